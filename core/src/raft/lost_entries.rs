@@ -91,7 +91,8 @@ impl RaftNode {
         self.lost.is_some() && !is_on(Mutation::ForgetfulVotes)
     }
 
-    /// Whether to ignore a message because the answer could elect a leader without the lost
+    /// Whether to ignore a message, because this member may not lead yet
+    /// ([`RaftNode::must_sync_first`]), or because the answer could elect a leader without the lost
     /// entries: this member itself, or a candidate whose log ends before them, or in an earlier
     /// term than that of the leader that has them.
     pub(super) fn abstains_from(&mut self, message: &Message) -> bool {
