@@ -156,6 +156,28 @@ def data(user, node):
     expect(user.value()).to_have_text("later")
     check(True, "the user can overwrite it, and the page shows later changes")
 
+    path = "v1/buckets/letters/keys/a/1"
+    for form, value, shown, saved in [
+        ("JSON", b'[1234567890123456789,1.10,"a,\\":"]', "1234567890123456789",
+         b'[\n  1234567890123456789,\n  1.10,\n  "a,\\":"\n]'),
+        ("Text", b"one\r\ntwo", "two", b"one\r\ntwo"),
+    ]:
+        request(node, path, "PUT", value)
+        user.press(form)
+        expect(user.value()).to_contain_text(shown)
+        user.press("Edit")
+        user.press("Save")
+        expect(user.button("Edit")).to_be_visible()
+        check(request(node, path) == saved, f"an edit as {form} keeps what the user did not change")
+
+    user.press("Delete")
+    request(node, path, "PUT", b"unseen")
+    expect(page.locator("pre")).to_have_text("unseen")
+    user.press("Delete", user.dialog())
+    expect(user.dialog().get_by_role("alert")).to_contain_text("changed this key")
+    user.press("Cancel", user.dialog())
+    check(request(node, path) == b"unseen", "a value that changed behind the prompt is not deleted")
+
     user.press("Time to live")
     user.answer("Set", ttl="2h")
     expect(page.locator(".facts")).to_contain_text(browser.text(r"expires in (2\sh|1\sh\s59\smin)"))
@@ -218,6 +240,9 @@ def snapshots(user, node):
     user.press("Take a snapshot")
     user.answer("Take it", id="monday")
     user.press("Restore", user.row("monday"))
+    user.dialog().locator("[name=as]").fill("users-on-monday")
+    user.press("Restore", user.dialog())
+    expect(user.dialog().get_by_role("alert")).to_contain_text("Name the bucket")
     user.answer("Restore", bucket="users", **{"as": "users-on-monday"})
     user.says("Restored 1 bucket")
     there = json.loads(request(node, "v1/buckets/users-on-monday"))["keys_estimate"]

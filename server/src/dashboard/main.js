@@ -26,13 +26,13 @@ let current = { name: "", abort: new AbortController(), navigate: null };
 
 /** Parses a link such as `#/data/fruits?key=a`: the view, a path in it, and parameters. */
 function route() {
-  const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
+  const [path, query = ""] = location.hash.replace(/^#\/?/, "").split(/\?(.*)/);
   const [name, ...rest] = path.split("/");
   const parameters = query
     .split("&")
     .filter(Boolean)
-    .map((pair) => pair.split("="));
-  return { name: name in VIEWS ? name : "overview", path: rest, query: Object.fromEntries(parameters) };
+    .map((pair) => pair.split(/=(.*)/));
+  return { name: Object.hasOwn(VIEWS, name) ? name : "overview", path: rest, query: Object.fromEntries(parameters) };
 }
 
 function show() {

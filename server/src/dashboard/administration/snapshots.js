@@ -68,6 +68,7 @@ function restore({ id }) {
     ],
     label: "Restore",
     action: async ({ bucket, as, replace }) => {
+      if (as && !bucket) throw new Error(`Name the bucket to restore as ${as}.`);
       const buckets = bucket ? { [bucket]: as || bucket } : {};
       const done = await send("POST", `v1/snapshots/${encodeURIComponent(id)}/restore`, {
         buckets,

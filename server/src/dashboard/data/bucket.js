@@ -9,7 +9,7 @@ import { showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
 import { showEntry } from "./entry.js";
-import { decode, encodeText, printable, textOf } from "./keys.js";
+import { decode, encode, encodeText, printable, textOf } from "./keys.js";
 import { commonDelimiter, DELIMITERS } from "./ranges.js";
 import { Tree } from "./tree.js";
 
@@ -24,7 +24,8 @@ function linkTo(bucket, { prefix, split, key }) {
 
 /** Parses the parameters of a link. Without a delimiter, `split` is undefined: the keys decide. */
 function stateOf({ prefix = "", split, key = null }) {
-  return { prefix, split: split && textOf(decode(split)), key };
+  // A link that was typed may encode its keys in another way.
+  return { prefix: encode(decode(prefix)), split: split && textOf(decode(split)), key: key && encode(decode(key)) };
 }
 
 /** Shows a bucket. Returns a function that applies the parameters of later links. */

@@ -11,7 +11,7 @@ import { FORMATS } from "./formats.js";
  */
 export function editor({ bucket, key, entry, format, done }) {
   let { version } = entry;
-  const form = FORMATS[format];
+  const form = FORMATS[format].edit(entry.value) === null ? FORMATS.hex : FORMATS[format];
   const text = h("textarea", { rows: 14, "aria-label": `Value as ${form.label}`, spellcheck: "false" });
   text.value = form.edit(entry.value);
   const errorBox = h("div", { role: "alert" });

@@ -73,7 +73,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
         { tabindex: 0, "aria-label": "Value" },
         (showsAll ? text : text.slice(0, SHOWN_MAX)) || h("span", { class: "soft" }, "(empty)"),
       ),
-      part.length < entry.value.length &&
+      !showsAll &&
+        text.length > SHOWN_MAX &&
         h(
           "p",
           { class: "note" },
@@ -111,7 +112,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     replace(content, editor({ bucket, key, entry, format, done }));
   };
 
-  const changeTtl = () =>
+  // Both dialogs act on the version that the user saw, although the view behind them is updated.
+  const changeTtl = ({ version }) =>
     dialog({
       title: "Time to live",
       fields: [
@@ -129,20 +131,20 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       ],
       label: "Set",
       action: async ({ ttl }) => {
-        await expire(bucket, key, entry.version, milliseconds(ttl));
+        await expire(bucket, key, version, milliseconds(ttl));
         await load();
         notice(ttl ? `The key expires in ${duration(milliseconds(ttl))}` : "The key does not expire");
       },
     });
 
-  const ask = () =>
+  const ask = ({ version }) =>
     dialog({
       title: "Delete this key?",
       fields: [h("p", { class: "mono" }, printable(key))],
       label: "Delete",
       isDangerous: true,
       action: async () => {
-        await remove(bucket, key, entry.version);
+        await remove(bucket, key, version);
         notice("Deleted");
         deleted();
       },
@@ -150,8 +152,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
 
   const buttons = () => [
     h("button", { class: "small", onclick: edit }, "Edit"),
-    h("button", { class: "small", onclick: changeTtl }, "Time to live"),
-    h("button", { class: "small", onclick: ask }, "Delete"),
+    h("button", { class: "small", onclick: () => changeTtl(entry) }, "Time to live"),
+    h("button", { class: "small", onclick: () => ask(entry) }, "Delete"),
   ];
 
   replace(

@@ -3,6 +3,7 @@
 import { textOf } from "./keys.js";
 
 const BYTES_PER_LINE = 16;
+const DEPTH_SHOWN_MAX = 32;
 const hex = (byte) => byte.toString(16).padStart(2, "0");
 
 function parsed(text) {
@@ -11,6 +12,18 @@ function parsed(text) {
   } catch {
     return undefined;
   }
+}
+
+/** Indents valid JSON. It keeps the text of each token, because parsing would round numbers. */
+function indented(json) {
+  let depth = 0;
+  const newLine = (change) => `\n${"  ".repeat(Math.min((depth += change), DEPTH_SHOWN_MAX))}`;
+  return json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[[{]\s*[\]}]|[[{\]},:]|\s+/g, (token) => {
+    if (token === "[" || token === "{") return token + newLine(1);
+    if (token === "]" || token === "}") return newLine(-1) + token;
+    if (token === ",") return token + newLine(0);
+    return token === ":" ? ": " : token.trim();
+  });
 }
 
 /** Formats a hex dump: the offset, the bytes, and the printable characters. */
@@ -37,7 +50,8 @@ export const FORMATS = {
   text: {
     label: "Text",
     show: textOf,
-    edit: textOf,
+    // A text field would drop carriage returns.
+    edit: (bytes) => (bytes.includes(13) ? null : textOf(bytes)),
     read: (text) => new TextEncoder().encode(text),
   },
   json: {
@@ -45,8 +59,7 @@ export const FORMATS = {
     show(bytes) {
       const text = textOf(bytes);
       const value = text === null ? undefined : parsed(text);
-      // Browsers would round large numbers.
-      return value === undefined || typeof value === "number" ? null : JSON.stringify(value, null, 2);
+      return value === undefined || typeof value === "number" ? null : indented(text);
     },
     edit(bytes) {
       return FORMATS.json.show(bytes);

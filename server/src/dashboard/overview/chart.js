@@ -99,7 +99,8 @@ function path(values, x, y) {
   const step = (value, index) => {
     if (value === null) return "";
     const isFirst = index === 0 || values[index - 1] === null;
-    return `${isFirst ? "M" : "L"}${x(index)} ${y(value)}`;
+    // A line without length shows a single value as a dot.
+    return isFirst ? `M${x(index)} ${y(value)}h0` : `L${x(index)} ${y(value)}`;
   };
   return values.map(step).join("");
 }
