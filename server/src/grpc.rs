@@ -10,6 +10,7 @@
 //! - [`calls`] has the table of calls, and [`refusal`] the table of errors;
 //! - [`calls`], [`buckets`], [`cluster`], [`tokens`] and [`mod@status`] translate drey's own
 //!   messages, with [`convert`] for their common parts;
+//! - [`pipeline`] carries many calls on keys over one stream;
 //! - [`live`] has the live data of nodes;
 //! - [`health`] and [`reflection`] are gRPC's standard services;
 //! - [`dispatch`] receives a call, [`message`] decodes its message, and [`timeout`] its time limit;
@@ -27,6 +28,7 @@ mod dispatch;
 mod health;
 mod live;
 mod message;
+mod pipeline;
 mod reflection;
 mod refusal;
 mod requests;

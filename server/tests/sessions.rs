@@ -29,7 +29,8 @@ fn version_is(version: u64) -> Condition {
 async fn chain(writer: usize, addresses: Vec<String>, stop: Arc<AtomicBool>, written: Arc<AtomicU64>) -> u64 {
     let mut order = addresses;
     order.rotate_left(writer % 3);
-    let client = Client::builder(order).timeout(TIMEOUT).discover(writer.is_multiple_of(2)).connect().unwrap();
+    let client = Client::builder(order).timeout(TIMEOUT).discover(writer.is_multiple_of(2));
+    let client = client.pipeline(writer < WRITERS / 2).connect().unwrap();
     let bucket = client.bucket("default");
     let (mut number, mut version) = (0, 0);
     while !stop.load(Ordering::Relaxed) {

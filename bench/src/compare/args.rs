@@ -58,6 +58,10 @@ pub struct CompareArgs {
     #[arg(long)]
     pub connections: Option<usize>,
 
+    /// Send all operations of a connection through one stream, Kv.Pipeline (drey only)
+    #[arg(long)]
+    pub pipeline: bool,
+
     /// Size of each value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     pub value_size: usize,

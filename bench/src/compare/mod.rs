@@ -88,6 +88,8 @@ impl Loaded {
             endpoints: cluster.endpoints(),
             server_pids: cluster.pids(),
             to: args.to,
+            // Not for `--before`, so that the two ways can be compared.
+            pipeline: args.pipeline && system.name == crate::Target::Drey.name(),
             connections: args.connections,
             value_size: args.value_size,
             key_count: args.key_count,
@@ -114,7 +116,7 @@ fn conditions(args: &CompareArgs, systems: &[System], place: &Place) -> String {
     };
     format!(
         "{environment} Values of {} B, {} \
-         keys ({}), one bucket, clients to {to}. Median of {} alternations, {} s each after {} s of warm-up; {} \
+         keys ({}), one bucket, clients to {to}{pipeline}. Median of {} alternations, {} s each after {} s of warm-up; {} \
          running at a time.\n",
         args.value_size,
         args.key_count,
@@ -123,6 +125,7 @@ fn conditions(args: &CompareArgs, systems: &[System], place: &Place) -> String {
         args.duration.as_secs_f64(),
         args.warmup.as_secs_f64(),
         if args.side_by_side { "all systems" } else { "one system" },
+        pipeline = if args.pipeline { ", drey through Kv.Pipeline" } else { "" },
         environment = environment(systems, place),
     )
 }

@@ -144,6 +144,7 @@ mod tests {
     fn run(target: Target, repetition: u32, ops_per_second: f64, p99_us: u64) -> Measured {
         let summary = Summary {
             target,
+            pipeline: false,
             to: Route::All,
             endpoints: 3,
             clients: 64,

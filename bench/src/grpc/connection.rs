@@ -16,12 +16,13 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use prost::Message;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 
 use super::access::Access;
 use super::coalesce::coalesce;
 use super::frame::{ANSWER_LENGTH_MAX, read_message, write_message};
+use super::pipeline::Pipeline;
 use super::status::CallError;
 use super::stream::Messages;
 
@@ -42,6 +43,7 @@ pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
     /// The number of this connection among the successive connections of its [`Link`].
     generation: u64,
+    pipeline: Arc<OnceCell<Pipeline>>,
 }
 
 impl Connection {
@@ -76,7 +78,7 @@ impl Connection {
             })
             .await;
         });
-        Ok(Self { sender, generation })
+        Ok(Self { sender, generation, pipeline: Arc::default() })
     }
 
     /// Makes a unary call. `request` names the method, and `body` is a framed message. Returns the
@@ -101,6 +103,19 @@ impl Connection {
     pub(crate) async fn stream(&mut self, request: Request<()>, body: Bytes) -> Result<Messages, CallError> {
         let (head, body) = self.send(request, body).await?;
         Ok(Messages::new(head.headers, body))
+    }
+
+    /// Returns the pipeline of this connection. The first call opens it with `request`.
+    pub(crate) async fn pipeline(&self, request: &Request<()>) -> Result<&Pipeline, CallError> {
+        let open = || async {
+            let (answer, requests) = self.sender.clone().ready().await?.send_request(request.clone(), false)?;
+            let (head, body) = answer.await?.into_parts();
+            if body.is_end_stream() {
+                CallError::check(&head.headers)?;
+            }
+            Ok(Pipeline::new(requests, Messages::new(head.headers, body)))
+        };
+        self.pipeline.get_or_try_init(open).await
     }
 
     /// Sends a request, and waits for the beginning of the answer.

@@ -14,12 +14,17 @@ pub(super) const ANSWER_LENGTH_MAX: usize = 64 << 20;
 /// Frames `message` in `buffer` and returns the frame. The buffer reuses the memory once the frame
 /// is dropped.
 pub(crate) fn write_message(message: &impl Message, buffer: &mut BytesMut) -> Bytes {
+    append_message(message, buffer);
+    buffer.split().freeze()
+}
+
+/// Frames `message` at the end of `buffer`.
+pub(super) fn append_message(message: &impl Message, buffer: &mut BytesMut) {
     let length = message.encoded_len();
     buffer.reserve(PREFIX_LENGTH + length);
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(length).expect("a value's size is limited to far less than 4 GiB"));
     message.encode(buffer).expect("the buffer has reserved room for the whole message");
-    buffer.split().freeze()
 }
 
 /// Returns the only message in the body of a unary answer.

@@ -9,6 +9,7 @@ mod access;
 mod coalesce;
 mod connection;
 mod frame;
+mod pipeline;
 mod status;
 mod stream;
 

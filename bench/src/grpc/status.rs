@@ -42,8 +42,12 @@ impl Code {
     /// Returns the code in the `grpc-status` header, if there is one.
     pub(super) fn in_headers(headers: &HeaderMap) -> Option<Self> {
         let text = headers.get("grpc-status")?;
-        let number = text.to_str().ok().and_then(|text| text.parse::<u8>().ok());
-        Some(number.filter(|&number| usize::from(number) < NAMES.len()).map_or(Self::UNKNOWN, Self))
+        Some(text.to_str().ok().and_then(|text| text.parse().ok()).map_or(Self::UNKNOWN, Self::of))
+    }
+
+    /// Returns the code with this number.
+    pub(super) fn of(number: i32) -> Self {
+        u8::try_from(number).ok().filter(|&number| usize::from(number) < NAMES.len()).map_or(Self::UNKNOWN, Self)
     }
 }
 

@@ -22,6 +22,9 @@ const CLIENTS_MAX: usize = 100_000;
 /// The largest value, in bytes. Both systems accept less.
 const VALUE_SIZE_MAX: usize = 16 << 20;
 
+/// The largest value that leaves room for its key and bucket in a message of a pipeline.
+const PIPELINED_VALUE_SIZE_MAX: usize = 15 << 10;
+
 /// The system, the load and its duration.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArgs {
@@ -46,6 +49,10 @@ pub struct LoadArgs {
     /// Number of connections, which the clients share [default: one per node]
     #[arg(long)]
     pub connections: Option<usize>,
+
+    /// Send all operations of a connection through one stream, Kv.Pipeline (drey only)
+    #[arg(long)]
+    pub pipeline: bool,
 
     /// Size of each value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
@@ -131,6 +138,8 @@ impl LoadArgs {
             "give at least 1 connection, and at most 100,000"
         } else if self.value_size > VALUE_SIZE_MAX {
             "a value has at most 16 MiB"
+        } else if self.pipeline && (self.target != Target::Drey || self.value_size > PIPELINED_VALUE_SIZE_MAX) {
+            "--pipeline is for drey, with values of at most 15 KiB"
         } else if !self.rate.is_none_or(|rate| (0.001..=1e9).contains(&rate)) {
             "the rate is above 0 and at most 1e9 a second"
         } else if self.operations == Some(0) || self.duration == Some(Duration::ZERO) {

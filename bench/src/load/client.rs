@@ -8,11 +8,12 @@ use http::Request;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 
+use super::LoadArgs;
 use super::pace::{Pace, Ticket};
 use super::record::{Kind, Outcome, Recorder};
 use crate::grpc::{CallError, Connection, Link};
 use crate::keys::KeyChooser;
-use crate::target::{Messages, Target};
+use crate::target::{Messages, Target, drey};
 
 /// Pause of a client after an error, which prevents tight loops against a failing server.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
@@ -25,6 +26,7 @@ const VALUE_POOL_BYTES: usize = 64 << 10;
 pub(super) struct Shared {
     pub(super) target: Target,
     pub(super) bucket: String,
+    pipeline: bool,
     pub(super) pace: Pace,
     pub(super) plan: Plan,
     pub(super) values: Values,
@@ -32,16 +34,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(
-        target: Target,
-        bucket: &str,
-        pace: Pace,
-        plan: Plan,
-        values: Values,
-        clients: usize,
-    ) -> Arc<Self> {
+    pub(super) fn new(args: &LoadArgs, pace: Pace, plan: Plan, values: Values, clients: usize) -> Arc<Self> {
         let recorder = Mutex::new(Recorder::new(clients));
-        Arc::new(Self { target, bucket: bucket.to_owned(), pace, plan, values, recorder })
+        let (target, bucket, pipeline) = (args.target, args.bucket.clone(), args.pipeline);
+        Arc::new(Self { target, bucket, pipeline, pace, plan, values, recorder })
     }
 
     /// Locks the recorder. The lock is never contended: all clients run on one thread and do not
@@ -102,6 +98,8 @@ pub(super) struct Client {
     random: SmallRng,
     put: Request<()>,
     get: Request<()>,
+    /// Set if the operations go through a pipeline.
+    pipeline: Option<Request<()>>,
 }
 
 impl Client {
@@ -115,6 +113,7 @@ impl Client {
             random: SmallRng::seed_from_u64(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(number as u64)),
             put: link.request(shared.target.put_method()),
             get: link.request(shared.target.get_method()),
+            pipeline: shared.pipeline.then(|| link.request(drey::PIPELINE)),
             shared,
             link,
         }
@@ -138,12 +137,18 @@ impl Client {
         match kind {
             Kind::Put => {
                 let body = self.messages.put(key, self.shared.values.draw(&mut self.random));
-                self.connection.call(self.put.clone(), body).await?;
+                match &self.pipeline {
+                    Some(open) => self.connection.pipeline(open).await?.put(body).await?,
+                    None => self.connection.call(self.put.clone(), body).await?,
+                };
                 Ok(Outcome::Done)
             }
             Kind::Get => {
                 let body = self.messages.get(key);
-                let answer = self.connection.call(self.get.clone(), body).await?;
+                let answer = match &self.pipeline {
+                    Some(open) => self.connection.pipeline(open).await?.get(body).await?,
+                    None => self.connection.call(self.get.clone(), body).await?,
+                };
                 match self.messages.found(answer) {
                     Some(true) => Ok(Outcome::Done),
                     Some(false) => Ok(Outcome::NotFound),

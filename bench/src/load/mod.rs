@@ -69,7 +69,7 @@ pub(crate) async fn run_on_this_thread(args: &LoadArgs) -> Result<Summary, Error
     let values = Values::new(args.value_size, args.seed);
     let start = Instant::now();
     let pace = args.rate.map_or_else(|| Pace::closed(None), |rate| Pace::open(start, rate));
-    let shared = Shared::new(args.target, &args.bucket, pace, plan, values, args.clients);
+    let shared = Shared::new(args, pace, plan, values, args.clients);
     let clients = clients(&shared, args.clients, args.seed, &links).await;
     let measurement = measure(args, &shared, start, clients).await?;
     let chart_data = measurement.chart_data.clone();
@@ -110,7 +110,7 @@ fn start_all(clients: Vec<Client>) -> JoinSet<()> {
 async fn preload_through(args: &LoadArgs, links: &[Link]) -> Result<(), Error> {
     let clients = args.clients.max(PRELOAD_CLIENTS_MIN);
     let (pace, values) = (Pace::closed(Some(args.key_count)), Values::new(args.value_size, args.seed));
-    let shared = Shared::new(args.target, &args.bucket, pace, Plan::PutEach, values, clients);
+    let shared = Shared::new(args, pace, Plan::PutEach, values, clients);
     shared.recorder().open_window(Instant::now());
     join_all(&mut start_all(self::clients(&shared, clients, args.seed, links).await)).await;
     let measured = shared.recorder().measured(Instant::now());
@@ -217,6 +217,7 @@ fn summarize(args: &LoadArgs, links: &[Link], measurement: Measurement) -> Summa
     Summary {
         target: args.target,
         to: args.to,
+        pipeline: args.pipeline,
         endpoints: args.endpoints.len(),
         clients: args.clients,
         connections: links.len(),

@@ -14,6 +14,9 @@ pub struct Summary {
     pub target: Target,
     /// Which endpoints received the operations.
     pub to: Route,
+    /// Whether the operations went through `Kv.Pipeline`.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub pipeline: bool,
     /// Number of endpoints.
     pub endpoints: usize,
     /// Number of clients. Each has at most one outstanding operation.
@@ -113,6 +116,7 @@ mod tests {
         let latency = Latency { count: 9, p50_us: 1, p99_us: 2, p999_us: 3, max_us: 4 };
         let summary = Summary {
             target: Target::Etcd,
+            pipeline: false,
             to: Route::Leader,
             endpoints: 1,
             clients: 64,

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const PUT: &str = "/drey.v1.Kv/Put";
 pub(super) const GET: &str = "/drey.v1.Kv/Get";
+pub(crate) const PIPELINE: &str = "/drey.v1.Kv/Pipeline";
 pub(crate) const WATCH: &str = "/drey.v1.Kv/Watch";
 pub(super) const STATUS: &str = "/drey.v1.Cluster/Status";
 
@@ -42,6 +43,37 @@ pub(super) struct Entry {
     pub(super) key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) value: Bytes,
+}
+
+/// A call in a pipeline. Its message is already encoded.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct PipelineRequest {
+    #[prost(uint64, tag = "1")]
+    pub(crate) tag: u64,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(crate) get: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub(crate) put: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct PipelineResponse {
+    #[prost(uint64, tag = "1")]
+    pub(crate) tag: u64,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) failure: Option<Failure>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(crate) get: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub(crate) put: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Failure {
+    #[prost(int32, tag = "1")]
+    pub(crate) status: i32,
+    #[prost(string, tag = "3")]
+    pub(crate) message: String,
 }
 
 /// A watch of the changes from now on.

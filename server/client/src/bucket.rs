@@ -57,12 +57,7 @@ impl Bucket {
     /// As [`Bucket::get`].
     pub async fn get_with(&self, key: impl Into<Bytes>, read: ReadMode) -> Result<Option<Entry>, Error> {
         let request = GetRequest { bucket: self.name.clone(), key: key.into(), read: read.into() };
-        let response =
-            self.client
-                .call(kind_of(read), Some(&self.name), request, |mut stubs, request| async move {
-                    stubs.kv.get(request).await
-                })
-                .await?;
+        let response = self.client.call(kind_of(read), Some(&self.name), request, Stubs::get).await?;
         Ok(response.entry)
     }
 
@@ -155,7 +150,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn put_with(&self, mut request: PutRequest) -> Result<PutResponse, Error> {
         request.bucket.clone_from(&self.name);
-        self.client.write(&self.name, request, |mut stubs, request| async move { stubs.kv.put(request).await }).await
+        self.client.write(&self.name, request, Stubs::put).await
     }
 
     /// Deletes a key. Returns false if the key did not exist.
@@ -182,7 +177,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn delete_with(&self, mut request: DeleteRequest) -> Result<DeleteResponse, Error> {
         request.bucket.clone_from(&self.name);
-        self.client.write(&self.name, request, |mut stubs, request| async move { stubs.kv.delete(request).await }).await
+        self.client.write(&self.name, request, Stubs::delete).await
     }
 
     /// Deletes all keys of a range, or none. Returns their number. A range can have at most 10,000
@@ -241,7 +236,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn batch(&self, batch: Batch) -> Result<BatchResponse, Error> {
         let request = BatchRequest { bucket: self.name.clone(), ops: batch.ops, id: None };
-        self.client.write(&self.name, request, |mut stubs, request| async move { stubs.kv.batch(request).await }).await
+        self.client.write(&self.name, request, Stubs::batch).await
     }
 
     /// Evaluates the comparisons of a transaction, then applies one of its two batches, atomically.
@@ -250,7 +245,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let request = TxnRequest { bucket: self.name.clone(), ..txn.request };
-        self.client.write(&self.name, request, |mut stubs, request| async move { stubs.kv.txn(request).await }).await
+        self.client.write(&self.name, request, Stubs::txn).await
     }
 
     /// Adds `by` to a value that is a decimal number, and returns the sum. A missing key counts as

@@ -10,6 +10,7 @@ pub(crate) use attempts::Answered;
 pub use builder::Builder;
 
 use crate::logic::{Kind, Router};
+use crate::pipeline::Pipelined;
 use crate::pool::Pool;
 use crate::proto::{
     Bucket as BucketInfo, CreateBucketRequest, CreateTokenRequest, DescribeBucketRequest, DropBucketRequest,
@@ -55,6 +56,7 @@ struct Shared {
     sessions: Option<Sessions>,
     started: Instant,
     discover: bool,
+    pipeline: bool,
     token: Option<AsciiMetadataValue>,
 }
 
@@ -329,6 +331,9 @@ impl Client {
         self.attempts(kind, bucket, |stubs, timeout| {
             let mut request = self.request(request.clone());
             request.set_timeout(timeout);
+            if self.shared.pipeline {
+                request.extensions_mut().insert(Pipelined(timeout));
+            }
             send(stubs, request)
         })
         .await

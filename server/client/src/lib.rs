@@ -53,6 +53,8 @@ mod lock;
 #[cfg(feature = "transport")]
 mod mirror;
 #[cfg(feature = "transport")]
+mod pipeline;
+#[cfg(feature = "transport")]
 mod pool;
 #[cfg(feature = "transport")]
 mod requests;
@@ -102,3 +104,6 @@ pub use watch::{Change, ChangeKind, Changes, Watch, WatchStream};
 /// How fresh a read must be.
 #[cfg(feature = "transport")]
 pub use proto::ReadMode;
+
+/// The maximum size of a request in `Kv.Pipeline`.
+pub const PIPELINED_BYTES_MAX: usize = 16 << 10;

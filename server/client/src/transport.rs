@@ -2,6 +2,7 @@
 //! [`crate::logic`].
 
 use crate::logic::{ClusterView, GroupView, Outcome};
+use crate::pipeline::Pipeline;
 use crate::proto::{self, buckets_client::BucketsClient, cluster_client::ClusterClient, kv_client::KvClient};
 use crate::tls::{self, Connector};
 use crate::{Code, ERROR_METADATA_KEY, Error};
@@ -33,6 +34,7 @@ pub(crate) struct Stubs {
     pub(crate) kv: KvClient<Channel>,
     pub(crate) buckets: BucketsClient<Channel>,
     pub(crate) cluster: ClusterClient<Channel>,
+    pub(crate) pipeline: Pipeline,
 }
 
 impl Stubs {
@@ -45,6 +47,7 @@ impl Stubs {
             kv: KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             buckets: BucketsClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             cluster: ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            pipeline: Pipeline::default(),
         })
     }
 }

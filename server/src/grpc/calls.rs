@@ -17,7 +17,7 @@ use super::body::{Messages, ResponseBody};
 use super::dispatch::IncomingCall;
 use super::message::frame;
 use super::refusal::Refusal;
-use super::{backups, buckets, cluster, convert, health, live, reflection, status, tokens, watch};
+use super::{backups, buckets, cluster, convert, health, live, pipeline, reflection, status, tokens, watch};
 use crate::service::scan::{PageWithCall, Scan};
 use crate::service::{self, Backend, Call, kv};
 
@@ -31,7 +31,7 @@ pub(super) async fn serve<B: Backend>(call: IncomingCall<'_, B>) -> Result<Respo
     }
     match call.path() {
         "/drey.v1.Kv/Get" => call.unary(get).await,
-        "/drey.v1.Kv/Put" => call.write::<PutRequest>().await,
+        "/drey.v1.Kv/Put" => call.unary(write::<B, PutRequest>).await,
         // Boxed, because these calls are rarer, and the largest of them would make the future of
         // every call larger.
         _ => Box::pin(serve_other(call)).await,
@@ -40,15 +40,16 @@ pub(super) async fn serve<B: Backend>(call: IncomingCall<'_, B>) -> Result<Respo
 
 async fn serve_other<B: Backend>(call: IncomingCall<'_, B>) -> Result<ResponseBody, Refusal> {
     match call.path() {
-        "/drey.v1.Kv/Delete" => call.write::<DeleteRequest>().await,
-        "/drey.v1.Kv/Expire" => call.write::<ExpireRequest>().await,
-        "/drey.v1.Kv/DeleteRange" => call.write::<DeleteRangeRequest>().await,
-        "/drey.v1.Kv/Batch" => call.write::<BatchRequest>().await,
-        "/drey.v1.Kv/Txn" => call.write::<TxnRequest>().await,
+        "/drey.v1.Kv/Delete" => call.unary(write::<B, DeleteRequest>).await,
+        "/drey.v1.Kv/Expire" => call.unary(write::<B, ExpireRequest>).await,
+        "/drey.v1.Kv/DeleteRange" => call.unary(write::<B, DeleteRangeRequest>).await,
+        "/drey.v1.Kv/Batch" => call.unary(write::<B, BatchRequest>).await,
+        "/drey.v1.Kv/Txn" => call.unary(write::<B, TxnRequest>).await,
         "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
         "/drey.v1.Kv/Scan" => call.stream(scan).await,
         "/drey.v1.Kv/Watch" => call.stream(watch::watch).await,
+        "/drey.v1.Kv/Pipeline" => call.converse(pipeline::pipeline),
 
         "/drey.v1.Buckets/Create" => call.unary(buckets::create).await,
         "/drey.v1.Buckets/Drop" => call.unary(buckets::drop).await,
@@ -240,8 +241,14 @@ impl WriteRequest for TxnRequest {
     }
 }
 
+/// Any write.
+pub(super) async fn write<B: Backend, Q: WriteRequest>(call: &Call<B>, request: Q) -> Result<Q::Response, Error> {
+    let reply = kv::write(call, request.into_command()?).await?;
+    Q::response(reply).map_err(|reply| service::unexpected(&reply))
+}
+
 /// `Kv.Get`.
-async fn get<B: Backend>(call: &Call<B>, request: GetRequest) -> Result<GetResponse, Error> {
+pub(super) async fn get<B: Backend>(call: &Call<B>, request: GetRequest) -> Result<GetResponse, Error> {
     let mode = convert::read_mode(request.read)?;
     let found = kv::get(call, mode, BucketName::new(request.bucket)?, Key::new(request.key)?).await?;
     Ok(GetResponse { entry: found.map(convert::entry) })

@@ -5,12 +5,11 @@ use hyper::body::Incoming;
 use prost::Message;
 
 use super::body::{Messages, ResponseBody};
-use super::calls::{self, WriteRequest};
 use super::message::frame;
 use super::refusal::Refusal;
-use super::{message, timeout};
+use super::{calls, message, timeout};
 use crate::service::budgets::in_transit::CallGuard;
-use crate::service::{self, Backend, Call};
+use crate::service::{Backend, Call};
 
 /// Answers any gRPC request. Drops what the call does not need before the future is created,
 /// because every call in progress has such a future.
@@ -99,15 +98,6 @@ impl<B: Backend> IncomingCall<'_, B> {
         let call = self.call;
         let (request, guard) = self.receive().await?;
         let answer = serve(call, request).await.map_err(Into::into)?;
-        Ok(ResponseBody::Unary(call.reply(frame(&answer)?, guard)?))
-    }
-
-    /// Serves a write, with one request message and one response message.
-    pub(super) async fn write<Q: WriteRequest>(self) -> Result<ResponseBody, Refusal> {
-        let call = self.call;
-        let (request, guard) = self.receive::<Q>().await?;
-        let reply = service::kv::write(call, request.into_command()?).await?;
-        let answer = Q::response(reply).map_err(|reply| service::unexpected(&reply))?;
         Ok(ResponseBody::Unary(call.reply(frame(&answer)?, guard)?))
     }
 

@@ -1,6 +1,7 @@
 //! The errors of gRPC calls, with the table of the gRPC code for each of drey's errors.
 
 use drey_client::ERROR_METADATA_KEY;
+use drey_client::proto::pipeline_response::Failure;
 use drey_core::Error;
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -72,6 +73,12 @@ impl From<Error> for Refusal {
             Error::Explained { .. } => Code::Internal,
         };
         Refusal { code, name: error.code(), message: error.to_string() }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure { status: refusal.code.into(), error: refusal.name.to_owned(), message: refusal.message }
     }
 }
 

@@ -7,6 +7,7 @@ mod cancelled;
 #[path = "../frames/mod.rs"]
 mod frames;
 mod instrumented;
+mod pipeline;
 mod reflection;
 mod refused;
 mod scans;

@@ -24,6 +24,7 @@ pub struct Builder {
     policy: RetryPolicy,
     discover: bool,
     sessions: bool,
+    pipeline: bool,
     seed: Option<u64>,
     connections: usize,
     connector: Connector,
@@ -39,6 +40,7 @@ impl Builder {
             policy: RetryPolicy::default(),
             discover: true,
             sessions: true,
+            pipeline: false,
             seed: None,
             connections: CONNECTIONS_DEFAULT,
             connector: Connector::default(),
@@ -134,6 +136,15 @@ impl Builder {
         self
     }
 
+    /// Sets whether small reads and writes share one stream on each connection (`Kv.Pipeline`). This
+    /// saves processor time on both ends if many calls run at once. The default is false, because
+    /// proxies often end long streams, and cannot balance the calls inside them.
+    #[must_use]
+    pub fn pipeline(mut self, pipeline: bool) -> Builder {
+        self.pipeline = pipeline;
+        self
+    }
+
     /// Sets the seed of the jitter between retries. The default is a random seed.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Builder {
@@ -157,7 +168,14 @@ impl Builder {
         let connections_max = self.connections;
         let state = Mutex::new(State { router, pools: Vec::new(), connections_max, connector: self.connector });
         let sessions = self.sessions.then(Sessions::default);
-        let shared = Shared { state, sessions, started: Instant::now(), discover: self.discover, token: self.token };
+        let shared = Shared {
+            state,
+            sessions,
+            started: Instant::now(),
+            discover: self.discover,
+            pipeline: self.pipeline,
+            token: self.token,
+        };
         Ok(Client { shared: Arc::new(shared), timeout: self.timeout })
     }
 }
