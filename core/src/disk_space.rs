@@ -244,7 +244,9 @@ fn adds_data(command: &Command) -> bool {
     let adds = |ops: &[BatchOp]| !ops.iter().all(adds_none);
     match &command.write {
         Write::Put { .. } => true,
-        Write::Txn { success, failure, .. } => adds(success) || adds(failure),
+        Write::Txn { success, failure, .. } => {
+            adds(success) || (adds(failure) && !is_on(Mutation::FailureBranchIsFree))
+        }
         Write::Batch { ops } => adds(ops),
         _ => false,
     }

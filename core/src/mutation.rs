@@ -127,6 +127,13 @@ mutations! {
     // Buckets that get another name.
     RenameNotWatched = 101, "a watch continues across a bucket that replaces the watched one";
     ReplacedBucketStays = 102, "the keys of a replaced bucket are never removed";
+    VersionsNotSkipped = 107, "restored keys get versions that the archived cluster may have used";
+    // Reads at followers.
+    AnyReaderIsAMajority = 103, "a leader answers a follower's read index alone, though the two are no majority";
+    // Planted bugs that the simulator once missed.
+    InboxCountsOn = 104, "requests still count against the limit after their turn";
+    EndedTransferWaits = 105, "an ended snapshot transfer keeps its place in the queue";
+    FailureBranchIsFree = 106, "a full bucket accepts the puts of a transaction whose conditions fail";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

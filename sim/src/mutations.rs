@@ -23,7 +23,11 @@ const REPLACEMENT_SEEDS: u64 = 1_000;
 /// The longest description of a violation.
 const SEEN_CHARS_MAX: usize = 200;
 
-/// The mutations that are found soonest, according to `docs/mutations.md`.
+/// A mutation that another rule has made harmless, as `docs/mutations.md` explains. It is planted
+/// only on request.
+const HARMLESS: Mutation = Mutation::CarriedFasterThanWritten;
+
+/// Mutations that the first few seeds find, according to `docs/mutations.md`.
 const QUICKEST: &[u8] = &[7, 14, 15, 21, 23, 24, 30, 34, 36, 37];
 
 /// Former bugs of drey (see `docs/bugs-found.md`): a description, the mutation that restores the
@@ -36,6 +40,7 @@ const REGRESSIONS: &[(&str, Mutation, u64, DriverKind)] = &[
     ("a node was locked out for ever", Mutation::NewcomersAreStrangers, 3, DriverKind::Queue),
     ("a lone voter led before its vote for itself was on disk", Mutation::LoneVoterLeadsEarly, 220, DriverKind::Queue),
     ("two members were removed that could not both be spared", Mutation::RemovedTogether, 13, DriverKind::Queue),
+    ("a purge skipped a bucket", Mutation::PurgeSkipsBucket, 0, DriverKind::Queue),
     ("a learner was not promoted in an idle group", Mutation::IdleLearnerWaits, 843, DriverKind::Queue),
 ];
 
@@ -94,7 +99,8 @@ pub fn chosen(only: &[u8], quickest: Option<usize>) -> Vec<Mutation> {
     let quickest_ones = &QUICKEST[..quickest.map_or(0, |count| count.min(QUICKEST.len()))];
     let wanted = |number: u8| match quickest {
         Some(_) => quickest_ones.contains(&number),
-        None => only.is_empty() || only.contains(&number),
+        None if only.is_empty() => number != HARMLESS.number(),
+        None => only.contains(&number),
     };
     Mutation::ALL.iter().copied().filter(|mutation| wanted(mutation.number())).collect()
 }

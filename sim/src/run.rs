@@ -200,6 +200,7 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     world.run_until(|world| world.now_ms() >= plan.simulated_ms_min.max(quiet_ms))?;
     check_purges(world, plan)?;
     check_idle(world, plan)?;
+    check_stores(world, plan)?;
     check_logs(world, plan)
 }
 
@@ -365,6 +366,20 @@ fn check_idle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         unfinished.is_none() || world.now_ms() >= until_ms
     })?;
     unfinished.map_or(Ok(()), |seen| Err(Violation::new("a calm cluster comes to rest", seen)))
+}
+
+/// Checks the store of every replica once more, because nothing may have looked at it since its
+/// last change.
+fn check_stores(world: &World, plan: &Plan) -> Result<(), Violation> {
+    for host in world.member_hosts() {
+        let node = world.nodes[host - 1].borrow();
+        let Some(process) = &node.process else { continue };
+        for group in all_groups(plan.groups) {
+            process.check_memory(group)?;
+            process.check_stray_keys(group)?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs until the logs are short. Elections and attestations still write a little, so one more

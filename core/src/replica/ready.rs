@@ -102,6 +102,9 @@ impl Replica {
             return;
         }
         if let Some(hard_state) = ready.hard_state {
+            // The node may die between this record and the next one.
+            let covers_unwritten = ready.entries.first().is_some_and(|first| first.index <= hard_state.commit);
+            assert!(!covers_unwritten, "a commit index is written after its entries");
             self.log.write_hard_state(self.group, hard_state, turn.log);
         }
         if !ready.entries.is_empty() {

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use crate::error::Error;
 use crate::input::Input;
 use crate::limits::REQUESTS_PENDING_MAX;
+use crate::mutation::{Mutation, is_on};
 use crate::operation::Request;
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
@@ -34,6 +35,11 @@ impl Inbox {
         Ok(())
     }
 
+    /// Returns the number of requests that count against the limit.
+    pub fn requests(&self) -> usize {
+        self.requests
+    }
+
     /// Returns whether there are no inputs.
     pub fn is_empty(&self) -> bool {
         self.inputs.is_empty()
@@ -45,7 +51,9 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     for input in inbox.inputs.drain(..) {
         shard.step(now, input, out);
     }
-    inbox.requests = 0;
+    if !is_on(Mutation::InboxCountsOn) {
+        inbox.requests = 0;
+    }
     shard.finish(now, out);
     shard.read_rounds.drain(..).for_each(|round| effects.observe(round));
     for output in out.drain(..) {

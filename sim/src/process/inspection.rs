@@ -29,7 +29,7 @@ impl Process {
     }
 
     /// Checks that the state of a replica in memory is equal to the one in its store.
-    pub(super) fn check_memory(&self, group: GroupId) -> Result<(), Violation> {
+    pub fn check_memory(&self, group: GroupId) -> Result<(), Violation> {
         let worker = &self.shards[self.shard_of(group)].worker;
         let seen = match worker.differs_from_store(group) {
             Ok(None) => return Ok(()),
@@ -41,7 +41,7 @@ impl Process {
     }
 
     /// Checks that every key in the store belongs to something once nothing is left to purge.
-    pub(super) fn check_stray_keys(&self, group: GroupId) -> Result<(), Violation> {
+    pub fn check_stray_keys(&self, group: GroupId) -> Result<(), Violation> {
         let worker = &self.shards[self.shard_of(group)].worker;
         let seen = match worker.stray_key(group) {
             Ok(None) => return Ok(()),
@@ -54,7 +54,10 @@ impl Process {
 
     /// Describes the unfinished work of its shards, for people.
     pub fn unfinished(&self) -> Option<String> {
-        self.shards.iter().find_map(|running| running.shard.unfinished())
+        self.shards.iter().find_map(|running| {
+            let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
+            running.shard.unfinished().or_else(counted)
+        })
     }
 
     /// Returns whether a group has something left to purge here.

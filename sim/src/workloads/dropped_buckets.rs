@@ -71,7 +71,8 @@ impl DroppedBuckets {
     fn write(&mut self, step: Step) -> Write {
         match step {
             Step::Create(_) => {
-                Write::CreateBucket { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms: 1 }
+                let default_ttl_ms = self.rng.chance(TIMED).then(|| self.rng.between(1, TTL_MS_MAX));
+                Write::CreateBucket { default_ttl_ms, max_bytes: None, if_not_exists: true, created_ms: 1 }
             }
             Step::Fill(_) => {
                 let put = |number| BatchOp::Put {

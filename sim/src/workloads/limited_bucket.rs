@@ -29,6 +29,8 @@ pub struct LimitedBucket {
     rng: Rng,
     groups: u32,
     asked: Vec<Option<What>>,
+    /// The only kind of write in some seeds. If the limit does not stop it, no delete hides that.
+    only: Option<What>,
     /// Whether the bucket was created.
     is_made: bool,
 }
@@ -50,8 +52,10 @@ enum What {
 impl LimitedBucket {
     /// Creates the workload.
     pub fn new(plan: &Plan) -> LimitedBucket {
-        let rng = Rng::stream(plan.seed, "hoard", 0);
-        LimitedBucket { rng, groups: plan.groups, asked: vec![None; plan.workloads.limited_buckets], is_made: false }
+        let mut rng = Rng::stream(plan.seed, "hoard", 0);
+        let only = *rng.pick(&[None, None, None, Some(What::Put), Some(What::Txn(true)), Some(What::Txn(false))]);
+        let asked = vec![None; plan.workloads.limited_buckets];
+        LimitedBucket { rng, groups: plan.groups, asked, only, is_made: false }
     }
 
     fn operation(&mut self, what: What) -> Operation {
@@ -100,6 +104,7 @@ impl Workload for LimitedBucket {
         }
         let what = match self.rng.below(100) {
             0..=1 => What::Create,
+            2..=93 if self.only.is_some() => self.only?,
             2..=39 => What::Put,
             40..=54 => What::Txn(true),
             55..=69 => What::Txn(false),

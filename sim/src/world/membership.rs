@@ -49,12 +49,12 @@ impl World {
 
     /// Checks that no member was removed that had arrived, unless the operator asked for it.
     fn check_places(&mut self) {
-        let wrongly = &self.shared.borrow().timed_out_wrongly;
-        let clients = self.clients.borrow();
+        let (shared, clients) = (self.shared.borrow(), self.clients.borrow());
+        let wrongly = &shared.timed_out_wrongly;
         let Some(members) = clients.members.as_ref().filter(|_| !wrongly.is_empty()) else { return };
         let is_removed = |id: &&NodeId| !members.stays(**id) && !self.operator.asked_to_leave.contains(id);
         let removed = wrongly.iter().find(is_removed).copied();
-        drop(clients);
+        drop((shared, clients));
         if let Some(id) = removed {
             let seen = format!("node {id} was removed as if it had never come");
             self.shared.borrow_mut().record_violation(Violation::new("a member that came keeps its place", seen));

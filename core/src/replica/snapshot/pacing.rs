@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::mutation::{Mutation, is_on};
 use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
@@ -36,7 +37,7 @@ pub(crate) struct Transfers {
 impl Transfers {
     /// Returns whether no snapshot is being sent.
     pub fn is_idle(&self) -> bool {
-        self.to.values().all(Vec::is_empty)
+        self.to.values().all(Vec::is_empty) && self.waiting.is_empty()
     }
 
     /// Requests to send a group's snapshot to a peer. Returns whether the transfer may start.
@@ -75,7 +76,9 @@ impl Transfers {
 
     /// A group's transfer to a peer has ended.
     pub fn end(&mut self, peer: NodeId, group: GroupId, now_ms: u64) {
-        self.stop_waiting(peer, group);
+        if !is_on(Mutation::EndedTransferWaits) {
+            self.stop_waiting(peer, group);
+        }
         let Some(to) = self.to.get_mut(&peer) else { return };
         if let Some(at) = to.iter().position(|sent| *sent == group) {
             to.remove(at);
