@@ -278,3 +278,29 @@ fn a_bucket_that_is_named_twice_is_saved_once() {
         assert_eq!(restored, Restored { buckets: 1, keys: 0 });
     });
 }
+
+#[test]
+fn a_new_cluster_continues_above_the_versions_of_the_old_one() {
+    block_on(async {
+        let old = Node::start(Config::in_memory()).await.unwrap();
+        old.bucket("default").set_many([("k", "archived")]).await.unwrap();
+        let archive = archive(&old).await;
+        for _ in 0..20 {
+            old.bucket("default").set_many([("k", "lost")]).await.unwrap();
+        }
+        let new = Node::start(Config::in_memory()).await.unwrap();
+        new.restore(file(&archive), RestoreOptions::default()).await.unwrap();
+        assert!(entries(&new, "default").await[0].version > entries(&old, "default").await[0].version);
+    });
+}
+
+#[test]
+fn no_bucket_gets_a_name_that_backups_leave_out() {
+    block_on(async {
+        let node = Node::start(Config::in_memory()).await.unwrap();
+        let created = node.create_bucket("db.restoring-2024").await;
+        assert!(matches!(created, Err(Error::InvalidArgument(_))), "{created:?}");
+        let restored = node.restore(file(&archive(&node).await), renamed("default", "db.restoring-1")).await;
+        assert!(matches!(restored, Err(Error::InvalidArgument(_))), "{restored:?}");
+    });
+}

@@ -143,6 +143,7 @@ kinds! {
         CreateBucket = Operation::Write(Command { write: Write::CreateBucket { .. }, .. }),
         DropBucket = Operation::Write(Command { write: Write::DropBucket { .. }, .. }),
         RenameBucket = Operation::Write(Command { write: Write::RenameBucket { .. }, .. }),
+        SkipVersions = Operation::Write(Command { write: Write::SkipVersions { .. }, .. }),
         Put = Operation::Write(Command { write: Write::Put { .. }, .. }),
         Delete = Operation::Write(Command { write: Write::Delete { .. }, .. }),
         Expire = Operation::Write(Command { write: Write::Expire { .. }, .. }),

@@ -4,12 +4,26 @@ use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
 use crate::operation::{BatchOp, Entry};
+use crate::types::Version;
 
 /// The maximum size of the keys and values in a batch.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// The maximum number of entries in a batch.
 const BATCH_ENTRIES_MAX: u64 = 1_024;
+
+/// More versions than a group can use in a millisecond.
+const VERSIONS_PER_MS: u64 = 1_000;
+
+/// How much the wall clocks of two clusters may differ.
+const CLOCK_ERROR_MS_MAX: u64 = 3_600_000;
+
+/// Returns a version that a group has not exceeded yet, if it had `archived` `elapsed_ms` ago.
+/// Restored keys need higher ones, because clients have also seen the writes after the backup.
+pub fn last_possible_version(archived: Version, elapsed_ms: u64) -> Version {
+    let used = elapsed_ms.saturating_add(CLOCK_ERROR_MS_MAX).saturating_mul(VERSIONS_PER_MS);
+    Version(archived.0.saturating_add(used))
+}
 
 /// Writes that restore entries. They only set keys, so they can be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -44,7 +44,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 use crate::name::BucketName;
 use crate::types::Version;
 
-pub use batches::{RestoringBatch, restoring_batches};
+pub use batches::{RestoringBatch, last_possible_version, restoring_batches};
 pub use reader::{Reader, Record};
 pub use unfinished::{is_unfinished, unfinished_names};
 pub use writer::Writer;

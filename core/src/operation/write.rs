@@ -116,6 +116,12 @@ pub enum Write {
         /// except an empty bucket `default`.
         replace: bool,
     },
+    /// Lets the bucket's group continue with higher versions than another cluster has used. The
+    /// bucket need not exist. Can be repeated. Returns [`Reply::Done`].
+    SkipVersions {
+        /// All later writes get higher versions than this.
+        last: Version,
+    },
     /// Sets a key. Returns [`Reply::Put`].
     Put {
         /// The key.
@@ -189,7 +195,7 @@ pub enum Write {
 
 impl Write {
     /// The names of all writes, the most frequent first.
-    pub const NAMES: [&str; 11] = [
+    pub const NAMES: [&str; 12] = [
         "put",
         "delete",
         "expire",
@@ -200,6 +206,7 @@ impl Write {
         "create_bucket",
         "drop_bucket",
         "rename_bucket",
+        "skip_versions",
         "change_members",
     ];
 
@@ -216,6 +223,7 @@ impl Write {
             Write::CreateBucket { .. } => "create_bucket",
             Write::DropBucket { .. } => "drop_bucket",
             Write::RenameBucket { .. } => "rename_bucket",
+            Write::SkipVersions { .. } => "skip_versions",
             Write::System(_) => "change_members",
         }
     }
@@ -301,6 +309,7 @@ impl Display for Command {
             Write::CreateBucket { .. } => write!(f, "create bucket {bucket}"),
             Write::DropBucket { .. } => write!(f, "drop bucket {bucket}"),
             Write::RenameBucket { to, .. } => write!(f, "rename bucket {bucket} to {to}"),
+            Write::SkipVersions { last } => write!(f, "skip versions of {bucket} up to {last}"),
             Write::Put { key, value, ttl_ms, condition, .. } => {
                 write!(f, "put {bucket}/{}: {} bytes", Escaped(key), value.len())?;
                 time_to_live(f, *ttl_ms)?;

@@ -11,7 +11,7 @@
 //! | 7 | [`crate::system::SystemWrite::CreateIdentity`] and [`crate::system::SystemWrite::RevokeIdentity`] |
 //! | 8 | members without a vote, and [`crate::system::SystemWrite::GiveVote`] |
 //! | 9 | [`crate::system::SystemWrite::Move`], and leaders that know which members have lost their state |
-//! | 10 | [`crate::operation::Write::RenameBucket`] |
+//! | 10 | [`crate::operation::Write::RenameBucket`] and [`crate::operation::Write::SkipVersions`] |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not

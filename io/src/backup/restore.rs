@@ -13,11 +13,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::Error;
-use drey_core::archive::{ArchiveError, Reader, Record, restoring_batches, unfinished_names};
+use drey_core::archive::{
+    ArchiveError, Reader, Record, is_unfinished, last_possible_version, restoring_batches, unfinished_names,
+};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::wire::format::FORMAT_WITH_RENAMES;
+use drey_core::{Error, Version};
 use futures_lite::future::block_on;
 
 use super::snapshots::SpaceGuard;
@@ -93,7 +95,8 @@ impl NodeHandle {
     /// after the other appears. If one is replaced, it stays until then, so the cluster needs space
     /// for both.
     ///
-    /// All keys get new versions. The time since the backup counts for keys that expire.
+    /// All keys get higher versions than the archived cluster can have used. The time since the backup
+    /// counts for keys that expire.
     ///
     /// # Errors
     /// [`Error::DataLoss`] for a damaged archive, [`Error::BucketExists`], [`Error::NotFound`] if
@@ -139,7 +142,7 @@ pub(super) fn restore(node: &NodeHandle, archive: &mut File, options: &RestoreOp
         check_format(node).await?;
         check_buckets(node, &targets, options.replace).await?;
         let mut restoration =
-            Restoration { node, targets: &targets, unfinished: BTreeMap::new(), finished: Vec::new() };
+            Restoration { node, targets: &targets, unfinished: BTreeMap::new(), finished: Vec::new(), uncertain: None };
         match restoration.run(archive, options.replace).await {
             Ok(restored) => Ok(restored),
             Err(error) => Err(restoration.undo(error).await),
@@ -151,6 +154,8 @@ pub(super) fn restore(node: &NodeHandle, archive: &mut File, options: &RestoreOp
 struct Target {
     name: BucketName,
     options: BucketOptions,
+    /// The highest version that the archived bucket can have reached since.
+    last_version: Version,
 }
 
 /// The buckets to restore, by their names in the archive.
@@ -161,20 +166,28 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
     let mut found = Targets::new();
     let mut current = None;
     let mut reader = open(archive)?;
+    let elapsed_ms = runtime::now().wall_ms.saturating_sub(reader.source().written_ms);
     while let Some(record) = reader.next().map_err(unreadable)? {
         match record {
             Record::Bucket(bucket) => current = Some(bucket),
-            Record::Entries { .. } => {}
+            // The files of `drey recover` only know the versions of keys.
+            Record::Entries { entries, .. } => {
+                if let Some(bucket) = &mut current {
+                    bucket.version = entries.iter().map(|entry| entry.version).fold(bucket.version, Version::max);
+                }
+            }
             Record::EndOfBucket(count) => {
                 let Some(bucket) = current.take() else { continue };
                 // A bucket can slightly exceed its maximum size.
                 let max_bytes = bucket.max_bytes.map(|max_bytes| max_bytes.max(count.bytes));
                 let options = BucketOptions { default_ttl_ms: bucket.default_ttl_ms, max_bytes, if_not_exists: false };
-                found.insert(bucket.name.clone(), Target { name: bucket.name, options });
+                let last_version = last_possible_version(bucket.version, elapsed_ms);
+                found.insert(bucket.name.clone(), Target { name: bucket.name, options, last_version });
             }
         }
     }
     if chosen.is_empty() {
+        found.retain(|name, _| !is_unfinished(name));
         return Ok(found);
     }
     let mut targets = Targets::new();
@@ -183,14 +196,14 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
         if from.is_empty() || to.is_empty() {
             return Err(Error::invalid("the name of a bucket is empty"));
         }
-        let (from, to) = (BucketName::new(from.clone())?, BucketName::new(to.clone())?);
-        let Some(Target { options, .. }) = found.get(&from) else {
+        let (from, to) = (BucketName::new(from.clone())?, buckets::unreserved(BucketName::new(to.clone())?)?);
+        let Some(archived) = found.get(&from) else {
             let found: Vec<&str> = found.keys().map(BucketName::as_str).collect();
             let (from, found) = (from.as_str(), found.join(", "));
             return Err(Error::NotFound(format!("the archive has no bucket {from:?}: its buckets are {found}")));
         };
         let is_taken = targets.values().any(|other| other.name == to);
-        if is_taken || targets.insert(from, Target { name: to, options: *options }).is_some() {
+        if is_taken || targets.insert(from, Target { name: to, ..*archived }).is_some() {
             return Err(Error::invalid("a bucket is named twice"));
         }
     }
@@ -246,11 +259,15 @@ struct Restoration<'a> {
     unfinished: BTreeMap<BucketName, BucketInfo>,
     /// The buckets that have their final names.
     finished: Vec<&'a BucketName>,
+    /// The bucket that may have got its final name, though no reply says so.
+    uncertain: Option<&'a BucketName>,
 }
 
 impl<'a> Restoration<'a> {
     async fn run(&mut self, archive: &mut File, replace: bool) -> Result<Restored, Error> {
         for (archived, target) in self.targets {
+            let skip = || buckets::skip_versions(self.node, target.name.clone(), target.last_version);
+            repeat(START_PATIENCE, is_temporary, skip).await?;
             let bucket = self.create(target).await?;
             self.unfinished.insert(archived.clone(), bucket);
         }
@@ -268,7 +285,7 @@ impl<'a> Restoration<'a> {
             false => target.options,
         };
         for name in unfinished_names(&target.name, self.node.groups()) {
-            let create = || self.node.create_bucket_with(name.as_bytes().clone(), options);
+            let create = || buckets::create_any(self.node, name.clone(), None, options);
             match repeat(START_PATIENCE, is_not_applied, create).await {
                 Ok((bucket, _)) => return Ok(bucket),
                 // Another restore uses it, or has left it behind.
@@ -309,7 +326,8 @@ impl<'a> Restoration<'a> {
         let Some(bucket) = self.unfinished.get(archived) else { return Ok(()) };
         let (unfinished, version) = (&bucket.name, bucket.created_version);
         let rename = || buckets::rename(self.node, unfinished.clone(), name.clone(), version, replace);
-        repeat(PATIENCE, is_temporary, rename).await?;
+        let renamed = repeat(PATIENCE, is_temporary, rename).await;
+        renamed.inspect_err(|error| self.uncertain = is_temporary(error).then_some(name))?;
         self.unfinished.remove(archived);
         self.finished.push(name);
         Ok(())
@@ -320,17 +338,19 @@ impl<'a> Restoration<'a> {
         let mut left = Vec::new();
         for (archived, BucketInfo { name, created_version, .. }) in &self.unfinished {
             let drop = || buckets::drop(self.node, name.as_bytes().clone(), None, Some(*created_version));
-            match repeat(START_PATIENCE, is_temporary, drop).await {
-                Ok(true) => {}
-                // It got its final name, though the reply was lost.
-                Ok(false) => self.finished.extend(self.targets.get(archived).map(|target| &target.name)),
-                Err(_) => left.push(name),
+            // After one failure, the others would most likely take as long.
+            let existed = if left.is_empty() { repeat(START_PATIENCE, is_temporary, drop).await.ok() } else { None };
+            match existed {
+                Some(true) if self.uncertain == Some(&self.targets[archived].name) => self.uncertain = None,
+                Some(_) => {}
+                None => left.push(name),
             }
         }
         let list = |names: &[&BucketName]| names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+        let except = self.uncertain.map(|name| format!(", except perhaps {name}")).unwrap_or_default();
         let mut why = match self.finished.as_slice() {
-            [] => "no bucket has changed".to_owned(),
-            finished => format!("these buckets were restored before, and no other has changed: {}", list(finished)),
+            [] => format!("no bucket has changed{except}"),
+            finished => format!("these buckets were restored before: {}; no other has changed{except}", list(finished)),
         };
         if !left.is_empty() {
             why.push_str(&format!(

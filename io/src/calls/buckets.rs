@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use bytes::Bytes;
+use drey_core::archive::is_unfinished;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, Command, Operation, ReadMode, ReadOp, Reply, Write, WriteId};
 use drey_core::placement::group_of;
@@ -38,6 +39,14 @@ fn given_name(name: Bytes) -> Result<BucketName, Error> {
     BucketName::new(name)
 }
 
+/// Refuses the temporary names of restores, because backups leave such buckets out.
+pub(crate) fn unreserved(name: BucketName) -> Result<BucketName, Error> {
+    if is_unfinished(&name) {
+        return Err(Error::invalid(format!("names like {:?} are reserved for unfinished restores", name.as_str())));
+    }
+    Ok(name)
+}
+
 /// Creates a bucket. Returns it, and whether it is new.
 pub async fn create<A: Ask>(
     node: &A,
@@ -45,10 +54,20 @@ pub async fn create<A: Ask>(
     id: Option<WriteId>,
     options: BucketOptions,
 ) -> Result<(BucketInfo, bool), Error> {
+    create_any(node, unreserved(given_name(name)?)?, id, options).await
+}
+
+/// Like [`create`], but also with a reserved name.
+pub(crate) async fn create_any<A: Ask>(
+    node: &A,
+    bucket: BucketName,
+    id: Option<WriteId>,
+    options: BucketOptions,
+) -> Result<(BucketInfo, bool), Error> {
     let BucketOptions { default_ttl_ms, max_bytes, if_not_exists } = options;
     let created_ms = runtime::now().wall_ms;
     let write = Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms };
-    match node.ask(Operation::Write(Command { bucket: given_name(name)?, id, write })).await? {
+    match node.ask(Operation::Write(Command { bucket, id, write })).await? {
         Reply::Created { bucket, created } => Ok((bucket, created)),
         other => Err(unexpected(&other)),
     }
@@ -82,6 +101,11 @@ pub async fn rename<A: Ask>(
         Reply::Created { bucket, .. } => Ok(bucket),
         other => Err(unexpected(&other)),
     }
+}
+
+/// Lets all later writes to a bucket have higher versions than `last`. Can be repeated.
+pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Version) -> Result<(), Error> {
+    node.ask(Operation::Write(Command { bucket, id: None, write: Write::SkipVersions { last } })).await.map(|_| ())
 }
 
 /// Describes one bucket.

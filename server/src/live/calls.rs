@@ -98,6 +98,7 @@ fn subject(operation: &Operation) -> (Option<&BucketName>, Option<&Bytes>) {
                 Write::CreateBucket { .. }
                 | Write::DropBucket { .. }
                 | Write::RenameBucket { .. }
+                | Write::SkipVersions { .. }
                 | Write::OpenSession => None,
             };
             (Some(&command.bucket), key)

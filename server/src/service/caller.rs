@@ -347,7 +347,10 @@ fn required_permission(operation: &Operation) -> Option<(Permission, &str)> {
     match operation {
         Operation::Write(command) => {
             let permission = match &command.write {
-                Write::CreateBucket { .. } | Write::DropBucket { .. } | Write::RenameBucket { .. } => Permission::Admin,
+                Write::CreateBucket { .. }
+                | Write::DropBucket { .. }
+                | Write::RenameBucket { .. }
+                | Write::SkipVersions { .. } => Permission::Admin,
                 // `Call::administration` has checked the permission before.
                 Write::System(_) => return None,
                 _ => Permission::Write,

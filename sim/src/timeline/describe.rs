@@ -73,6 +73,7 @@ pub fn command(command: &Command) -> String {
     match &command.write {
         Write::CreateBucket { .. } => format!("create bucket {}", command.bucket),
         Write::DropBucket { .. } => format!("drop bucket {}", command.bucket),
+        Write::SkipVersions { last } => format!("skip versions up to v{last}"),
         Write::RenameBucket { to, .. } => format!("rename bucket {} to {to}", command.bucket),
         Write::Put { key, value, ttl_ms, condition: only_if, .. } => {
             format!("put {}={}{}{}", name(key), word(value), time_to_live(ttl_ms), condition(only_if))

@@ -4,12 +4,14 @@
 //! one that they restored before.
 //!
 //! An archive shows the bucket at one moment: all its keys have the same number. A restored bucket
-//! has exactly these keys, and they expire when the archived ones would have.
+//! has exactly these keys, with higher versions, and they expire when the archived ones would have.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drey_core::archive::{ArchivedBucket, Reader, Record, Source, Writer, restoring_batches, unfinished_names};
+use drey_core::archive::{
+    ArchivedBucket, Reader, Record, Source, Writer, last_possible_version, restoring_batches, unfinished_names,
+};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
@@ -57,6 +59,7 @@ struct Backup {
 enum Step {
     #[default]
     Read,
+    SkipVersions(Archive),
     Create(Archive),
     /// The remaining batches in reverse order.
     Write(Archive, Vec<Vec<BatchOp>>),
@@ -66,6 +69,8 @@ enum Step {
 
 struct Archive {
     bytes: Vec<u8>,
+    /// The highest version of its keys.
+    version: Version,
     read_ms: u64,
     /// How long the keys were in transit from the old bucket and to the new one. Their TTLs may not
     /// have counted meanwhile.
@@ -136,6 +141,7 @@ impl Backups {
         let bytes = [blocks.concat(), writer.end().to_vec()].concat();
         Ok(Archive {
             bytes,
+            version: entries.iter().map(|entry| entry.version).max().unwrap_or_default(),
             read_ms: context.ms,
             on_its_way_ms: context.ms - called_ms,
             restored_ms: 0,
@@ -156,6 +162,9 @@ impl Backups {
             let Some(before) = archived.get(&entry.key).filter(|before| before.value == entry.value) else {
                 return differs(format!("{entry:?} is not in the archive"));
             };
+            if entry.version <= before.version {
+                return differs(format!("{entry:?} has no higher version than {before:?}"));
+            }
             let expires_ms = |entry: &Entry, at_ms: u64| entry.ttl_ms.map(|ttl_ms| at_ms + ttl_ms);
             let latest_ms = expires_ms(before, archive.read_ms + archive.on_its_way_ms + LATE_AFTER_FAULTS_MS_MAX);
             if self.is_timed && expires_ms(entry, now_ms) > latest_ms {
@@ -174,7 +183,7 @@ impl Workload for Backups {
         let Some(client) = client.checked_sub(1) else { return self.write() };
         let now_ms = context.ms;
         let backup = &mut self.readers[client];
-        if let Step::Create(archive) = &backup.step
+        if let Step::SkipVersions(archive) = &backup.step
             && now_ms < archive.read_ms + KEPT_MS
         {
             return None;
@@ -183,6 +192,10 @@ impl Workload for Backups {
         let unfinished = self.unfinished(client);
         Some(match &self.readers[client].step {
             Step::Read => self.read(self.source.clone()),
+            Step::SkipVersions(archive) => {
+                let last = last_possible_version(archive.version, now_ms - archive.read_ms);
+                write_to(&unfinished, Write::SkipVersions { last })
+            }
             Step::Create(_) => write_to(&unfinished, create()),
             Step::Write(_, batches) => write_to(&unfinished, Write::Batch { ops: batches.last()?.clone() }),
             Step::Rename(archive) => {
@@ -217,8 +230,9 @@ impl Workload for Backups {
             (step, Answer::Refused | Answer::Unknown) => step,
             (Step::Read, Answer::Reply(Reply::Page(page))) if page.entries.is_empty() => Step::Read,
             (Step::Read, Answer::Reply(Reply::Page(page))) => {
-                Step::Create(self.archive(&page.entries, context, called_ms)?)
+                Step::SkipVersions(self.archive(&page.entries, context, called_ms)?)
             }
+            (Step::SkipVersions(archive), Answer::Reply(Reply::Done)) => Step::Create(archive),
             (Step::Create(mut archive), Answer::Reply(Reply::Created { bucket, .. })) => {
                 (archive.restored_ms, archive.created_version) = (context.ms, bucket.created_version);
                 let batches = restoring_batches(read(&archive)?, context.ms - archive.read_ms, false);

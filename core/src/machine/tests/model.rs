@@ -150,6 +150,10 @@ impl Model {
                 Ok(Reply::Dropped { existed })
             }
             Write::RenameBucket { to, created_version, replace } => self.rename(name, to, *created_version, *replace),
+            Write::SkipVersions { last } => {
+                self.version = self.version.max(last.0);
+                Ok(Reply::Done)
+            }
             Write::OpenSession => {
                 self.version += 1;
                 let session = ModelSession { first_unacked: 1, replies: BTreeMap::new() };
@@ -180,7 +184,8 @@ impl Model {
         {
             return Ok(Reply::Created { bucket: renamed.info.clone(), created: false });
         }
-        let is_renamed = |bucket: &&ModelBucket| bucket.info.created_version == created_version;
+        let is_renamed =
+            |bucket: &&ModelBucket| [bucket.info.created_version.0, bucket.data_version] == [created_version.0; 2];
         if self.buckets.get(name).filter(is_renamed).is_none() {
             return Err(Error::BucketNotFound(name.to_string()));
         }
@@ -310,6 +315,7 @@ impl ModelBucket {
             Write::CreateBucket { .. }
             | Write::DropBucket { .. }
             | Write::RenameBucket { .. }
+            | Write::SkipVersions { .. }
             | Write::OpenSession
             | Write::System(_) => {
                 unreachable!("not about data")

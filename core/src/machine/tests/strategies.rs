@@ -70,6 +70,7 @@ pub(super) fn any_command() -> impl Strategy<Value = Command> {
                 }
             ),
             any::<Option<u64>>().prop_map(|version| Write::DropBucket { created_version: version.map(Version) }),
+            any::<u64>().prop_map(|last| Write::SkipVersions { last: Version(last) }),
             (bucket_name(), any::<u64>(), any::<bool>()).prop_map(|(to, version, replace)| Write::RenameBucket {
                 to,
                 created_version: Version(version),
@@ -266,6 +267,7 @@ pub(super) fn dependent_command() -> impl Strategy<Value = Command> {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms: 7 }
         }),
         2 => option::of(0u64..12).prop_map(|version| Write::DropBucket { created_version: version.map(Version) }),
+        1 => (0u64..12).prop_map(|last| Write::SkipVersions { last: Version(last) }),
         3 => (few_names(), 0u64..12, any::<bool>()).prop_map(|(to, version, replace)| Write::RenameBucket {
             to,
             created_version: Version(version),

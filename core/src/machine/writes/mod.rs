@@ -34,6 +34,7 @@ mod members;
 mod put;
 mod rename_bucket;
 mod session;
+mod skip_versions;
 mod txn;
 
 use bytes::{BufMut, Bytes};
@@ -64,6 +65,7 @@ const TXN: u8 = 6;
 const EXPIRE: u8 = 7;
 const DELETE_RANGE: u8 = 8;
 const RENAME_BUCKET: u8 = 9;
+const SKIP_VERSIONS: u8 = 10;
 const SYSTEM: u8 = 16;
 
 // `machine::reply` uses the numbers from 8 to 12, and 255.
@@ -129,6 +131,10 @@ impl Command {
                 rename_bucket::encode(to, *created_version, *replace, out);
                 RENAME_BUCKET
             }
+            Write::SkipVersions { last } => {
+                skip_versions::encode(*last, out);
+                SKIP_VERSIONS
+            }
             Write::Put { key, value, ttl_ms, condition, return_previous } => {
                 put::encode(key, value, *ttl_ms, condition.as_ref(), *return_previous, out);
                 PUT
@@ -175,6 +181,7 @@ impl Command {
             CREATE_BUCKET => bucket::decode_create(&mut input, flags),
             DROP_BUCKET => bucket::decode_drop(&mut input, flags),
             RENAME_BUCKET => rename_bucket::decode(&mut input, flags),
+            SKIP_VERSIONS => skip_versions::decode(&mut input),
             PUT => put::decode(&mut input, flags),
             DELETE => delete::decode(&mut input, flags),
             EXPIRE => expire::decode(&mut input, flags),
@@ -206,6 +213,7 @@ impl Command {
             }
             Write::DropBucket { .. } => Ok(()),
             Write::RenameBucket { to, .. } => rename_bucket::validate(&self.bucket, to),
+            Write::SkipVersions { last } => skip_versions::validate(*last),
             Write::Put { value, ttl_ms, condition, .. } => put::validate(value, *ttl_ms, condition.as_ref()),
             Write::Delete { condition, .. } => condition::validate(condition.as_ref()),
             Write::Expire { ttl_ms, condition, .. } => expire::validate(*ttl_ms, condition.as_ref()),
@@ -230,7 +238,7 @@ impl Command {
                 FORMAT_WITH_IDENTITIES
             }
             Write::System(SystemWrite::Move { .. }) => FORMAT_WITH_MOVES,
-            Write::RenameBucket { .. } => FORMAT_WITH_RENAMES,
+            Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
             Write::System(SystemWrite::GiveVote { .. } | SystemWrite::Join { never_votes: true, .. }) => {
                 FORMAT_WITH_READ_REPLICAS
             }
@@ -273,6 +281,7 @@ fn flags_of(kind: u8) -> Result<u8, DecodeError> {
         CREATE_BUCKET => bucket::CREATE_FLAGS,
         DROP_BUCKET => bucket::DROP_FLAGS,
         RENAME_BUCKET => rename_bucket::FLAGS,
+        SKIP_VERSIONS => 0,
         PUT => put::FLAGS,
         DELETE => delete::FLAGS,
         EXPIRE => expire::FLAGS,
@@ -312,6 +321,7 @@ impl Applier<'_> {
             Write::RenameBucket { to, created_version, replace } => {
                 self.rename_bucket(name, to, *created_version, *replace)
             }
+            Write::SkipVersions { last } => self.skip_versions(*last),
             Write::Put { key, value, ttl_ms, condition, return_previous } => {
                 self.put(name, (key, value, *ttl_ms), condition.as_ref(), *return_previous)
             }

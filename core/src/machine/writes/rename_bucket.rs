@@ -59,7 +59,8 @@ impl Applier<'_> {
             return Ok(Reply::Created { bucket: renamed.describe(to, group), created: false });
         }
         let mut bucket = *self.machine.bucket(name)?;
-        if bucket.created_version != created_version {
+        // A bucket that was emptied since lacks keys that the caller has written.
+        if bucket.created_version != created_version || bucket.data_version() != created_version {
             return Err(Error::BucketNotFound(name.to_string()).into());
         }
         let is_default = *to == BucketName::DEFAULT;

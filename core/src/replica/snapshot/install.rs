@@ -9,6 +9,7 @@
 use crate::log::{HardState, Record};
 use crate::machine::entry::EntryCommands;
 use crate::mutation::{Mutation, is_on};
+use crate::operation::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
 use crate::replica::recover::raft_config;
@@ -71,7 +72,7 @@ impl Replica {
         let handed = self.handed_to_store();
         // The log may have been truncated since the difference was found.
         let common = self.raft.last_common().filter(|common| *common >= self.raft.truncated().0);
-        let writes = common.map(|common| self.writes_between(common, handed));
+        let writes = common.and_then(|common| self.writes_between(common, handed));
         let behind = self.raft.entries(LogIndex(handed.0 + 1), self.raft.last_index());
         let tail = behind.into_iter().map(|entry| Committed {
             index: entry.index,
@@ -88,11 +89,18 @@ impl Replica {
     }
 
     /// The maximum number of writes in the entries after `after`, up to `last`. The keys that
-    /// expire with an entry count as one write.
-    fn writes_between(&self, after: LogIndex, last: LogIndex) -> u64 {
+    /// expire with an entry count as one write. None: an entry skips versions, so the number does
+    /// not tell which versions the writes have.
+    fn writes_between(&self, after: LogIndex, last: LogIndex) -> Option<u64> {
         let entries = self.raft.entries(LogIndex(after.0 + 1), last);
-        let writes = |commands: EntryCommands| 1 + commands.size_hint().0 as u64;
-        entries.into_iter().map(|entry| EntryCommands::new(entry.data).map_or(1, writes)).sum()
+        let mut writes = entries.len() as u64;
+        for command in entries.into_iter().filter_map(|entry| EntryCommands::new(entry.data).ok()).flatten() {
+            if command.is_ok_and(|command| matches!(command.write, Write::SkipVersions { .. })) {
+                return None;
+            }
+            writes += 1;
+        }
+        Some(writes)
     }
 
     /// The store has kept a copy of a part of the data. `sum` covers all parts so far.
