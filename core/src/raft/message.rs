@@ -136,6 +136,11 @@ impl Message {
         self.0.get_msg_type() == MessageType::MsgTimeoutNow
     }
 
+    /// Whether its sender asks for pre-votes for a term after this one.
+    pub(crate) fn is_pre_vote_after(&self, term: Term) -> bool {
+        self.0.get_msg_type() == MessageType::MsgRequestPreVote && self.0.term > term.0
+    }
+
     /// Whether it announces a snapshot.
     pub(crate) fn is_snapshot(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgSnapshot

@@ -8,6 +8,7 @@
 //! - `election_timeout` makes the timeouts deterministic.
 //! - `terms`, `lost_entries` and `divergence` keep a group safe after a disk was rolled back.
 //! - `outdated` refuses candidates that do not know the current configuration.
+//! - `shortcuts` saves messages of reads and commits.
 
 mod configuration;
 mod configuration_change;
@@ -26,6 +27,7 @@ mod message;
 mod node;
 mod outdated;
 mod ready;
+mod shortcuts;
 mod terms;
 
 pub use configuration::{Configuration, describe_change};

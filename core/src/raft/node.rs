@@ -258,8 +258,9 @@ impl RaftNode {
         }
         self.reset_rolled_back_follower(&message.0);
         let (is_append, term, commit) = (message.is_append(), message.0.term, message.0.commit);
-        // An error means that Raft ignores the message.
-        let _ = self.raw.step(message.0);
+        if !self.answer_read_index(&mut message.0) {
+            self.step_without_repeated_ack(message.0);
+        }
         if is_append {
             self.compare_with_committed(term, commit);
         }

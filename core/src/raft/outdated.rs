@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_index_that_covers_a_change_is_written_before_the_answer() {
+    fn a_commit_index_that_covers_a_change_is_written_before_any_answer() {
         let append = |commit| {
             let mut message = Message { from: 1, to: 2, term: 3, index: 5, log_term: 3, commit, ..Message::default() };
             message.set_msg_type(MessageType::MsgAppend);
@@ -194,7 +194,7 @@ mod tests {
             let mut voter = member(2, 3);
             voter.step(NodeId(1), append(commit)).unwrap();
             let ready = voter.ready().unwrap();
-            assert!(!ready.messages_after_sync.is_empty());
+            assert!(ready.messages.is_empty(), "nothing leaves before the sync");
             ready.hard_state_behind.map(|hard_state| hard_state.commit)
         };
         assert_eq!(written(4), Some(LogIndex(4)));

@@ -1,4 +1,5 @@
-//! Elects a new leader quickly when the process of the old one is known to be gone.
+//! Elects a new leader quickly when the old one is known to be gone: its process has ended, or it
+//! has lost its majority and asks for pre-votes itself.
 //!
 //! The members campaign one after the other, so that votes are not split. Each group has another
 //! order, so that the groups of a lost leader go to different members. Pre-votes keep a member with
@@ -53,7 +54,7 @@ impl LeaderLoss {
 }
 
 impl Replica {
-    /// The process of a peer is gone. If it was the leader, or may have been about to win an
+    /// A peer is gone, or no longer leads. If it was the leader, or may have been about to win an
     /// election, the other members elect a new leader soon.
     pub fn peer_gone(&mut self, peer: NodeId, now_ms: u64) {
         if self.raft.leader().is_none_or(|leader| leader == peer) {

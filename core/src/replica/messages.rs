@@ -40,6 +40,9 @@ impl Replica {
     }
 
     fn step_raft(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
+        if self.raft.leader() == Some(from) && message.is_pre_vote_after(self.raft.term()) {
+            self.peer_gone(from, turn.now.mono_ms);
+        }
         if let Err(refused) = self.raft.step(from, message) {
             let event = match refused {
                 Refused::Malformed(why) => Event::MessageRejected(from, self.group, why),

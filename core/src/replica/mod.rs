@@ -100,8 +100,14 @@ pub(crate) struct Replica {
 impl Replica {
     /// Lets a tick of Raft pass.
     pub fn tick(&mut self, timing: &Timing) {
+        let was_leader = self.raft.is_leader();
         self.raft.tick();
         self.update_reachability(timing);
+        if was_leader && !self.raft.is_leader() {
+            // It has lost its majority. Its requests for pre-votes tell the members that still hear
+            // it. They would otherwise wait for another election timeout.
+            self.raft.campaign();
+        }
     }
 
     /// Ends a turn: proposes the writes of the turn, asks for read indexes, and then does what Raft

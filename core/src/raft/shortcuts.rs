@@ -1,0 +1,51 @@
+//! Two cases in which a group needs fewer messages than raft-rs sends. Each message wakes a thread
+//! of another node, which costs more than the read or write that it is for.
+
+use raft::eraftpb::{Message, MessageType};
+
+use super::node::RaftNode;
+use crate::mutation::{Mutation, is_on};
+use crate::types::NodeId;
+
+impl RaftNode {
+    /// Answers a follower's request for a read index at once, if the follower and this leader are a
+    /// majority. Returns whether it did.
+    ///
+    /// A round of heartbeats would show that a majority had no later term when the read began. The
+    /// answer shows the same: it has this leader's term, and a follower with a later one drops it.
+    pub(super) fn answer_read_index(&mut self, request: &mut Message) -> bool {
+        let raft = &self.raw.raft;
+        if request.get_msg_type() != MessageType::MsgReadIndex || !self.is_leader() || !raft.commit_to_current_term() {
+            return false;
+        }
+        if !self.is_quorum(&[NodeId(raft.id), NodeId(request.from)]) && !is_on(Mutation::AnyReaderIsAMajority) {
+            return false;
+        }
+        let mut answer = Message {
+            to: request.from,
+            from: raft.id,
+            term: raft.term,
+            index: raft.raft_log.committed,
+            entries: request.take_entries(),
+            ..Message::default()
+        };
+        answer.set_msg_type(MessageType::MsgReadIndexResp);
+        self.raw.raft.msgs.push(answer);
+        true
+    }
+
+    /// Passes a message to raft-rs, but does not acknowledge an append that only raises the commit
+    /// index.
+    ///
+    /// This member has acknowledged its entries before. If that was lost, the leader repeats the
+    /// append after the next heartbeat. It then raises nothing, and gets its answer.
+    pub(super) fn step_without_repeated_ack(&mut self, message: Message) {
+        let is_empty_append = message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
+        let committed = self.committed();
+        // An error means that Raft ignores the message.
+        let _ = self.raw.step(message);
+        if is_empty_append && self.committed() > committed {
+            self.raw.raft.msgs.pop_if(|ack| ack.get_msg_type() == MessageType::MsgAppendResponse && !ack.reject);
+        }
+    }
+}
