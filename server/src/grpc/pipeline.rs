@@ -26,6 +26,7 @@ use super::message::frame;
 use super::refusal::Refusal;
 use super::requests::Requests;
 use super::timeout;
+use crate::service::budgets::budget::Permit;
 use crate::service::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::service::budgets::in_transit::CallGuard;
 use crate::service::{Backend, Call, Outgoing, TIMEOUT_MAX_MS};
@@ -36,6 +37,7 @@ type Finished = Result<Outgoing, Refusal>;
 
 /// `Kv.Pipeline`.
 pub(super) fn pipeline<B: Backend>(call: &Call<B>, body: Incoming) -> Result<Messages, Refusal> {
+    let permit = call.client().begin_watch()?;
     let (sender, finished) = unbounded_channel();
     let stream = call.new_part(TIMEOUT_MAX_MS);
     runtime::spawn(async move {
@@ -49,7 +51,13 @@ pub(super) fn pipeline<B: Backend>(call: &Call<B>, body: Incoming) -> Result<Mes
             let _ = sender.send(Err(refusal));
         }
     });
-    Ok(Box::pin(Replies { call: Box::new(call.new_part(0)), finished, left_over: None, refusal: None }))
+    Ok(Box::pin(Replies {
+        call: Box::new(call.new_part(0)),
+        finished,
+        left_over: None,
+        refusal: None,
+        _permit: permit,
+    }))
 }
 
 /// Starts each call as it arrives, as long as the client reads the replies.
@@ -115,6 +123,8 @@ struct Replies<B> {
     left_over: Option<Outgoing>,
     /// The error that follows the last reply.
     refusal: Option<Refusal>,
+    /// Counts the pipeline among the endless calls of its client.
+    _permit: Permit,
 }
 
 impl<B: Backend> Replies<B> {
