@@ -249,7 +249,16 @@ impl Plan {
         plan.draw_density();
         plan.draw_single_founder();
         plan.draw_read_replicas();
+        plan.let_snapshots_finish();
         plan
+    }
+
+    /// Comparisons write to the log even in a calm cluster. If no entries were kept for others, the
+    /// log would overtake every snapshot that is sent in the smallest chunks.
+    fn let_snapshots_finish(&mut self) {
+        if self.scrub.interval_ms > 0 && self.transfer.chunk_bytes <= 2 << 10 {
+            self.log.catch_up_bytes_max = self.log.catch_up_bytes_max.max(64 << 10);
+        }
     }
 
     /// In some seeds with membership changes, some members never get a vote. The others can be too

@@ -89,6 +89,8 @@ pub(super) fn leader_lost_in_promotion(world: &mut World, plan: &Plan) -> Result
 /// The link between the leader and a new member breaks after the member has caught up, and before
 /// it is promoted. There are no writes that would show the leader that the member is back.
 pub(super) fn learner_link_breaks(world: &mut World, plan: &Plan) -> Result<(), Violation> {
+    // A new leader would write, too.
+    world.stop_disturbances();
     let groups: Vec<GroupId> = all_groups(plan.groups).collect();
     let Some((group, leader)) = join(world, plan, &groups) else { return Ok(()) };
     let until_ms = world.now_ms() + LEARNS_MS_MAX;

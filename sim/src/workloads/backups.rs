@@ -4,7 +4,8 @@
 //! one that they restored before.
 //!
 //! An archive shows the bucket at one moment: all its keys have the same number. A restored bucket
-//! has exactly these keys, with higher versions, and they expire when the archived ones would have.
+//! has exactly these keys, with higher versions, and they expire when the archived ones would
+//! have.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,8 @@ const TIMED_EVERY: usize = 3;
 const TTL_MS: u64 = 120_000;
 /// How long an archive is kept before it is restored: longer than an expiry may be late.
 const KEPT_MS: u64 = LATE_AFTER_FAULTS_MS_MAX + 5_000;
+/// How many writes a busy cluster could have made in that time.
+const WRITES_SINCE: u64 = 100 * KEPT_MS;
 /// How often a client restores an archive.
 const RESTORES: usize = 3;
 /// The writer writes in one of this many turns, on average.
@@ -162,8 +165,8 @@ impl Backups {
             let Some(before) = archived.get(&entry.key).filter(|before| before.value == entry.value) else {
                 return differs(format!("{entry:?} is not in the archive"));
             };
-            if entry.version <= before.version {
-                return differs(format!("{entry:?} has no higher version than {before:?}"));
+            if entry.version.0 <= before.version.0 + WRITES_SINCE {
+                return differs(format!("{entry:?} has a version that may have followed {before:?}"));
             }
             let expires_ms = |entry: &Entry, at_ms: u64| entry.ttl_ms.map(|ttl_ms| at_ms + ttl_ms);
             let latest_ms = expires_ms(before, archive.read_ms + archive.on_its_way_ms + LATE_AFTER_FAULTS_MS_MAX);
