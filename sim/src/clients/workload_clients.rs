@@ -55,7 +55,8 @@ impl Clients {
             }
             _ => None,
         };
-        let place = Place { host, node: NodeId(0), same_process: true, disturbed: 0 };
+        let disturbed = shared.exchange.disturbed(host);
+        let place = Place { host, node: NodeId(0), same_process: true, disturbed, disturbed_before: disturbed };
         let task = Task::Script(follower, place, shared.exchange.process(host));
         let id = self.send(client, operation, deadline_in_ms, None, Some(task), shared);
         if let State::Waiting { repeatable: waiting, .. } = &mut self.states[client] {

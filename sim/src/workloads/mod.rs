@@ -95,6 +95,8 @@ pub struct Place {
     pub same_process: bool,
     /// How often the host's process was started or has lost a link to a peer.
     pub disturbed: u64,
+    /// The same count when the request was sent.
+    pub disturbed_before: u64,
 }
 
 /// A workload.

@@ -70,6 +70,8 @@ struct Scanned {
     host: usize,
     /// The host's `disturbed` count when the first page arrived.
     disturbed: u64,
+    /// The same when the page was requested. The view may be lost while the page is in transit.
+    disturbed_before: u64,
     /// When the client asks for the next page, if it has made a long pause.
     resumes_ms: Option<u64>,
     view: Option<ViewId>,
@@ -225,6 +227,7 @@ impl Table {
         let mut scanned = before.unwrap_or_else(|| Scanned {
             host: place.host,
             disturbed: place.disturbed,
+            disturbed_before: place.disturbed_before,
             resumes_ms: None,
             view: None,
             version: page.version.0,
@@ -275,7 +278,7 @@ impl Scanned {
     /// Returns whether the view may be closed for this reason: its process may have ended or may be
     /// unreachable, the node's data was replaced, or the client has made a long pause.
     fn may_be_gone(&self, place: Place, why: &str) -> bool {
-        self.disturbed != place.disturbed || self.resumes_ms.is_some() || why.contains("replaced its data")
+        self.disturbed_before != place.disturbed || self.resumes_ms.is_some() || why.contains("replaced its data")
     }
 }
 
