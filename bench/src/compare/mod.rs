@@ -116,7 +116,8 @@ fn conditions(args: &CompareArgs, systems: &[System], place: &Place) -> String {
     };
     format!(
         "{environment} Values of {} B, {} \
-         keys ({}), one bucket, clients to {to}{pipeline}. Median of {} alternations, {} s each after {} s of warm-up; {} \
+         keys ({}), one bucket, clients to {to}{pipeline}. Median of {} alternations, \
+         {} s each after {} s of warm-up; {} \
          running at a time.\n",
         args.value_size,
         args.key_count,

@@ -50,7 +50,7 @@ impl Pipeline {
     }
 }
 
-/// Sends the calls that are ready in one piece, and passes on the responses, until either side ends.
+/// Sends all ready calls together, and passes on the responses, until either side ends.
 async fn serve(
     mut calls: mpsc::UnboundedReceiver<Call>,
     mut requests: SendStream<Bytes>,

@@ -15,7 +15,8 @@ impl RaftNode {
     /// answer shows the same: it has this leader's term, and a follower with a later one drops it.
     pub(super) fn answer_read_index(&mut self, request: &mut Message) -> bool {
         let raft = &self.raw.raft;
-        if request.get_msg_type() != MessageType::MsgReadIndex || !self.is_leader() || !raft.commit_to_current_term() {
+        let is_request = request.get_msg_type() == MessageType::MsgReadIndex;
+        if !is_request || !self.is_leader() || !raft.commit_to_current_term() {
             return false;
         }
         if !self.is_quorum(&[NodeId(raft.id), NodeId(request.from)]) && !is_on(Mutation::AnyReaderIsAMajority) {

@@ -95,8 +95,8 @@ impl NodeHandle {
     /// after the other appears. If one is replaced, it stays until then, so the cluster needs space
     /// for both.
     ///
-    /// All keys get higher versions than the archived cluster can have used. The time since the backup
-    /// counts for keys that expire.
+    /// All keys get higher versions than the archived cluster can have used. The time since the
+    /// backup counts for keys that expire.
     ///
     /// # Errors
     /// [`Error::DataLoss`] for a damaged archive, [`Error::BucketExists`], [`Error::NotFound`] if

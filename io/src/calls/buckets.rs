@@ -105,7 +105,8 @@ pub async fn rename<A: Ask>(
 
 /// Lets all later writes to a bucket have higher versions than `last`. Can be repeated.
 pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Version) -> Result<(), Error> {
-    node.ask(Operation::Write(Command { bucket, id: None, write: Write::SkipVersions { last } })).await.map(|_| ())
+    let command = Command { bucket, id: None, write: Write::SkipVersions { last } };
+    node.ask(Operation::Write(command)).await.map(|_| ())
 }
 
 /// Describes one bucket.

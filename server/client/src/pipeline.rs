@@ -1,8 +1,8 @@
 //! Sends small calls through `Kv.Pipeline`, one stream for each connection.
 //!
 //! The pipeline is only a faster way. While it is not open, or full, or if the node is too old for
-//! it, calls are made one by one. So errors of connections and tokens look the same with and without
-//! it.
+//! it, calls are made one by one. So errors of connections and tokens look the same with and
+//! without it.
 
 use crate::proto::kv_client::KvClient;
 use crate::proto::pipeline_request::Call as Asked;
@@ -93,7 +93,8 @@ impl Pipeline {
         if !std::mem::replace(&mut state.has_task, true) {
             tokio::spawn(run(Arc::downgrade(&self.0), kv.clone(), request.metadata().clone()));
         }
-        if state.waiting.len() >= CALLS_MAX || request.get_ref().encoded_len() + ENVELOPE_BYTES > PIPELINED_BYTES_MAX {
+        let bytes = request.get_ref().encoded_len() + ENVELOPE_BYTES;
+        if state.waiting.len() >= CALLS_MAX || bytes > PIPELINED_BYTES_MAX {
             return None;
         }
         state.last_tag += 1;

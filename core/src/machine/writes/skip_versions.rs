@@ -13,7 +13,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::operation::{Reply, Write};
 use crate::types::Version;
 
-/// Leaves more versions than any cluster will use below 2^62, from which snapshots are refused.
+/// Members refuse snapshots with versions from 2^62. This limit stays far below that.
 const SKIPPED_MAX: Version = Version(1 << 60);
 
 pub(super) fn encode(last: Version, out: &mut CommandWriter) {
