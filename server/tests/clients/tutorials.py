@@ -43,11 +43,10 @@ drey() {
   [[ " $* " =~ \\ --name\\ ([^ ]+) ]] && name=${BASH_REMATCH[1]}
   # Each machine on the page has a separate disk.
   [[ "$*" == *'--listen 10.'* && "$*" != *--data-dir* ]] && set -- "$@" --data-dir "disk-$name"
+  # An earlier node with this name may still be stopping, and holds its port until then.
+  [ ! -e "$nodes/$name" ] || tail --pid "$(pid_of "$name")" --sleep-interval 0.05 -f /dev/null
   command drey "$@" >"$log" 2>&1 </dev/null &
-  local started=$!
-  # An earlier node with this name may still be stopping.
-  [ ! -e "$nodes/$name" ] || tail --pid "$(pid_of "$name")" -f /dev/null
-  echo $started >"$nodes/$name"
+  echo $! >"$nodes/$name"
   disown
   until grep -q 'ready on' "$log"; do
     kill -0 "$(pid_of "$name")" 2>/dev/null || { cat "$log"; return 1; }
