@@ -134,6 +134,7 @@ mutations! {
     InboxCountsOn = 104, "requests still count against the limit after their turn";
     EndedTransferWaits = 105, "an ended snapshot transfer keeps its place in the queue";
     FailureBranchIsFree = 106, "a full bucket accepts the puts of a transaction whose conditions fail";
+    OldOfferStaysOpen = 108, "a snapshot that is too old for a healing follower is replaced, but its view stays open";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 
@@ -172,7 +173,8 @@ mod switch {
     fn reach(mutation: Mutation, site: &'static Location<'static>) {
         REACHED.with_borrow_mut(|reached| {
             let Some(sites) = reached.get_mut(usize::from(mutation.number())) else { return };
-            match sites.iter_mut().find(|reached| reached.site == site) {
+            // Comparing the names of files takes long.
+            match sites.iter_mut().find(|reached| std::ptr::eq(reached.site, site) || reached.site == site) {
                 Some(reached) => reached.times += 1,
                 None => sites.push(Reached { mutation, site, times: 1 }),
             }

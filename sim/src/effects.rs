@@ -280,13 +280,17 @@ impl Performer<'_> {
             Event::JoinTimedOut(member) => self.shared.member_timed_out(member),
             Event::FormatRaised(format) => self.shared.format_raised(self.host, format),
             Event::MessageRejected(..) => self.shared.coverage.refused_messages += 1,
+            Event::SnapshotStarted(group, peer, _) => drop(self.shared.offered.insert((group, peer))),
             Event::SnapshotInstalled(..) => self.shared.coverage.snapshots += 1,
             Event::LogDiskStalled => self.disk_stalled(),
             Event::LogTruncated(..) => self.shared.coverage.truncations += 1,
             Event::RolledBack(group, ..) => self.shared.found_rolled_back(group, self.node),
             Event::Diverged { group, .. } => self.shared.found_diverged(group, self.node),
             Event::DivergentDataKept(group, _) => self.shared.divergence.mark_replaced(group, self.node),
-            Event::FullResync(group) => self.shared.replicas_differ(group, &[self.node]),
+            Event::FullResync(group) => {
+                self.shared.healing.insert((group, self.node));
+                self.shared.replicas_differ(group, &[self.node]);
+            }
             Event::ReplicasDiffer { group, replicas, majority: true, .. } => {
                 self.shared.replicas_differ(group, &replicas)
             }
@@ -299,7 +303,6 @@ impl Performer<'_> {
             | Event::LogDiskRecovered(_)
             | Event::DiskSpaceChanged(..)
             | Event::BecameFollower(..)
-            | Event::SnapshotStarted(..)
             | Event::SnapshotResumed(..)
             | Event::SnapshotSent(..)
             | Event::ClockJumped { .. } => {}

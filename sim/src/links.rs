@@ -37,7 +37,7 @@ const SILENCE_MS_MAX: u64 = 900;
 const CONNECT_MS_MAX: u64 = 2_000;
 /// The time between two reports to the cluster that a member has moved.
 const REPORT_MOVE_EVERY_MS: u64 = 1_000;
-/// The approximate size of handshakes and frame headers in a datagram.
+/// The approximate size of the handshake and the frame headers of each shard in a datagram.
 const HEADERS_BYTES: usize = 256;
 /// The distance between the link numbers of two processes of a node.
 const LINKS_PER_START: u64 = 1 << 20;
@@ -322,7 +322,8 @@ impl Links {
             true => hello.cluster.0 ^= 1,
             false => hello.incarnation.0 ^= 1,
         }
-        let mut datagram = datagram_header(self.start, &self.own.address);
+        let mut datagram = Vec::new();
+        put_header(self.start, &self.own.address, &mut datagram);
         datagram.extend_from_slice(&hello.encode());
         frame::encode(link, 1, &[], &mut datagram);
         Some(datagram.into())
@@ -399,36 +400,33 @@ impl Links {
     pub fn flush(&mut self, now_ms: u64, mut send: impl FnMut(NodeId, usize, Bytes)) {
         for (&to, peer) in &mut self.peers {
             let waiting_bytes: usize = peer.out.iter().map(Outbox::waiting_bytes).sum();
-            let mut datagram = datagram_header(peer.start, &peer.dialed);
-            let empty_bytes = datagram.len();
-            datagram.reserve(HEADERS_BYTES + waiting_bytes);
-            for (shard, outbox) in peer.out.iter_mut().enumerate() {
-                if outbox.waiting_bytes() == 0 {
-                    continue;
-                }
-                let hello = Hello { to, shard: shard as u32, link: peer.link, ..self.own.clone() };
+            let is_hello_due = peer.sent_ms.is_none_or(|sent_ms| now_ms >= sent_ms + HELLO_EVERY_MS);
+            if waiting_bytes == 0 && !is_hello_due {
+                continue;
+            }
+            let mut datagram = Vec::with_capacity(HEADERS_BYTES * peer.out.len() + waiting_bytes);
+            put_header(peer.start, &peer.dialed, &mut datagram);
+            let mut hello = Hello { to, link: peer.link, ..self.own.clone() };
+            if waiting_bytes == 0 {
+                datagram.extend_from_slice(&hello.encode());
+            }
+            for (shard, outbox) in peer.out.iter_mut().enumerate().filter(|(_, outbox)| outbox.waiting_bytes() > 0) {
+                hello.shard = shard as u32;
                 datagram.extend_from_slice(&hello.encode());
                 outbox.take(&mut self.frames);
                 datagram.extend_from_slice(&self.frames);
             }
-            let says_nothing = datagram.len() == empty_bytes;
-            if says_nothing && peer.sent_ms.is_none_or(|sent_ms| now_ms >= sent_ms + HELLO_EVERY_MS) {
-                datagram.extend_from_slice(&Hello { to, link: peer.link, ..self.own.clone() }.encode());
-            }
-            if datagram.len() > empty_bytes {
-                peer.sent_ms = Some(now_ms);
-                send(to, peer.host, datagram.into());
-            }
+            peer.sent_ms = Some(now_ms);
+            send(to, peer.host, datagram.into());
         }
     }
 }
 
-/// Returns the beginning of a datagram: the process that it is for, and its address.
-fn datagram_header(start: u64, address: &str) -> Vec<u8> {
-    let mut datagram = start.to_le_bytes().to_vec();
+/// Writes the beginning of a datagram: the process that it is for, and its address.
+fn put_header(start: u64, address: &str, datagram: &mut Vec<u8>) {
+    datagram.extend_from_slice(&start.to_le_bytes());
     datagram.push(address.len() as u8);
     datagram.extend_from_slice(address.as_bytes());
-    datagram
 }
 
 fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes), &'static str> {

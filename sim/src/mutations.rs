@@ -72,7 +72,7 @@ pub fn all_regressions_found(threads: usize) -> bool {
         true
     });
     for (name, mutation) in outdated {
-        let search_result = search(Some(mutation), REPLACEMENT_SEEDS, threads);
+        let search_result = search(Some(mutation), 0..REPLACEMENT_SEEDS, threads);
         match (&search_result.first, &search_result.unsound) {
             (Some((seed, violation)), None) => {
                 println!(
@@ -107,9 +107,9 @@ pub fn chosen(only: &[u8], quickest: Option<usize>) -> Vec<Mutation> {
 
 /// Plants each mutation, and prints what found it. Returns false if one was not found, or if a seed
 /// fails without a mutation.
-pub fn all_found(mutations: &[Mutation], seeds: u64, threads: usize) -> bool {
+pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
-    let sound = search(None, CLEAN_SEEDS, threads);
+    let sound = search(None, 0..CLEAN_SEEDS, threads);
     if let Some((seed, violation)) = sound.first {
         println!("seed {seed} breaks a law without a mutation: {}", shown(&violation));
         return false;
@@ -118,10 +118,10 @@ pub fn all_found(mutations: &[Mutation], seeds: u64, threads: usize) -> bool {
     println!("| # | mutation | found by | seeds | seconds |\n| --- | --- | --- | --- | --- |");
     let mut all = true;
     for &mutation in mutations {
-        let search_result = search(Some(mutation), seeds, threads);
+        let search_result = search(Some(mutation), seeds.iter().copied(), threads);
         let (law, count) = match &search_result.first {
-            Some((seed, violation)) => (violation.law, seed + 1),
-            None => ("**not found**", seeds),
+            Some((seed, violation)) => (violation.law, seeds.partition_point(|other| other <= seed)),
+            None => ("**not found**", seeds.len()),
         };
         let seconds = search_result.elapsed.as_secs_f64();
         println!("| {} | {} | {law} | {count} | {seconds:.1} |", mutation.number(), mutation.text());
@@ -159,7 +159,7 @@ fn verdict((seed, driver): (u64, DriverKind), mutation: Option<Mutation>) -> Res
     report.verdict
 }
 
-fn search(mutation: Option<Mutation>, seeds: u64, threads: usize) -> Search {
+fn search(mutation: Option<Mutation>, seeds: impl Iterator<Item = u64> + Send, threads: usize) -> Search {
     let started = Instant::now();
     let mut search_result = Search { first: None, undecided: BTreeMap::new(), unsound: None, elapsed: Duration::ZERO };
     let run = |seed| {
@@ -171,7 +171,7 @@ fn search(mutation: Option<Mutation>, seeds: u64, threads: usize) -> Search {
             found => found.map_err(|violation| (violation, false)),
         }
     };
-    pool::each(0..seeds, threads, run, |seed, verdict| {
+    pool::each(seeds, threads, run, |seed, verdict| {
         match verdict {
             Err((violation, true)) => search_result.unsound = Some((seed, violation)),
             Err((violation, _)) if mutation.is_some() && !is_proof(&violation) => {

@@ -1,30 +1,23 @@
 //! Runs many seeds on several threads. Each run uses one thread, and runs share nothing.
 
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, mpsc};
 
 /// Runs each seed, and passes each result to `take` as soon as it is ready. Stops when `take`
 /// returns false.
 pub fn each<T: Send>(
-    seeds: Range<u64>,
+    seeds: impl IntoIterator<Item = u64, IntoIter: Send>,
     threads: usize,
     run: impl Fn(u64) -> T + Sync,
     mut take: impl FnMut(u64, T) -> bool,
 ) {
-    let (next, stop) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let (seeds, stop) = (Mutex::new(seeds.into_iter()), AtomicBool::new(false));
+    let next = || seeds.lock().ok()?.next().filter(|_| !stop.load(Ordering::Relaxed));
     let (sender, results) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
-            let (next, stop, run, sender, end) = (&next, &stop, &run, sender.clone(), seeds.end);
-            scope.spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end || sender.send((seed, run(seed))).is_err() {
-                        break;
-                    }
-                }
-            });
+            let (next, run, sender) = (&next, &run, sender.clone());
+            scope.spawn(move || std::iter::from_fn(next).try_for_each(|seed| sender.send((seed, run(seed))).ok()));
         }
         drop(sender);
         for (seed, result) in results {

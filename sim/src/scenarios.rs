@@ -11,11 +11,11 @@
 //!   the others, it would depose their leaders.
 //! - A node loses a bit of its log while a minority lags. Together with the minority, it could
 //!   elect a leader that lacks acknowledged writes. So it must not start, and is removed.
-//! - Values in the stores of one or two nodes change without the engine noticing. The comparison of
-//!   replicas must find the difference, and all replicas must become equal again.
 
 mod byzantine_members;
 mod clocks;
+mod corrupted_stores;
+mod deposed_leader;
 mod idle_cluster;
 mod lost_stores;
 mod membership;
@@ -24,6 +24,8 @@ mod quorum_loss;
 mod removed_members;
 mod returning_leader;
 mod rolled_back_disks;
+
+use std::ops::Range;
 
 use drey_core::GroupId;
 use drey_core::placement::{all_groups, group_of};
@@ -41,15 +43,13 @@ use crate::world::World;
 const DISK_HANG_MS: u64 = 25_000;
 /// How long the requests during a scenario may take.
 const PROGRESS_MS_MAX: u64 = 15_000;
-/// How long the comparison of a group's replicas may take, including the time until it begins.
-const COMPARISON_MS_MAX: u64 = 30_000;
 /// How long a damaged node has to start, and to do harm together with those that lagged.
 const ALONE_MS: u64 = 4_000;
 /// How long a node is isolated, in election timeouts.
 const AWAY_TIMEOUTS: u64 = 5;
 
 /// A scenario.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Scenario {
     /// The disk of a leader hangs.
     HangingDisk,
@@ -61,6 +61,10 @@ pub enum Scenario {
     DamagedLog,
     /// A value in a store changes.
     CorruptedStore,
+    /// A follower whose state is wrong is offered a snapshot that is too old.
+    HealingFollower,
+    /// A leader does not know that it was replaced.
+    DeposedLeader,
     /// A leader is lost while the promotion of a member is in progress.
     LeaderLostInPromotion,
     /// The link to a learner breaks just after it has caught up.
@@ -102,6 +106,12 @@ impl Scenario {
         let is_compared = plan.scrub.interval_ms > 0 && plan.older == 0;
         if is_compared && Rng::stream(plan.seed, "trial", 2).chance(150) {
             return Some(Scenario::CorruptedStore);
+        }
+        if is_compared && Rng::stream(plan.seed, "trial", 15).chance(120) {
+            return Some(Scenario::HealingFollower);
+        }
+        if Rng::stream(plan.seed, "trial", 16).chance(70) {
+            return Some(Scenario::DeposedLeader);
         }
         // With right clocks and few elections, all terms of the lost writes are in the past.
         let is_timed = plan.timing.clock_based_terms && plan.wall_clocks_every_ms == 0 && !plan.is_contended;
@@ -171,7 +181,9 @@ impl Scenario {
             Scenario::FullDisk => full_disk(world, plan, &hosts),
             Scenario::ReturningFollower => returning_follower(world, plan, &hosts),
             Scenario::DamagedLog => damaged_log(world, plan, &hosts),
-            Scenario::CorruptedStore => corrupted_store(world, plan, &hosts),
+            Scenario::CorruptedStore => corrupted_stores::corrupted_store(world, plan, &hosts),
+            Scenario::HealingFollower => corrupted_stores::healing_follower(world, plan, &hosts),
+            Scenario::DeposedLeader => deposed_leader::deposed_leader(world, plan, &hosts),
             Scenario::LeaderLostInPromotion => membership::leader_lost_in_promotion(world, plan),
             Scenario::IdleCluster => idle_cluster::idle_cluster(world, plan, &hosts),
             Scenario::ReturningLeader => returning_leader::returning_leader(world, plan),
@@ -188,6 +200,12 @@ impl Scenario {
             Scenario::LostStores => lost_stores::lost_stores(world, plan, &hosts),
         }
     }
+}
+
+/// Returns the seeds of a range that have one of these scenarios, or all of them if none is given.
+pub fn seeds_with(scenarios: &[Scenario], seeds: Range<u64>) -> impl Iterator<Item = u64> {
+    let has_one = |seed| Scenario::draw(&Plan::draw(seed)).is_some_and(|drawn| scenarios.contains(&drawn));
+    seeds.filter(move |&seed| scenarios.is_empty() || has_one(seed))
 }
 
 fn hanging_disk(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {
@@ -280,29 +298,6 @@ fn damaged_log(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Vi
     world.run_until(|world| world.now_ms() >= back_ms)?;
     others.iter().for_each(|&host| world.isolate(host, false));
     await_membership(world)
-}
-
-fn corrupted_store(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {
-    let rng = &mut Rng::stream(plan.seed, "trial", 1);
-    let buckets = world.clients.borrow().keyspace.buckets.clone();
-    let mut groups: Vec<GroupId> = buckets.iter().map(|bucket| group_of(bucket, plan.groups)).collect();
-    groups.sort_unstable();
-    groups.dedup();
-    rng.shuffle(&mut groups);
-    // Leaders may be hit, too. But only one replica of each group may differ, or no one could know
-    // which is right.
-    groups.truncate(rng.between(1, 2) as usize);
-    groups.retain(|&group| world.corrupt_value(*rng.pick(hosts), group, rng.next_u64()));
-    let within_ms = world.now_ms() + 2 * plan.scrub.interval_ms + COMPARISON_MS_MAX;
-    let is_healed = |world: &World| groups.iter().all(|&group| world.agrees(group));
-    world.run_until(|world| is_healed(world) || world.now_ms() >= within_ms)?;
-    if !is_healed(world) {
-        let corrupted = world.shared.borrow().corrupted.clone();
-        let seen = format!("not within {} ms: {corrupted:?}", 2 * plan.scrub.interval_ms + COMPARISON_MS_MAX);
-        return Err(Violation::new("a replica that differs is healed", seen));
-    }
-    world.shared.borrow_mut().corrupted.clear();
-    Ok(())
 }
 
 /// Adds a put in each bucket through each of these hosts.

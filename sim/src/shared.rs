@@ -42,6 +42,10 @@ pub struct Shared {
     short_of_space: (BTreeSet<usize>, u64),
     /// Replicas in whose store a value was corrupted.
     pub corrupted: BTreeSet<(GroupId, NodeId)>,
+    /// Replicas that have learned that their state is wrong.
+    pub healing: BTreeSet<(GroupId, NodeId)>,
+    /// Replicas for which a leader has opened a snapshot.
+    pub offered: BTreeSet<(GroupId, NodeId)>,
     /// Joined members that were once in the configuration of the system group.
     arrived: BTreeSet<NodeId>,
     /// All voters that each group ever had, and those that were promoted in this tick.
@@ -73,6 +77,8 @@ impl Shared {
             coverage: Coverage::default(),
             short_of_space: (BTreeSet::new(), 0),
             corrupted: BTreeSet::new(),
+            healing: BTreeSet::new(),
+            offered: BTreeSet::new(),
             arrived: BTreeSet::new(),
             voters: BTreeSet::new(),
             promoted: Vec::new(),

@@ -109,6 +109,12 @@ impl World {
         Ok(())
     }
 
+    /// Runs for some time. Returns an error when a law is broken.
+    pub fn run_for(&mut self, length_ms: u64) -> Result<(), Violation> {
+        let until_ms = self.now_ms() + length_ms;
+        self.run_until(|world| world.now_ms() >= until_ms)
+    }
+
     /// Runs one tick.
     fn step(&mut self) -> Result<(), Violation> {
         let now_ms = {

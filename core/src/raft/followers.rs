@@ -16,6 +16,11 @@ impl RaftNode {
         self.adjust_election();
     }
 
+    /// Returns whether a peer needs a snapshot.
+    pub fn wants_snapshots(&self) -> bool {
+        self.raw.raft.store().wants_snapshots()
+    }
+
     /// Returns the peers that need a snapshot.
     pub fn take_wanted_snapshots(&mut self) -> BTreeSet<NodeId> {
         self.raw.raft.mut_store().take_wanted_snapshots()

@@ -104,6 +104,11 @@ impl LogInMemory {
         std::mem::take(&mut self.snapshots.get_mut().wanted).into_iter().map(NodeId).collect()
     }
 
+    /// Returns whether [`Self::take_wanted_snapshots`] has any peers.
+    pub fn wants_snapshots(&self) -> bool {
+        !self.snapshots.borrow().wanted.is_empty()
+    }
+
     /// Makes an open snapshot available for one peer, or withdraws it.
     pub fn offer_snapshot(&mut self, to: NodeId, meta: Option<(&SnapshotMeta, ConfState)>) {
         let Snapshots { available, wanted } = self.snapshots.get_mut();

@@ -141,6 +141,9 @@ impl Replica {
     /// Proposes the writes of this turn. They wait while the group's clock is not settled, because
     /// each entry needs a stamp.
     pub(super) fn propose(&mut self, turn: &mut Turn) {
+        if self.proposals.gathered.is_empty() {
+            return;
+        }
         let Some(stamp) = self.clock.stamp(turn.now) else { return };
         let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
         let propose = |entry| match raft.propose(entry) {

@@ -68,6 +68,11 @@ impl Reads {
         self.new.is_empty() && self.round.is_none() && self.confirmed.is_empty()
     }
 
+    /// Returns whether no read of any kind waits.
+    pub fn is_empty(&self) -> bool {
+        self.is_idle() && self.stale.is_empty()
+    }
+
     pub fn push_stale(&mut self, id: RequestId, op: ReadOp) {
         self.stale.push((id, op));
     }

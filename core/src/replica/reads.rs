@@ -33,6 +33,9 @@ impl Replica {
 
     /// Asks Raft for a read index if there are new reads, or if it has not answered for long.
     pub(super) fn ask_read_index(&mut self, turn: &mut Turn) {
+        if self.reads.is_idle() {
+            return;
+        }
         let is_asking = self.reads.is_asking();
         if self.raft.leader().is_some()
             && let Some(context) = self.reads.ask(turn.now.mono_ms, self.raft.term(), turn.config.timing.read_retry_ms)
@@ -46,6 +49,9 @@ impl Replica {
 
     /// Has the store answer the reads that it can answer now.
     pub(super) fn serve_reads(&mut self, turn: &mut Turn) {
+        if self.reads.is_empty() {
+            return;
+        }
         self.leave_reads_to_leader(turn);
         if let Some(error) = self.refuses_reads() {
             let refused = self.reads.take_stale();

@@ -170,6 +170,11 @@ impl<S: Store> StorageWorker<S> {
         self.machine(group)?.differs_from_store(&self.store)
     }
 
+    /// Returns whether a view is open for a snapshot. It keeps the engine from freeing old data.
+    pub fn has_open_snapshot(&self) -> bool {
+        !self.snapshots.is_empty()
+    }
+
     /// Returns the store.
     pub fn store(&self) -> &S {
         &self.store

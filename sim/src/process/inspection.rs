@@ -56,7 +56,8 @@ impl Process {
     pub fn unfinished(&self) -> Option<String> {
         self.shards.iter().find_map(|running| {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
-            running.shard.unfinished().or_else(counted)
+            let viewed = || running.worker.has_open_snapshot().then(|| "the view of a snapshot".to_owned());
+            running.shard.unfinished().or_else(counted).or_else(viewed)
         })
     }
 

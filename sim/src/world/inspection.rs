@@ -22,6 +22,11 @@ impl World {
         nodes.filter(|node| node.member().is_some()).map(|node| node.host()).collect()
     }
 
+    /// Returns whether the processes of all members are running.
+    pub fn are_all_up(&self) -> bool {
+        self.member_hosts().iter().all(|host| self.nodes[host - 1].borrow().is_up())
+    }
+
     /// Returns the state of a group on every running member.
     pub fn replica_views(&self, group: GroupId) -> Vec<ReplicaView> {
         let nodes = self.nodes.iter().map(|node| node.borrow());

@@ -36,6 +36,12 @@ impl World {
         self.apply(Action::Pause(host, length_ms));
     }
 
+    /// Lets a suspended process continue.
+    pub fn resume(&mut self, host: usize) {
+        let now_ms = self.now_ms();
+        self.nodes[host - 1].borrow_mut().process.iter_mut().for_each(|process| process.paused_until_ms = now_ms);
+    }
+
     /// Kills the process of a node. It does not restart before [`World::start`].
     pub fn kill(&mut self, host: usize) {
         if self.power[host - 1] == Power::On {

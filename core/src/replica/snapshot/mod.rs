@@ -47,6 +47,11 @@ impl Snapshots {
         self.install.is_some()
     }
 
+    /// Returns whether no snapshot is wanted, sent or received.
+    pub fn is_quiet(&self) -> bool {
+        !self.sending.is_wanted() && self.sending.is_idle() && self.receiving.is_idle()
+    }
+
     /// Each kind of work, and whether there is none of it.
     pub fn idle_parts(&self) -> [(&'static str, bool); 3] {
         [

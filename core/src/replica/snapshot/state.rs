@@ -77,6 +77,11 @@ impl Sending {
         self.transfers.is_empty()
     }
 
+    /// Returns whether a peer waits for its transfer to start.
+    pub fn is_wanted(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
     pub fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
         let transfer = Transfer {
             ticket,

@@ -14,6 +14,10 @@ use crate::wire::Body;
 impl Replica {
     /// Starts, continues and ends transfers.
     pub(in crate::replica) fn continue_snapshots(&mut self, turn: &mut Turn) {
+        // This runs for every group in every turn, and nearly always has nothing to do.
+        if !self.raft.wants_snapshots() && self.snapshots.is_quiet() {
+            return;
+        }
         let timing = &turn.config.timing;
         let now_ms = turn.now.mono_ms;
         let ago = |ms: u64| now_ms.saturating_sub(ms);
@@ -47,6 +51,7 @@ impl Replica {
             match self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_only_offered()) {
                 // The peer wants a snapshot that has all entries of its log. This view was opened
                 // a little too early.
+                true if is_on(Mutation::OldOfferStaysOpen) => self.open_snapshot(peer, turn),
                 true => {
                     self.close_view(peer, turn);
                     self.open_snapshot(peer, turn);
