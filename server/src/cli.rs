@@ -250,12 +250,19 @@ impl Context {
         match code {
             Code::Unreachable => "drey start, or --server HOST:PORT with the address of a running node".to_owned(),
             Code::InvalidArgument => "drey help".to_owned(),
-            Code::Unauthenticated => {
-                "--token-file FILE with a token, or --tls-cert FILE and --tls-key FILE with a certificate".to_owned()
-            }
-            Code::PermissionDenied => "drey token ls, as an administrator, to see who may do what".to_owned(),
-            _ => self.suggest("cluster"),
+            _ => suggest_access(code).map_or_else(|| self.suggest("cluster"), str::to_owned),
         }
+    }
+}
+
+/// Returns what to try if an error means that the cluster denies access.
+fn suggest_access(code: Code) -> Option<&'static str> {
+    match code {
+        Code::Unauthenticated => {
+            Some("--token-file FILE with a token, or --tls-cert FILE and --tls-key FILE with a certificate")
+        }
+        Code::PermissionDenied => Some("drey token ls, as an administrator, to see who may do what"),
+        _ => None,
     }
 }
 

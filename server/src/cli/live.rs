@@ -1,6 +1,6 @@
 //! Declares the commands that show what the cluster does now, and starts `drey top`.
 
-use super::{Context, Exit, Failure, latency, stat, tail};
+use super::{Context, Exit, Failure, latency, stat, suggest_access, tail};
 use crate::top;
 use clap::Subcommand;
 use drey_client::Client;
@@ -55,11 +55,11 @@ impl LiveCommand {
 pub(super) async fn top(client: Client) -> Result<ExitCode, Failure> {
     let what = "cannot show the cluster";
     let client = client.with_timeout(ANSWER_TIMEOUT);
-    // Report a wrong address before the screen is taken over.
-    let answered = client.status().await;
-    answered.map_err(|error| {
-        Failure::of_call(what, &error, |_| "drey top --server HOST:PORT, with the address of a running node".to_owned())
-    })?;
+    // Report a wrong address or token before the screen is taken over.
+    let next = |code| {
+        suggest_access(code).unwrap_or("drey top --server HOST:PORT, with the address of a running node").to_owned()
+    };
+    client.status().await.map_err(|error| Failure::of_call(what, &error, next))?;
     let ended = top::run(client).await;
     ended.map_err(|error| Failure::new(Exit::Usage, what, error.to_string(), "drey stat, which needs no terminal"))?;
     Ok(ExitCode::SUCCESS)

@@ -28,8 +28,8 @@ pub(crate) struct Cluster {
     /// The status from each member, by name.
     views: BTreeMap<String, StatusResponse>,
     pub(crate) series: Series,
-    /// Why no node answers.
-    pub(crate) connection_error: Option<String>,
+    /// Why there is no current status.
+    pub(crate) connection_error: Option<Error>,
 }
 
 /// New data about the cluster.
@@ -54,7 +54,7 @@ impl Cluster {
                 self.status = Some(status);
                 self.connection_error = None;
             }
-            ClusterUpdate::Status(Err(error)) => self.connection_error = Some(error.message),
+            ClusterUpdate::Status(Err(error)) => self.connection_error = Some(error),
             ClusterUpdate::View(member, view) => drop(self.views.insert(member, view)),
             ClusterUpdate::Activity(member, steps) => self.series.add(&member, steps),
         }

@@ -1,6 +1,7 @@
 //! Draws the screen: a summary of the cluster, the visible view, and a footer with the available
 //! keys.
 
+use drey_client::Code;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::{Color, Style};
@@ -61,8 +62,10 @@ fn summary(app: &App, area: Rect, buffer: &mut Buffer) {
 /// Returns the most serious problem of the cluster, or `all is well`.
 fn health(app: &App) -> (String, Style) {
     let cluster = &app.cluster;
-    if cluster.connection_error.is_some() {
-        return ("no node answers".to_owned(), BAD);
+    if let Some(error) = &cluster.connection_error {
+        // A token can be revoked, or the first one created, while the screen is open.
+        let is_denied = matches!(error.code, Code::Unauthenticated | Code::PermissionDenied);
+        return (if is_denied { "access denied" } else { "no node answers" }.to_owned(), BAD);
     }
     if cluster.status.is_none() {
         return ("connecting".to_owned(), QUIET);
@@ -175,7 +178,8 @@ fn footer(app: &App, area: Rect, buffer: &mut Buffer) -> Option<(u16, u16)> {
     }
     let events = Some(&app.events).filter(|_| matches!(app.page().view, View::Logs | View::Calls));
     let message = app.load_error.as_ref().or(events.and_then(|events| events.error.as_ref()));
-    let message = app.notice.as_ref().or(app.cluster.connection_error.as_ref()).or(message);
+    let connection_error = app.cluster.connection_error.as_ref().map(|error| &error.message);
+    let message = app.notice.as_ref().or(connection_error).or(message);
     if let Some(message) = message {
         put_line(buffer, area, (area.x, area.y), &Line::styled(message.clone(), WARNING));
         return None;

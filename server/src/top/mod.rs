@@ -17,6 +17,7 @@ pub(crate) mod cluster;
 mod draw;
 pub(crate) mod event_stream;
 mod events;
+mod json;
 mod paint;
 mod prompt;
 mod queries;

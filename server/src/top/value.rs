@@ -2,6 +2,8 @@
 
 use ratatui_core::text::Span;
 
+use super::json;
+
 /// The number of bytes in a line of a hex dump.
 const BYTES_PER_LINE: usize = 16;
 
@@ -19,7 +21,7 @@ impl ValueFormat {
         let is_structure = matches!(value.trim_ascii().first(), Some(b'{' | b'['));
         let is_text = |text: &str| !text.chars().any(|c| c.is_control() && !c.is_ascii_whitespace());
         match std::str::from_utf8(value) {
-            Ok(_) if is_structure && json(value).is_some() => ValueFormat::Json,
+            Ok(_) if is_structure && json::indented(value).is_some() => ValueFormat::Json,
             Ok(text) if is_text(text) => ValueFormat::Text,
             _ => ValueFormat::Hex,
         }
@@ -47,17 +49,12 @@ impl ValueFormat {
 pub(super) fn lines(value: &[u8], format: ValueFormat, width: usize) -> Vec<String> {
     match format {
         ValueFormat::Text => wrapped(&String::from_utf8_lossy(value), width),
-        ValueFormat::Json => match json(value) {
+        ValueFormat::Json => match json::indented(value) {
             Some(text) => wrapped(&text, width),
             None => vec!["This value is not JSON. Press v for another format.".to_owned()],
         },
         ValueFormat::Hex => value.chunks(BYTES_PER_LINE).zip(0..).map(|(bytes, line)| hex(bytes, line)).collect(),
     }
-}
-
-fn json(value: &[u8]) -> Option<String> {
-    let value: serde_json::Value = serde_json::from_slice(value).ok()?;
-    serde_json::to_string_pretty(&value).ok()
 }
 
 /// Formats a line like `hexdump -C`.
