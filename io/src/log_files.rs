@@ -40,7 +40,8 @@ const SPARE_SUFFIX: &str = ".spare";
 /// The suffix of unfinished files.
 const UNFINISHED_SUFFIX: &str = ".new";
 
-/// The number of zeros that are written at a time to fill a file.
+/// The number of zeros that are written and synced at a time to fill a file. The syncs of the log
+/// wait behind them on the disk.
 const FILL_BYTES: usize = 1 << 20;
 
 /// A failed operation on a log file. It must not be repeated, because the state of the disk is
@@ -300,6 +301,7 @@ fn allocate(path: &Path, length: u64) -> io::Result<()> {
     while left > 0 {
         let chunk = usize::try_from(left).unwrap_or(FILL_BYTES).min(FILL_BYTES);
         file.write_all(&zeros[..chunk])?;
+        file.sync_data()?;
         left -= chunk as u64;
     }
     file.sync_all()

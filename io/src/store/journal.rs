@@ -26,6 +26,9 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::Xxh3;
 
+/// The end of a journal's name, after its number.
+pub(super) const SUFFIX: &str = ".jnl";
+
 const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
@@ -97,7 +100,7 @@ fn journals(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse::<u64>().ok());
+        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(SUFFIX)?.parse::<u64>().ok());
         journals.extend(number.map(|number| (number, path)));
     }
     journals.sort_unstable();

@@ -24,6 +24,7 @@ use fjall::{Database, Iter, Keyspace, KeyspaceCreateOptions, PersistMode, Readab
 
 use crate::store::create::make_if_absent;
 use crate::store::journal::cut_broken_tail;
+use crate::store::writeback::{Hint, Writeback};
 
 /// All data of a node is in one keyspace, because each further one costs files, memory and 26 ms.
 const KEYSPACE: &str = "drey";
@@ -34,6 +35,8 @@ const KEYSPACE_COUNT: usize = 2;
 /// A file in the directory of each keyspace. fjall treats a keyspace without it as unfinished, and
 /// deletes it.
 const KEYSPACE_MARKER: &str = "current";
+/// The directory of a keyspace's tables.
+const TABLES: &str = "tables";
 /// The maximum length of a key in fjall.
 const ENGINE_KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// fjall starts a new journal at 64 MB. With this limit, it keeps at most two before it flushes
@@ -41,6 +44,9 @@ const ENGINE_KEY_BYTES_MAX: usize = u16::MAX as usize;
 const JOURNAL_BYTES_MAX: u64 = 128 << 20;
 /// With two threads, fjall passes compactions between them in a busy loop while one is in progress.
 const WORKER_THREADS: usize = 1;
+
+/// How much the journal grows before it is sent to the disk.
+const WRITEBACK_BYTES: u64 = 512 << 10;
 
 /// About the size that fjall counts for a record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
@@ -75,6 +81,7 @@ pub struct LsmStore {
     options: LsmOptions,
     /// The approximate size of the present memtable, which all handles share.
     memtable_bytes: Arc<AtomicU64>,
+    writeback: Writeback,
     /// Why the engine refuses all writes.
     stopped: Arc<OnceLock<StoreError>>,
 }
@@ -137,20 +144,21 @@ fn open(directory: &Path, options: LsmOptions) -> fjall::Result<LsmStore> {
     let keyspace = database.keyspace(KEYSPACE, create)?;
     // fjall has read the content of the journal into memory.
     let memtable_bytes = Arc::new(AtomicU64::new(database.write_buffer_size()));
-    Ok(LsmStore { database, keyspace, options, memtable_bytes, stopped: Arc::default() })
+    let writeback = Writeback::start(directory.to_owned(), keyspace.path().join(TABLES))?;
+    Ok(LsmStore { database, keyspace, options, memtable_bytes, writeback, stopped: Arc::default() })
 }
 
 impl LsmStore {
-    /// Seals a full memtable, so that it is written to a table. While others wait to be written,
-    /// the memtable may grow to twice its size first: with one more, fjall would block this thread.
+    /// Seals a memtable of these `bytes` if it is full, so that it is written to a table. While
+    /// others wait to be written, it may grow to twice its size first: with one more, fjall would
+    /// block this thread.
     ///
     /// fjall also seals memtables itself, but only at four times the size, and not safely. With
     /// each write to a full memtable, it adds a message to the bounded queue of its worker. While
     /// the worker merges tables, the queue fills up. The worker also adds messages to this queue,
     /// and then waits for itself forever. After that, no memtable is written any more, and memory
     /// and journal grow without limit.
-    fn rotate_memtable(&self, written_bytes: u64) -> Result<(), StoreError> {
-        let bytes = self.memtable_bytes.fetch_add(written_bytes, Ordering::Relaxed) + written_bytes;
+    fn rotate_memtable(&self, bytes: u64) -> Result<(), StoreError> {
         let is_full = match self.keyspace.sealed_memtable_count() {
             0..MEMTABLES_WAITING => bytes >= self.options.memtable_bytes,
             _ => bytes >= 2 * self.options.memtable_bytes,
@@ -158,6 +166,7 @@ impl LsmStore {
         // If two shards get here at the same time, only one of them seals it.
         if is_full && self.memtable_bytes.compare_exchange(bytes, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             self.keyspace.rotate_memtable().map_err(|error| self.write_failed(error))?;
+            self.writeback.hint(Hint::Table);
         }
         Ok(())
     }
@@ -248,7 +257,11 @@ impl Store for LsmStore {
             }
         }
         batch.commit().map_err(|error| self.write_failed(error))?;
-        self.rotate_memtable(bytes)
+        let before = self.memtable_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before % WRITEBACK_BYTES + bytes >= WRITEBACK_BYTES {
+            self.writeback.hint(Hint::Journal);
+        }
+        self.rotate_memtable(before + bytes)
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {

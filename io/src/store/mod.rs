@@ -7,6 +7,7 @@ mod create;
 mod engine;
 mod journal;
 mod lsm;
+mod writeback;
 
 pub(crate) use any::{AnyStore, without_panic};
 pub use btree::{BtreeOptions, BtreeStore, BtreeView};
