@@ -135,6 +135,8 @@ mutations! {
     EndedTransferWaits = 105, "an ended snapshot transfer keeps its place in the queue";
     FailureBranchIsFree = 106, "a full bucket accepts the puts of a transaction whose conditions fail";
     OldOfferStaysOpen = 108, "a snapshot that is too old for a healing follower is replaced, but its view stays open";
+    JobsFollowFailure = 109, "the jobs that wait behind a failed job of the store are still done";
+    InstallationNotSyncedAtStart = 110, "a start relies on an installed snapshot that the last process has not synced";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -76,6 +76,8 @@ kinds! {
     NoRoomForSegment = "no room for a segment",
     /// The sync of a log write failed, and the process ended.
     SyncFailed = "sync failed",
+    /// A store reported an error in the middle of a job, and the process ended.
+    StoreFailed = "store failed",
     /// A storage job was slow.
     SlowStore = "slow store",
     /// A link broke although both processes continued.

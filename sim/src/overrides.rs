@@ -47,6 +47,8 @@ pub enum Feature {
     SlowStores,
     /// Syncs that fail.
     FailedSyncs,
+    /// Stores that report an error.
+    FailedStores,
     /// Wrong wall clocks.
     WallClocks,
     /// Restarts with another number of shards.
@@ -140,6 +142,7 @@ impl Feature {
             Feature::SlowDisks => (plan.storage.sync_ms_max, plan.storage.slow_sync) = (0, 0),
             Feature::SlowStores => (plan.storage.job_ms_max, plan.storage.slow_job) = (0, 0),
             Feature::FailedSyncs => plan.storage.one_fails_in = 0,
+            Feature::FailedStores => plan.storage.job_fails_in = 0,
             Feature::WallClocks => plan.wall_clocks_every_ms = 0,
             Feature::Resharding => plan.reshard = 0,
             Feature::OlderPrograms => plan.older = 0,

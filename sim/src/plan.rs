@@ -184,6 +184,7 @@ impl Plan {
                 slow_job: sometimes(rng, 20),
                 slow_ms_max: rng.between(150, 1_500),
                 one_fails_in: 0,
+                job_fails_in: draw_store_failures(seed),
                 purge_keys_max: usize::MAX,
                 changes_bytes_max: *Rng::stream(seed, "changes", 0).pick(&[3_000, 30_000, 1_000_000]),
             },
@@ -391,6 +392,12 @@ impl Plan {
 fn draw_outbox(seed: u64) -> usize {
     let rng = &mut Rng::stream(seed, "outbox", 0);
     if rng.chance(100) { rng.between(1 << 10, 64 << 10) as usize } else { OUTBOX_BYTES_MAX }
+}
+
+/// In some seeds, stores report errors.
+fn draw_store_failures(seed: u64) -> u64 {
+    let rng = &mut Rng::stream(seed, "store failures", 0);
+    if rng.chance(50) { rng.between(50, 500) } else { 0 }
 }
 
 /// In most seeds, replicas are compared all the time.

@@ -2,6 +2,7 @@
 //! have asked for and that are not complete yet.
 
 mod inspection;
+mod jobs;
 mod messages;
 mod pending;
 mod status;
@@ -13,7 +14,7 @@ use drey_core::log::SegmentId;
 use drey_core::mutation::{Mutation, is_on};
 use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::{StorageDone, StorageJob, StorageWorker};
+use drey_core::storage::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
 use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
@@ -97,8 +98,8 @@ pub struct Process {
     stall: Option<(u64, Death)>,
     /// How it ended.
     pub died: Option<Death>,
-    /// A sync of its log failed.
-    sync_failed: bool,
+    /// A sync of its log or a call of its store failed.
+    disk_failed: bool,
     /// No log write is synced before this time.
     pub disk_hangs_until_ms: u64,
     /// It is suspended until this time.
@@ -153,7 +154,7 @@ impl Process {
             doom: None,
             stall: None,
             died: None,
-            sync_failed: false,
+            disk_failed: false,
             disk_hangs_until_ms: 0,
             paused_until_ms: 0,
             space: AMPLE,
@@ -295,7 +296,7 @@ impl Process {
                     if is_on(Mutation::FailedSyncTakenAsDone) {
                         (number, Input::LogSynced(ticket))
                     } else {
-                        self.sync_failed = true;
+                        self.disk_failed = true;
                         (number, Input::LogFailed(ticket, "the disk says so".to_owned()))
                     }
                 }
@@ -305,11 +306,10 @@ impl Process {
                 }
                 Completion::Job(number) => {
                     let Some(job) = self.shards[number].jobs.pop_front() else { continue };
-                    let done = self.shards[number].worker.run(job);
+                    let done = self.run_job(number, job, shared);
                     if Positions::are_due(&done) {
                         disk.positions.update(self.shards[number].worker.positions());
                     }
-                    self.check_state(number, &done, shared);
                     (number, Input::Storage(done))
                 }
                 Completion::Retry(number, segment) => {
@@ -342,34 +342,6 @@ impl Process {
                 let seen = format!("node {} shard {number}: {seen}", self.node);
                 shared.record_violation(Violation::new("the log's rules for its files", seen));
             }
-        }
-    }
-
-    fn check_state(&self, number: usize, done: &StorageDone, shared: &mut Shared) {
-        match done {
-            StorageDone::Applied { group, .. } | StorageDone::SnapshotInstalled { group, .. } => {
-                // All nodes compare their states at the same indexes, however the entries were
-                // batched.
-                let applied = self.applied(*group);
-                let is_corrupted = shared.corrupted.contains(&(*group, self.node))
-                    || shared.divergence.has_diverged(*group, self.node);
-                if applied.is_multiple_of(self.compare_every) && !is_corrupted && !self.has_lost(*group) {
-                    let (_, hash) = self.state(*group);
-                    let result = shared.cluster_checker.state(*group, applied, self.node, hash);
-                    shared.record_result(result);
-                    let result = self.check_memory(*group);
-                    shared.record_result(result);
-                }
-            }
-            StorageDone::Purged { group, more: false, .. } => {
-                let result = self.check_stray_keys(*group);
-                shared.record_result(result);
-            }
-            StorageDone::Failed(error) => {
-                let seen = format!("node {} shard {number}: {error}", self.node);
-                shared.record_violation(Violation::new("the store takes what core gives it", seen));
-            }
-            _ => {}
         }
     }
 
@@ -450,7 +422,7 @@ impl Process {
     fn check_shard(&mut self, number: usize, shared: &mut Shared) {
         let running = &self.shards[number];
         if let Some(why) = running.shard.failed() {
-            if self.sync_failed {
+            if self.disk_failed {
                 // The content of the disk is unknown now. The process ends, and the next one reads
                 // what there is.
                 self.died = Some(Death::Kill);

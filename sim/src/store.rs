@@ -1,6 +1,7 @@
 //! The store of a node, which all its shards share: core's memory store, which can lose the batches
-//! since it was last persisted.
+//! since it was last persisted, and can report an error.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -9,6 +10,25 @@ use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};
 use crate::rng::Rng;
+
+thread_local! {
+    /// The number of calls that succeed before one fails, within [`failing_after`].
+    static CALLS_LEFT: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// Runs a job in which one call of the store fails without an effect, after `calls` others. Returns
+/// whether the job came so far, too. Later calls succeed again, as after a passing error of a disk.
+pub fn failing_after<T>(calls: u64, job: impl FnOnce() -> T) -> (T, bool) {
+    CALLS_LEFT.set(Some(calls));
+    (job(), CALLS_LEFT.take().is_none())
+}
+
+fn count_call() -> Result<(), StoreError> {
+    match CALLS_LEFT.replace(CALLS_LEFT.get().and_then(|left| left.checked_sub(1))) {
+        Some(0) => Err(StoreError::Failed("the disk says so".to_owned())),
+        _ => Ok(()),
+    }
+}
 
 /// A handle to the store.
 #[derive(Clone)]
@@ -47,6 +67,7 @@ impl SharedStore {
 
 impl Read for SharedStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        count_call()?;
         self.lock().get(key)
     }
 
@@ -57,6 +78,7 @@ impl Read for SharedStore {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
+        count_call()?;
         // Scans a view, so that the visitor can use the store.
         let view = self.lock().view();
         view.scan(start, end, reverse, visit)
@@ -71,10 +93,12 @@ impl Store for SharedStore {
     }
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {
+        count_call()?;
         self.lock().write(batch)
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {
+        count_call()?;
         self.lock().persist()
     }
 }

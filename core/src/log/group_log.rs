@@ -27,18 +27,22 @@ impl GroupLog {
         self.entries.last().map_or(self.truncated.0, |entry| entry.index)
     }
 
+    /// Returns whether the log ends during the installation of a snapshot with this last entry.
+    pub(crate) fn was_installing(&self, last: (LogIndex, Term)) -> bool {
+        self.intent.as_ref().is_some_and(|intent| last == (intent.index, intent.term))
+    }
+
     /// Decides whether an unfinished installation of a snapshot has succeeded, by the last entry
     /// that the store has applied.
     pub(crate) fn end_installation(&mut self, stored: (LogIndex, Term)) {
-        if let Some(intent) = self.intent.take()
-            && stored == (intent.index, intent.term)
-        {
+        if self.was_installing(stored) {
             // The crash came after the store had switched to the snapshot, but before its record
             // was written. The previous state may have been further ahead.
             self.truncated = stored;
-            self.hard_state.commit = intent.index;
+            self.hard_state.commit = stored.0;
             self.entries.clear();
         }
+        self.intent = None;
     }
 
     /// Returns the records that repeat this state in a new chain. They must be pushed together,

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::{GroupLog, LogWriter, RecoveredLog};
 use crate::machine::Machine;
+use crate::mutation::{Mutation, is_on};
 use crate::placement::{all_groups, shard_of};
 use crate::raft::Configuration;
 use crate::replica::recover::GroupOnDisk;
@@ -72,7 +73,7 @@ pub fn start_shard<S: Store>(
     seed: u64,
     now: Tick,
     log: &RecoveredLog,
-    store: S,
+    mut store: S,
 ) -> Result<(Shard, StorageWorker<S>), RecoverError> {
     let mut machines = Vec::new();
     let founders = Configuration::of(config.founders.iter().map(|founder| founder.id)).encode();
@@ -91,13 +92,20 @@ pub fn start_shard<S: Store>(
             term: machine.applied_term(),
             configuration: machine.configuration().clone(),
         };
+        let logged = log.groups.get(&group);
+        // The process may have ended before it had synced the installed snapshot. The log is about
+        // to drop the entries before it.
+        let has_installed = logged.is_some_and(|logged| logged.was_installing((stored.index, stored.term)));
+        if has_installed && !is_on(Mutation::InstallationNotSyncedAtStart) {
+            store.persist()?;
+        }
         recovered.stored.insert(group, stored);
         recovered.clocks.insert(group, machine.clock());
         if machine.is_lost() {
             recovered.lost.insert(group);
         }
-        if let Some(log) = log.groups.get(&group) {
-            recovered.logs.insert(group, log.clone());
+        if let Some(logged) = logged {
+            recovered.logs.insert(group, logged.clone());
         }
         machines.push(machine);
     }

@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A group's data and its applied index change in one batch, also when a snapshot is installed.
 //! - All entries that [`StorageDone::Persisted`] reports were written before the persist began.
-//! - A failure of the store is final: no job may follow [`StorageDone::Failed`].
+//! - A failure of the store is final: every job after [`StorageDone::Failed`] fails, too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +51,9 @@ pub struct StorageWorker<S: Store> {
     pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
     bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
+    /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
+    /// store an applied index without the data before it.
+    is_broken: bool,
 }
 
 impl<S: Store> StorageWorker<S> {
@@ -67,6 +70,7 @@ impl<S: Store> StorageWorker<S> {
             staging: BTreeMap::new(),
             divergent_searches: BTreeMap::new(),
             bounds: BTreeMap::new(),
+            is_broken: false,
         }
     }
 
@@ -78,6 +82,9 @@ impl<S: Store> StorageWorker<S> {
 
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
     pub fn run(&mut self, job: StorageJob) -> StorageDone {
+        if std::mem::replace(&mut self.is_broken, true) && !is_on(Mutation::JobsFollowFailure) {
+            return StorageDone::Failed(StoreError::Failed("an earlier job has failed".to_owned()));
+        }
         let done = match job {
             StorageJob::Apply { group, entries } => self.apply(group, &entries),
             StorageJob::Read { group, reads, now_ms, clock_ms } => self.read(group, reads, now_ms, clock_ms),
@@ -98,6 +105,7 @@ impl<S: Store> StorageWorker<S> {
             StorageJob::KeepDivergentData { group, tail, writes } => self.keep_divergent_data(group, tail, writes),
             StorageJob::SnapshotInstall { group, meta } => self.snapshot_install(group, meta),
         };
+        self.is_broken = done.is_err();
         done.unwrap_or_else(StorageDone::Failed)
     }
 

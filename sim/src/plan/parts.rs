@@ -38,6 +38,8 @@ pub struct StoragePlan {
     pub slow_ms_max: u64,
     /// The average number of log writes for each sync that fails; 0: none fails.
     pub one_fails_in: u64,
+    /// The average number of storage jobs for each one in which the store may fail; 0: none.
+    pub job_fails_in: u64,
     /// The most keys that one job purges, if core does not ask for fewer.
     pub purge_keys_max: usize,
     /// The memory of a shard for recent changes.

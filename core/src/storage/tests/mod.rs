@@ -164,3 +164,10 @@ fn a_job_for_a_group_of_another_shard_fails() {
     let done = worker.run(StorageJob::Purge { group: GroupId(9), limit: 1 });
     assert!(matches!(done, StorageDone::Failed(_)));
 }
+
+#[test]
+fn no_job_succeeds_after_a_failed_one() {
+    let mut worker = worker(MemoryStore::new());
+    worker.run(StorageJob::Purge { group: GroupId(9), limit: 1 });
+    assert!(matches!(worker.run(StorageJob::Persist), StorageDone::Failed(_)));
+}
