@@ -23,10 +23,6 @@ const REPLACEMENT_SEEDS: u64 = 1_000;
 /// The longest description of a violation.
 const SEEN_CHARS_MAX: usize = 200;
 
-/// A mutation that another rule has made harmless, as `docs/mutations.md` explains. It is planted
-/// only on request.
-const HARMLESS: Mutation = Mutation::CarriedFasterThanWritten;
-
 /// Mutations that the first few seeds find, according to `docs/mutations.md`.
 const QUICKEST: &[u8] = &[7, 14, 15, 21, 23, 24, 30, 34, 36, 37];
 
@@ -99,8 +95,7 @@ pub fn chosen(only: &[u8], quickest: Option<usize>) -> Vec<Mutation> {
     let quickest_ones = &QUICKEST[..quickest.map_or(0, |count| count.min(QUICKEST.len()))];
     let wanted = |number: u8| match quickest {
         Some(_) => quickest_ones.contains(&number),
-        None if only.is_empty() => number != HARMLESS.number(),
-        None => only.contains(&number),
+        None => only.is_empty() || only.contains(&number),
     };
     Mutation::ALL.iter().copied().filter(|mutation| wanted(mutation.number())).collect()
 }

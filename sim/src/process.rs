@@ -7,6 +7,7 @@ mod messages;
 mod pending;
 mod status;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use drey_core::config::{Config, Timing};
@@ -107,6 +108,8 @@ pub struct Process {
     /// The free disk space.
     space: DiskSpace,
     outputs: Vec<Output>,
+    /// The last hash of each group's state, and the store's number of batches at that time.
+    hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
 }
 
 impl Process {
@@ -159,6 +162,7 @@ impl Process {
             paused_until_ms: 0,
             space: AMPLE,
             outputs: Vec::new(),
+            hashes: RefCell::default(),
         }
     }
 
@@ -430,6 +434,10 @@ impl Process {
             }
             let seen = format!("node {} shard {number}: {why}", self.node);
             shared.record_violation(Violation::new("a shard serves while nothing failed", seen));
+        }
+        if let cleared @ 2.. = running.shard.segments_being_cleared() {
+            let seen = format!("node {} shard {number}: {cleared} segments are being cleared", self.node);
+            shared.record_violation(Violation::new("new entries wait for the copies of one segment at most", seen));
         }
         if running.jobs.len() > JOBS_MAX {
             let seen = format!("node {} shard {number}: {} storage jobs wait", self.node, running.jobs.len());

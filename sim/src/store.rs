@@ -3,6 +3,8 @@
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -20,7 +22,10 @@ thread_local! {
 /// whether the job came so far, too. Later calls succeed again, as after a passing error of a disk.
 pub fn failing_after<T>(calls: u64, job: impl FnOnce() -> T) -> (T, bool) {
     CALLS_LEFT.set(Some(calls));
-    (job(), CALLS_LEFT.take().is_none())
+    // After a panic, the thread goes on with another run, which must not inherit the failure.
+    let done = catch_unwind(AssertUnwindSafe(job));
+    let has_failed = CALLS_LEFT.take().is_none();
+    (done.unwrap_or_else(|panic| resume_unwind(panic)), has_failed)
 }
 
 fn count_call() -> Result<(), StoreError> {
@@ -32,23 +37,35 @@ fn count_call() -> Result<(), StoreError> {
 
 /// A handle to the store.
 #[derive(Clone)]
-pub struct SharedStore(Arc<Mutex<MemoryStore>>);
+pub struct SharedStore {
+    store: Arc<Mutex<MemoryStore>>,
+    batches: Arc<AtomicU64>,
+}
 
 impl Default for SharedStore {
     fn default() -> SharedStore {
-        SharedStore(Arc::new(Mutex::new(MemoryStore::with_crashes())))
+        SharedStore::of(MemoryStore::with_crashes())
     }
 }
 
 impl SharedStore {
+    fn of(store: MemoryStore) -> SharedStore {
+        SharedStore { store: Arc::new(Mutex::new(store)), batches: Arc::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, MemoryStore> {
         // A worker that panics ends the run, so the poison can be ignored.
-        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.store.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Returns an independent copy.
     pub fn copy(&self) -> SharedStore {
-        SharedStore(Arc::new(Mutex::new(self.lock().clone())))
+        SharedStore::of(self.lock().clone())
+    }
+
+    /// Returns the number of batches so far. While a process runs, nothing else changes the data.
+    pub fn batches(&self) -> u64 {
+        self.batches.load(Ordering::Relaxed)
     }
 
     /// Takes the store back to its last persisted batch or to a later one.
@@ -94,6 +111,7 @@ impl Store for SharedStore {
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {
         count_call()?;
+        self.batches.fetch_add(1, Ordering::Relaxed);
         self.lock().write(batch)
     }
 

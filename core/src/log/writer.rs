@@ -326,10 +326,10 @@ impl LogWriter {
         Some(segment)
     }
 
-    /// Whether a segment is being released that is needed until the records pushed for it are
-    /// written.
-    pub fn is_releasing(&self) -> bool {
-        self.releases.back().is_some_and(|release| release.segment.number >= self.oldest)
+    /// The number of segments that are being released, but are needed until the records pushed for
+    /// them are written.
+    pub fn releasing_segments(&self) -> usize {
+        self.releases.iter().filter(|release| release.segment.number >= self.oldest).count()
     }
 
     fn segment(&self, number: u64) -> SegmentId {

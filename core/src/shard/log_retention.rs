@@ -44,6 +44,11 @@ enum Step {
 }
 
 impl Shard {
+    /// Returns the number of segments whose entries wait to be written again, ahead of new ones.
+    pub fn segments_being_cleared(&self) -> usize {
+        self.log.releasing_segments()
+    }
+
     /// Continues to clear the oldest segment if the log has too many.
     pub(super) fn shorten_log(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.replicas.values().all(Replica::has_complete_log) {
@@ -82,10 +87,10 @@ impl Retention {
     ) {
         match &self.step {
             // The entries that were written again for the last segment must be on disk first.
-            // Otherwise, new entries would wait behind more and more old ones.
+            // Otherwise, new entries would wait behind the copies of several segments.
             Step::Idle
                 if log.live_segments() > limits.segments_kept
-                    && (!log.is_releasing() || is_on(Mutation::CarriedFasterThanWritten))
+                    && (log.releasing_segments() == 0 || is_on(Mutation::CarriedFasterThanWritten))
                     && now_ms >= self.next_try_ms =>
             {
                 out.push(Output::Storage(StorageJob::Persist));

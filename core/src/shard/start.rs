@@ -56,6 +56,9 @@ pub enum RecoverError {
     /// A newer program wrote the data. Nothing is lost.
     #[error("{0}")]
     TooOld(String),
+    /// The disk did not sync the store. Nothing shows that its data is damaged.
+    #[error("{0}")]
+    NotSynced(String),
 }
 
 impl From<StoreError> for RecoverError {
@@ -97,7 +100,7 @@ pub fn start_shard<S: Store>(
         // to drop the entries before it.
         let has_installed = logged.is_some_and(|logged| logged.was_installing((stored.index, stored.term)));
         if has_installed && !is_on(Mutation::InstallationNotSyncedAtStart) {
-            store.persist()?;
+            store.persist().map_err(|error| RecoverError::NotSynced(error.to_string()))?;
         }
         recovered.stored.insert(group, stored);
         recovered.clocks.insert(group, machine.clock());

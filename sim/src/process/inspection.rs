@@ -20,7 +20,12 @@ impl Process {
     /// Returns the applied index of a group and a hash of its state.
     pub fn state(&self, group: GroupId) -> (u64, u64) {
         let worker = &self.shards[self.shard_of(group)].worker;
-        (self.applied(group), worker.state_hash(group).unwrap_or_default())
+        // Scenarios that wait for equal states ask in every tick, and a hash reads all data.
+        let (batches, mut hashes) = (worker.store().batches(), self.hashes.borrow_mut());
+        let known = hashes.get(&group).filter(|(known_at, _)| *known_at == batches);
+        let hash = known.map_or_else(|| worker.state_hash(group).unwrap_or_default(), |(_, hash)| *hash);
+        hashes.insert(group, (batches, hash));
+        (self.applied(group), hash)
     }
 
     /// Returns whether it has lost the state of a group with its store.
