@@ -281,6 +281,21 @@ def lose_a_node(cluster, top):
     check(True, "drey top shows that the node is back")
 
 
+def lose_the_node_of_stat(cluster, cleanup):
+    """Kills the node whose numbers drey stat prints, and restarts it."""
+    node = cluster.nodes[2]
+    command = [PROGRAM, "--server", cluster.nodes[0].address, "stat", "--member", node.name]
+    stat = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    cleanup.callback(stat.wait)
+    cleanup.callback(stat.kill)
+    check(any("at_ms" in line for line in stat.stdout), "drey stat prints the numbers of a node")
+    node.kill()
+    node.wait()
+    check(any("n3 does not answer" in line for line in stat.stdout), "drey stat says that the node is silent")
+    node.start(cluster.members)
+    check(any("at_ms" in line for line in stat.stdout), "drey stat goes on when the node is back")
+
+
 def cpu_s(cluster):
     """Returns the total CPU time of all nodes."""
     def of(node):
@@ -346,6 +361,7 @@ def script_with(pictures):
             lose_a_node(cluster, top)
             top.press("q")
             top.terminal.process.wait(timeout=5)
+        lose_the_node_of_stat(cluster, cleanup)
     return script
 
 

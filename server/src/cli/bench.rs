@@ -1,9 +1,10 @@
 //! `drey bench`: runs the load generator against a running cluster.
 
 use drey_bench::{Access, Error, Latency, LoadArgs, Summary, grouped};
+use drey_client::Code;
 
 use super::output::Output;
-use super::{CommonArgs, Exit, Failure, address};
+use super::{CommonArgs, Exit, Failure, address, suggest_access};
 
 /// Runs the benchmark once, and prints the results. Do not call this on an asynchronous runtime.
 pub fn run(common: &CommonArgs, args: LoadArgs) -> Exit {
@@ -34,9 +35,22 @@ fn load(common: &CommonArgs, mut args: LoadArgs) -> Result<(), Failure> {
     if summary.operations == 0 {
         let why =
             format!("{} operations failed; the output above has the errors", summary.errors.values().sum::<u64>());
-        return Err(Failure::new(Exit::Unavailable, "no operation succeeded", why, "drey cluster"));
+        let (exit, next) = remedy(&summary);
+        return Err(Failure::new(exit, "no operation succeeded", why, next));
     }
     Ok(())
+}
+
+/// Returns the exit code and the command to try for the most frequent error of a run.
+fn remedy(summary: &Summary) -> (Exit, &'static str) {
+    let most_frequent = summary.errors.iter().max_by_key(|(_, count)| **count);
+    let code = match most_frequent.map(|(name, _)| name.as_str()) {
+        Some("NOT_FOUND") => return (Exit::NotFound, "drey create BUCKET, with the name of --bucket"),
+        Some("UNAUTHENTICATED") => Code::Unauthenticated,
+        Some("PERMISSION_DENIED") => Code::PermissionDenied,
+        _ => Code::Unavailable,
+    };
+    (code.into(), suggest_access(code).unwrap_or("drey cluster"))
 }
 
 fn failure(error: &Error) -> Failure {

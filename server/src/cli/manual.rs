@@ -66,11 +66,17 @@ pub fn reference(common: &CommonArgs, args: &ReferenceArgs) -> ExitCode {
 pub fn man(common: &CommonArgs, args: &ManArgs) -> ExitCode {
     write(common, |output| {
         let what = format!("cannot write man pages to {}", args.directory.display());
-        let mut drey = command();
-        drey.build();
-        let pages = write_pages(&drey, &args.directory).map_err(|error| Failure::local(&what, &error))?;
+        let pages =
+            write_pages(&documented_command(), &args.directory).map_err(|error| Failure::local(&what, &error))?;
         Ok(output.line(&format!("{} in {}", format_quantity(pages, "page"), args.directory.display()))?)
     })
+}
+
+/// Returns the command line without the subcommands `help`, which have no pages to refer to.
+fn documented_command() -> Command {
+    let mut drey = command().disable_help_subcommand(true);
+    drey.build();
+    drey
 }
 
 /// Writes the man pages of a command and its subcommands, and returns their number.
@@ -81,7 +87,7 @@ fn write_pages(command: &Command, directory: &Path) -> std::io::Result<u64> {
     Man::new(command.clone().name(name.clone())).render(&mut page)?;
     std::fs::create_dir_all(directory)?;
     std::fs::write(directory.join(format!("{name}.1")), page)?;
-    let parts = command.get_subcommands().filter(|part| !part.is_hide_set() && part.get_name() != "help");
+    let parts = command.get_subcommands().filter(|part| !part.is_hide_set());
     parts.map(|part| write_pages(part, directory)).try_fold(1, |sum, pages| Ok(sum + pages?))
 }
 
@@ -105,13 +111,12 @@ mod tests {
     #[test]
     fn each_command_has_a_man_page_and_completions() {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut drey = command();
-        drey.build();
-        let pages = write_pages(&drey, directory.path()).expect("they can be written");
+        let pages = write_pages(&documented_command(), directory.path()).expect("they can be written");
         let page = |name: &str| std::fs::read_to_string(directory.path().join(name)).expect(name);
         assert!(pages > 40, "{pages} pages");
         assert!(page("drey-backup-save.1").contains(".TH drey-backup-save 1"));
         assert!(page("drey.1").contains("drey\\-set(1)"));
+        assert!(["drey.1", "drey-backup.1"].iter().all(|name| !page(name).contains("help(1)")));
         for shell in Shell::value_variants() {
             let script = String::from_utf8(completions_of(*shell)).expect("it is text");
             assert!(script.contains("if-absent") && !script.contains("run-with-parent"), "{shell}");

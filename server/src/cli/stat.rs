@@ -3,11 +3,13 @@
 use super::output::{format_bytes, format_count};
 use super::{Context, Exit, Failure};
 use crate::live::json::rounded;
-use crate::top::cluster::{self, Cluster};
+use crate::top::cluster::{self, Cluster, ClusterUpdate};
+use crate::top::event_stream::is_permanent;
 use crate::top::series::Totals;
 use crate::top::theme::{clock, cpu, latency, rate};
 use clap::Args;
 use serde::Serialize;
+use std::io::Write;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -25,6 +27,9 @@ Latencies are those of the slowest node.";
 const HEADER_EVERY: u64 = 20;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// After this many intervals without new numbers, the user is told why there are no lines.
+const SILENT_INTERVALS_MAX: u64 = 3;
 
 /// How long to wait for the first numbers.
 const FIRST_LINE_WITHIN: Duration = Duration::from_secs(10);
@@ -73,31 +78,51 @@ impl StatArgs {
         let first_line_until = Instant::now() + FIRST_LINE_WITHIN;
         let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lines = 0;
+        let (mut lines, mut has_news, mut silent_intervals) = (0, false, 0);
         while self.count.is_none_or(|count| lines < count) {
             tokio::select! {
-                Some(update) = updates.recv() => cluster.apply(update),
-                _ = ticks.tick() => {
-                    let totals = match &self.member {
-                        Some(name) => cluster.series.latest_of(name).and_then(|_| cluster.series.of_member(name, 1).pop()),
-                        None => cluster.series.now(),
-                    };
-                    match totals {
-                        Some(totals) => {
-                            print(context, &totals, lines)?;
-                            lines += 1;
-                        }
-                        None if lines == 0 && Instant::now() > first_line_until => {
-                            let why = "no node reports its activity; the nodes may run an older version";
-                            return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
-                        }
-                        None => {}
-                    }
+                Some(update) = updates.recv() => {
+                    has_news |= self.is_news(&update);
+                    cluster.apply(update);
+                    continue;
                 }
+                _ = ticks.tick() => {}
+            }
+            if let Some(error) = cluster.connection_error.as_ref().filter(|error| is_permanent(error.code)) {
+                return Err(Failure::of_call(what, error, |code| context.suggest_for(code)));
+            }
+            // Old numbers with a new time would show a cluster that works, though it may be down.
+            if let Some(totals) = self.totals(&cluster).filter(|_| std::mem::take(&mut has_news)) {
+                print(context, &totals, lines)?;
+                (lines, silent_intervals) = (lines + 1, 0);
+                continue;
+            }
+            if lines == 0 && Instant::now() > first_line_until {
+                let why = "no node reports its activity; the nodes may run an older version";
+                return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
+            }
+            silent_intervals += 1;
+            if silent_intervals == SILENT_INTERVALS_MAX {
+                let who = self.member.as_deref().unwrap_or("the cluster");
+                // Continue if stderr is closed.
+                drop(writeln!(std::io::stderr(), "{who} does not answer: waiting for it"));
             }
         }
         watch.abort();
         Ok(())
+    }
+
+    /// Returns whether an update has new numbers for the next line.
+    fn is_news(&self, update: &ClusterUpdate) -> bool {
+        let ClusterUpdate::Activity(member, steps) = update else { return false };
+        !steps.is_empty() && self.member.as_ref().is_none_or(|wanted| wanted == member)
+    }
+
+    fn totals(&self, cluster: &Cluster) -> Option<Totals> {
+        match &self.member {
+            Some(name) => cluster.series.of_member(name, 1).pop(),
+            None => cluster.series.now(),
+        }
     }
 }
 

@@ -214,8 +214,10 @@ impl TableState {
     /// Scrolls so that the selected row is visible within this height.
     fn scroll(&mut self, rows: &[Row], height: usize) {
         self.height = height;
-        self.index = self.index_in(rows);
-        self.selected = rows.get(self.index).map(|row| row.id.clone());
+        // A view that the user returns to has no rows until they are loaded again.
+        if let Some(row) = self.row(rows) {
+            (self.index, self.selected) = (self.index_in(rows), Some(row.id.clone()));
+        }
         let last_offset = rows.len().saturating_sub(height);
         let lowest = (self.index + 1).saturating_sub(height);
         self.offset = self.offset.clamp(lowest, self.index.max(lowest)).min(last_offset);
@@ -356,6 +358,15 @@ mod tests {
         assert_eq!(after.rows[0].id, "c");
         assert_eq!(selected(&state, &after), "b");
         assert_eq!(selected(&state, &table(&["a", "c"])), "c", "the next one if it is gone");
+    }
+
+    #[test]
+    fn a_row_stays_selected_while_the_rows_are_loaded_again() {
+        let (mut state, loaded) = (TableState::default(), table(&["a", "b", "c"]));
+        state.go(Step::Lines(2), &loaded.rows);
+        state.scroll(&[], 2);
+        state.scroll(&loaded.rows, 2);
+        assert_eq!((selected(&state, &loaded).as_str(), state.offset), ("c", 1));
     }
 
     #[test]

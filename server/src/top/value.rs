@@ -7,6 +7,9 @@ use super::json;
 /// The number of bytes in a line of a hex dump.
 const BYTES_PER_LINE: usize = 16;
 
+/// Larger values are shown as JSON only on request, because each redraw indents them again.
+const DETECTED_JSON_BYTES_MAX: usize = 64 << 10;
+
 /// The format in which a value is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValueFormat {
@@ -19,9 +22,10 @@ impl ValueFormat {
     /// Returns the most readable format for a value.
     pub(super) fn detect(value: &[u8]) -> ValueFormat {
         let is_structure = matches!(value.trim_ascii().first(), Some(b'{' | b'['));
+        let may_indent = is_structure && value.len() <= DETECTED_JSON_BYTES_MAX;
         let is_text = |text: &str| !text.chars().any(|c| c.is_control() && !c.is_ascii_whitespace());
         match std::str::from_utf8(value) {
-            Ok(_) if is_structure && json::indented(value).is_some() => ValueFormat::Json,
+            Ok(_) if may_indent && json::indented(value).is_some() => ValueFormat::Json,
             Ok(text) if is_text(text) => ValueFormat::Text,
             _ => ValueFormat::Hex,
         }
