@@ -137,6 +137,7 @@ mutations! {
     OldOfferStaysOpen = 108, "a snapshot that is too old for a healing follower is replaced, but its view stays open";
     JobsFollowFailure = 109, "the jobs that wait behind a failed job of the store are still done";
     InstallationNotSyncedAtStart = 110, "a start relies on an installed snapshot that the last process has not synced";
+    PositionsMissInstallation = 111, "a start finishes the installation of a snapshot, but does not note who votes in it";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

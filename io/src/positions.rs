@@ -54,6 +54,11 @@ impl PositionsFile {
         PositionsFile { path: data_dir.join(FILE), epoch, positions: Mutex::new(positions), damaged }
     }
 
+    /// Takes the positions that a shard starts with. [`Self::confirm`] saves them.
+    pub fn start_with(&self, found: Positions) {
+        self.positions.lock().unwrap_or_else(PoisonError::into_inner).update(found);
+    }
+
     /// Marks the file as written by this start, which has succeeded.
     pub fn confirm(&self) -> Result<(), IdentityError> {
         self.save(&self.positions.lock().unwrap_or_else(PoisonError::into_inner))

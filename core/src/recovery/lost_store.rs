@@ -18,6 +18,7 @@ use std::sync::Arc;
 use crate::log::{GroupLog, RecoveredLog};
 use crate::machine::Meta;
 use crate::machine::keys::{self, Generation};
+use crate::mutation::{Mutation, is_on};
 use crate::placement::{SYSTEM_GROUP, all_groups};
 use crate::raft::Configuration;
 use crate::replica::INITIAL_LOG_POSITION;
@@ -44,6 +45,12 @@ impl Positions {
     /// Whether they may have changed, and a log may be truncated next.
     pub fn are_due(done: &StorageDone) -> bool {
         matches!(done, StorageDone::Persisted { .. } | StorageDone::SnapshotInstalled { .. })
+    }
+
+    /// Whether they may have changed before a start with this log: the last process ended while it
+    /// installed a snapshot, and this one drops the entries before that snapshot.
+    pub fn are_due_at_start(log: &RecoveredLog) -> bool {
+        log.groups.values().any(|group| group.intent.is_some()) && !is_on(Mutation::PositionsMissInstallation)
     }
 
     /// Takes the latest positions of a shard. Returns whether there is something new to keep:

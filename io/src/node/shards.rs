@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use drey_core::config::{LogLimits, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
+use drey_core::recovery::lost_store::Positions;
 use drey_core::storage::{StorageJob, StorageWorker};
 use drey_core::store::{MemoryStore, Store, StoreError};
 use drey_core::wire::format::FORMAT;
@@ -160,6 +161,9 @@ fn start_storage<S: Store>(
     let started = without_panic(|| start_shard(config, seed, now, log, store));
     let (shard, worker): (Shard, StorageWorker<S>) =
         started.map_err(|error| RecoverError::Damaged(error.to_string()))??;
+    if let Some(positions) = positions.as_ref().filter(|_| Positions::are_due_at_start(log)) {
+        positions.start_with(worker.positions());
+    }
     let thread = storage_thread::start(&name, worker, jobs, done, metrics, positions)
         .map_err(|source| StartError::Io { operation: format!("start the thread {name}"), source })?;
     Ok((shard, thread))

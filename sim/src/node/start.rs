@@ -3,6 +3,7 @@
 
 use drey_core::config::Config;
 use drey_core::log::RecoveredLog;
+use drey_core::recovery::lost_store::Positions;
 use drey_core::system::Founder;
 use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::{ShardId, start_shard};
@@ -60,6 +61,11 @@ impl Node {
                     shared.record_violation(Violation::new("a node starts from what its disk kept", seen));
                     return false;
                 }
+            }
+        }
+        if Positions::are_due_at_start(&log) {
+            for (_, worker) in &shards {
+                self.disk.positions.update(worker.positions());
             }
         }
         if self.addresses_rng.chance(self.plan.moves) {
