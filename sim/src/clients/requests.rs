@@ -79,12 +79,12 @@ impl Clients {
         *self.rng.pick(&self.hosts)
     }
 
-    /// Returns the node for a request that a scenario waits for. It runs, if any node does, because
-    /// a client tries the other ones at once.
-    fn serving_node(&mut self, shared: &Shared) -> usize {
+    /// Returns the nodes for a request that a check waits for. After the faults, these are the
+    /// running ones, if there are any, because a client tries the other ones at once.
+    fn serving_nodes(&self, shared: &Shared) -> Vec<usize> {
         let is_running = |host: &usize| self.is_drawing || shared.exchange.running.contains(host);
         let running: Vec<usize> = self.hosts.iter().copied().filter(is_running).collect();
-        if running.is_empty() { self.any_node() } else { *self.rng.pick(&running) }
+        if running.is_empty() { self.hosts.clone() } else { running }
     }
 
     pub(super) fn start_task(&mut self, client: usize, task: Task, shared: &mut Shared) -> (usize, RequestId) {
@@ -108,7 +108,8 @@ impl Clients {
             }
             Task::Members => {
                 let operation = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
-                let node = self.serving_node(shared);
+                let nodes = self.serving_nodes(shared);
+                let node = *self.rng.pick(&nodes);
                 (node, self.send(client, operation, TASK_DEADLINE_MS, None, Some(task), shared))
             }
             Task::Stray(operation, deadline_in_ms) => {
@@ -125,7 +126,8 @@ impl Clients {
                 let operation = self.ttl_keys.operation(*id, shared.now_ms);
                 let (shortest, longest) = self.plan.clients.deadline_ms;
                 let deadline_in_ms = self.ttl_rng.between(shortest, longest);
-                let node = *self.ttl_rng.pick(&self.hosts);
+                let nodes = self.serving_nodes(shared);
+                let node = *self.ttl_rng.pick(&nodes);
                 (node, self.send(client, operation, deadline_in_ms, None, Some(task), shared))
             }
             Task::Script(..) => unreachable!("not put off"),
