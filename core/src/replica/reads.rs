@@ -33,9 +33,6 @@ impl Replica {
 
     /// Asks Raft for a read index if there are new reads, or if it has not answered for long.
     pub(super) fn ask_read_index(&mut self, turn: &mut Turn) {
-        if self.reads.is_idle() {
-            return;
-        }
         let is_asking = self.reads.is_asking();
         if self.raft.leader().is_some()
             && let Some(context) = self.reads.ask(turn.now.mono_ms, self.raft.term(), turn.config.timing.read_retry_ms)

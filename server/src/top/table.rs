@@ -215,8 +215,9 @@ impl TableState {
     fn scroll(&mut self, rows: &[Row], height: usize) {
         self.height = height;
         // A view that the user returns to has no rows until they are loaded again.
-        if let Some(row) = self.row(rows) {
-            (self.index, self.selected) = (self.index_in(rows), Some(row.id.clone()));
+        let index = self.index_in(rows);
+        if let Some(row) = rows.get(index) {
+            (self.index, self.selected) = (index, Some(row.id.clone()));
         }
         let last_offset = rows.len().saturating_sub(height);
         let lowest = (self.index + 1).saturating_sub(height);
