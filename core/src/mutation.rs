@@ -134,10 +134,10 @@ mutations! {
     InboxCountsOn = 104, "requests still count against the limit after their turn";
     EndedTransferWaits = 105, "an ended snapshot transfer keeps its place in the queue";
     FailureBranchIsFree = 106, "a full bucket accepts the puts of a transaction whose conditions fail";
-    OldOfferStaysOpen = 108, "a snapshot that is too old for a healing follower is replaced, but its view stays open";
-    JobsFollowFailure = 109, "the jobs that wait behind a failed job of the store are still done";
-    InstallationNotSyncedAtStart = 110, "a start relies on an installed snapshot that the last process has not synced";
-    PositionsMissInstallation = 111, "a start finishes the installation of a snapshot, but does not note who votes in it";
+    OldOfferStaysOpen = 108, "a leader leaves the view of an outdated snapshot open";
+    JobsFollowFailure = 109, "the store runs further jobs after a failed one";
+    InstallationNotSyncedAtStart = 110, "a start does not sync an installed snapshot";
+    PositionsMissInstallation = 111, "a start does not record a snapshot's voters";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -84,7 +84,8 @@ impl StartError {
             | StartError::LogFile(_)
             | StartError::Store { .. }
             // A newer version can still read the files.
-            | StartError::Recover(RecoverError::TooOld(_) | RecoverError::NotSynced(_))
+            | StartError::Recover(RecoverError::TooOld(_))
+            | StartError::Recover(RecoverError::NotSynced(_))
             // This is how the engine memory works.
             | StartError::MemoryOnly { .. }
             | StartError::Directory(_)

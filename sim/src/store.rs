@@ -18,8 +18,8 @@ thread_local! {
     static CALLS_LEFT: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Runs a job in which one call of the store fails without an effect, after `calls` others. Returns
-/// whether the job came so far, too. Later calls succeed again, as after a passing error of a disk.
+/// Runs a job. The store answers `calls` calls, fails the next one without an effect, and then
+/// works again. Returns the job's result, and whether the failure occurred.
 pub fn failing_after<T>(calls: u64, job: impl FnOnce() -> T) -> (T, bool) {
     CALLS_LEFT.set(Some(calls));
     // After a panic, the thread goes on with another run, which must not inherit the failure.

@@ -439,7 +439,8 @@ impl World {
 
     /// Removes the remaining faults from the running processes.
     fn stop_faults(&mut self) {
-        let storage = StoragePlan { slow_sync: 0, slow_job: 0, one_fails_in: 0, job_fails_in: 0, ..self.plan.storage };
+        let fast = StoragePlan { slow_sync: 0, slow_job: 0, ..self.plan.storage };
+        let storage = StoragePlan { one_fails_in: 0, job_fails_in: 0, ..fast };
         for node in &self.nodes {
             let mut node = node.borrow_mut();
             node.stop_faults(storage);

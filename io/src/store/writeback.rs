@@ -23,7 +23,7 @@ const IDLE_STEPS_MAX: u32 = 60;
 /// The most hints that wait. Further ones are dropped.
 const HINTS_MAX: usize = 4;
 
-/// What the engine is writing.
+/// Tells the thread which kind of file the engine writes.
 #[derive(Clone, Copy)]
 pub(super) enum Hint {
     /// The journal has grown.

@@ -20,7 +20,8 @@ pub(super) fn deposed_leader(world: &mut World, plan: &Plan, hosts: &[usize]) ->
     let rng = &mut Rng::stream(plan.seed, "trial", 1);
     let bucket = rng.pick(&world.clients.borrow().keyspace.buckets).clone();
     let Some(leader) = world.leader_host(group_of(&bucket, plan.groups)) else { return Ok(()) };
-    let (mut voters, read_replicas): (Vec<usize>, Vec<usize>) = hosts.iter().partition(|&&host| world.votes(host));
+    let votes = |host: &&usize| world.votes(**host);
+    let (mut voters, read_replicas): (Vec<usize>, Vec<usize>) = hosts.iter().partition(votes);
     rng.shuffle(&mut voters);
     voters.sort_by_key(|&host| host != leader);
     let (minority, majority) = voters.split_at((voters.len() - 1) / 2);
