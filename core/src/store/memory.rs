@@ -7,11 +7,11 @@
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use rpds::RedBlackTreeMapSync;
+use imbl::OrdMap;
 
 use crate::store::{Read, Store, StoreError, WriteSet};
 
-type Map = RedBlackTreeMapSync<Bytes, Bytes>;
+type Map = OrdMap<Bytes, Bytes>;
 
 /// A store in memory.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ impl MemoryStore {
 
     /// Returns the number of keys.
     pub fn len(&self) -> usize {
-        self.map.size()
+        self.map.len()
     }
 
     /// Returns whether there are no keys.
@@ -119,12 +119,10 @@ impl Store for MemoryStore {
     }
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {
-        if let Some(undo) = &mut self.undo {
-            let before = |key: &Bytes| (key.clone(), self.map.get(key).cloned());
-            undo.push(batch.changes.keys().map(before).collect());
-        }
-        for (key, value) in batch.changes {
-            change(&mut self.map, key, value);
+        let (map, changes) = (&mut self.map, batch.changes.into_iter());
+        match &mut self.undo {
+            Some(undo) => undo.push(changes.map(|(key, value)| (key.clone(), change(map, key, value))).collect()),
+            None => changes.for_each(|(key, value)| drop(change(map, key, value))),
         }
         Ok(())
     }
@@ -137,12 +135,11 @@ impl Store for MemoryStore {
     }
 }
 
-fn change(map: &mut Map, key: Bytes, value: Option<Bytes>) {
+/// Sets or removes a key. Returns its former value.
+fn change(map: &mut Map, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
     match value {
-        Some(value) => map.insert_mut(key, value),
-        None => {
-            map.remove_mut(&key);
-        }
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
     }
 }
 
@@ -150,7 +147,7 @@ fn scan(map: &Map, start: &[u8], end: &[u8], reverse: bool, visit: &mut dyn FnMu
     if start >= end {
         return;
     }
-    let mut pairs = map.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
+    let mut pairs = map.range::<_, [u8]>((Bound::Included(start), Bound::Excluded(end)));
     while let Some((key, value)) = if reverse { pairs.next_back() } else { pairs.next() } {
         if visit(key.clone(), value.clone()).is_break() {
             return;

@@ -11,7 +11,7 @@ use crate::scan::prefix_end;
 use crate::watch::{Change, ChangeKind, Changes, WatchStream};
 use crate::{Bucket, Code, Error, Retry, Scan, Watch};
 use bytes::Bytes;
-use rpds::RedBlackTreeMapSync;
+use imbl::OrdMap;
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 use tokio::sync::watch::{Receiver, Sender, channel};
@@ -49,7 +49,7 @@ pub struct Snapshot {
     version: u64,
     /// The version of the last change, or of the last complete read.
     changed: u64,
-    entries: RedBlackTreeMapSync<Bytes, Entry>,
+    entries: OrdMap<Bytes, Entry>,
 }
 
 impl Bucket {
@@ -162,7 +162,7 @@ impl Snapshot {
                 start >= end
             }
         };
-        let entries = (!is_empty).then(|| self.entries.range::<Bytes, _>((start, end)));
+        let entries = (!is_empty).then(|| self.entries.range::<_, Bytes>((start, end)));
         entries.into_iter().flatten().map(|(_, entry)| entry)
     }
 
@@ -175,7 +175,7 @@ impl Snapshot {
 
     /// Returns the number of keys.
     pub fn len(&self) -> usize {
-        self.entries.size()
+        self.entries.len()
     }
 
     /// Returns whether there are no keys.
@@ -193,8 +193,8 @@ impl Snapshot {
             self.changed = version;
             match kind {
                 ChangeKind::Put(entry) => self.insert(&entry),
-                ChangeKind::Delete(key) | ChangeKind::Expire(key) => drop(self.entries.remove_mut(key.as_ref())),
-                ChangeKind::Clear | ChangeKind::Drop => self.entries = RedBlackTreeMapSync::new_sync(),
+                ChangeKind::Delete(key) | ChangeKind::Expire(key) => drop(self.entries.remove(key.as_ref())),
+                ChangeKind::Clear | ChangeKind::Drop => self.entries = OrdMap::new(),
             }
         }
         self.version = changes.version;
@@ -205,13 +205,13 @@ impl Snapshot {
         // the whole message in memory.
         let key = Bytes::copy_from_slice(&entry.key);
         let value = Bytes::copy_from_slice(&entry.value);
-        self.entries.insert_mut(key.clone(), Entry { key, value, ..*entry });
+        self.entries.insert(key.clone(), Entry { key, value, ..*entry });
     }
 }
 
 /// Reads the range, and begins to watch it from then on.
 async fn load(bucket: &Bucket, range: &KeyRange) -> Result<(Snapshot, WatchStream), Error> {
-    let mut snapshot = Snapshot { version: 0, changed: 0, entries: RedBlackTreeMapSync::new_sync() };
+    let mut snapshot = Snapshot { version: 0, changed: 0, entries: OrdMap::new() };
     let mut scan = bucket.scan(Scan::range(range.clone()).consistent(true)).await?;
     while let Some(chunk) = scan.next_chunk().await? {
         (snapshot.version, snapshot.changed) = (chunk.version, chunk.version);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     fn empty() -> Snapshot {
-        Snapshot { version: 0, changed: 0, entries: RedBlackTreeMapSync::new_sync() }
+        Snapshot { version: 0, changed: 0, entries: OrdMap::new() }
     }
 
     #[test]
