@@ -138,6 +138,12 @@ mutations! {
     JobsFollowFailure = 109, "the store runs further jobs after a failed one";
     InstallationNotSyncedAtStart = 110, "a start does not sync an installed snapshot";
     PositionsMissInstallation = 111, "a start does not record a snapshot's voters";
+    FailureTakenForDamage = 112, "a start takes any error of the store for damage";
+    RangeDeletedInPart = 113, "a batch deletes only the beginning of a large range";
+    ScanShowsExpired = 114, "a scan returns keys that have expired but are still stored";
+    IdempotencyKeyStays = 115, "an idempotency key never expires";
+    LostEntriesNotResent = 116, "a leader does not resend entries that a follower has lost";
+    ActiveViewClosed = 117, "a new scan takes the view of an active one";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

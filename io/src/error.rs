@@ -85,7 +85,7 @@ impl StartError {
             | StartError::Store { .. }
             // A newer version can still read the files.
             | StartError::Recover(RecoverError::TooOld(_))
-            | StartError::Recover(RecoverError::NotSynced(_))
+            | StartError::Recover(RecoverError::Failed(_))
             // This is how the engine memory works.
             | StartError::MemoryOnly { .. }
             | StartError::Directory(_)

@@ -3,6 +3,7 @@
 //! nodes is not tested here: a datagram contains only request ids, and both ends look up the
 //! requests in a table.
 
+mod drills;
 mod refusals;
 mod replies;
 mod requests;
@@ -49,6 +50,8 @@ pub struct Exchange {
     pub requests: BTreeMap<RequestId, Asked>,
     /// Replies by id.
     pub replies: BTreeMap<RequestId, Result<Reply, Error>>,
+    /// The requests of a drill, with the replies that have arrived.
+    pub drilled: BTreeMap<RequestId, Option<Result<Reply, Error>>>,
     /// How often the process of each host was started. If this has not changed, it is the same
     /// process.
     pub starts: BTreeMap<usize, u64>,
@@ -167,6 +170,8 @@ pub struct Clients {
     pub refused_incarnation: Option<Incarnation>,
     /// When many sessions are opened, the latest time first.
     floods_ms: Vec<u64>,
+    /// The requests of a drill that the next tick sends, with their hosts.
+    drill_requests: Vec<(usize, RequestId)>,
     requests: u64,
     /// The number of operations that clients have started by themselves.
     drawn: usize,
@@ -212,6 +217,7 @@ impl Clients {
             removal_refused: false,
             refused_incarnation: None,
             floods_ms: floods_ms(plan),
+            drill_requests: Vec::new(),
             requests: 0,
             drawn: 0,
             events: 0,
@@ -324,7 +330,7 @@ impl Clients {
                 datagrams.entry(node).or_default().extend_from_slice(&id.0.to_le_bytes());
             }
         }
-        if let Some((node, id)) = self.refresh(shared) {
+        for (node, id) in self.refresh(shared).into_iter().chain(self.drill_requests.drain(..)) {
             datagrams.entry(node).or_default().extend_from_slice(&id.0.to_le_bytes());
         }
         if self.floods_ms.pop_if(|at_ms| now_ms >= *at_ms).is_some() && self.is_drawing {
@@ -338,6 +344,10 @@ impl Clients {
 
     /// Takes a reply.
     fn receive_reply(&mut self, id: RequestId, from: usize, answer: Result<Reply, Error>, shared: &mut Shared) {
+        if let Some(awaited) = shared.exchange.drilled.get_mut(&id) {
+            *awaited = Some(answer);
+            return;
+        }
         if self.take_refresh_reply(id, from, &answer, shared) {
             return;
         }

@@ -171,9 +171,10 @@ impl Effects for Performer<'_> {
                 Ok(())
             }
             Output::Reply(id, answer) => {
-                // The `limited_bucket` workload is refused because of the bucket's own limit.
+                // Drills and the `limited_bucket` workload reach other quotas, and judge them.
                 if let Err(Error::QuotaExceeded(why)) = &answer
                     && !why.starts_with("bucket \"hoard\"")
+                    && !self.shared.exchange.drilled.contains_key(&id)
                 {
                     self.shared.check_space_refusal(why);
                 }

@@ -142,6 +142,10 @@ kinds! {
     OlderProgram = "older program",
     /// A node restarted with another number of shards.
     Resharded = "resharded",
+    /// A drill was completed.
+    Drilled = "drilled",
+    /// A drill ended early, because its group got another leader or has too few members.
+    DrillInterrupted = "drill interrupted",
 }
 
 /// How often each kind of fault occurred.

@@ -175,6 +175,7 @@ impl Links {
             received_ms: 0,
             sent_ms: None,
             link,
+            hellos: Vec::new(),
             start: 0,
             readers: BTreeMap::new(),
             out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
@@ -186,6 +187,7 @@ impl Links {
     pub fn set_members(&mut self, members: &Arc<Members>) -> Vec<NodeId> {
         (self.own.members, self.own.oldest) = (members.changes(), members.format());
         self.members = Some(Arc::clone(members));
+        self.peers.values_mut().for_each(|peer| peer.hellos.clear());
         let down = self.link_to(&hosts_of(members));
         for member in members.iter() {
             if let Some(peer) = self.peers.get_mut(&member.id).filter(|peer| peer.listed != member.address) {
@@ -283,6 +285,9 @@ impl Links {
             if hello.to != self.own.from || !is_peer || !is_here {
                 // It is for a previous node on this host, or from a node that is not a member yet,
                 // or not any more.
+                if !is_member && known.clone().judge(&self.own, peer_status, &hello, AUTHENTICATED).is_ok() {
+                    return Err(format!("node {} is accepted, although it is {peer_status:?}", hello.from));
+                }
                 received.refused += 1;
                 return Ok((hello.from, received));
             }
@@ -406,13 +411,17 @@ impl Links {
             }
             let mut datagram = Vec::with_capacity(HEADERS_BYTES * peer.out.len() + waiting_bytes);
             put_header(peer.start, &peer.dialed, &mut datagram);
-            let mut hello = Hello { to, link: peer.link, ..self.own.clone() };
-            if waiting_bytes == 0 {
-                datagram.extend_from_slice(&hello.encode());
+            if peer.hellos.is_empty() {
+                let hello = |shard| Hello { to, link: peer.link, shard, ..self.own.clone() }.encode();
+                peer.hellos = (0..self.own.shards).map(hello).collect();
             }
-            for (shard, outbox) in peer.out.iter_mut().enumerate().filter(|(_, outbox)| outbox.waiting_bytes() > 0) {
-                hello.shard = shard as u32;
-                datagram.extend_from_slice(&hello.encode());
+            if waiting_bytes == 0 {
+                datagram.extend_from_slice(&peer.hellos[0]);
+            }
+            for (outbox, hello) in
+                peer.out.iter_mut().zip(&peer.hellos).filter(|(outbox, _)| outbox.waiting_bytes() > 0)
+            {
+                datagram.extend_from_slice(hello);
                 outbox.take(&mut self.frames);
                 datagram.extend_from_slice(&self.frames);
             }

@@ -14,7 +14,7 @@ use drey_sim::plan::Plan;
 use drey_sim::pool;
 use drey_sim::report;
 use drey_sim::run::{Report, run, run_plan, run_plan_twice, run_twice};
-use drey_sim::scenarios::{Scenario, seeds_with};
+use drey_sim::selection::Selection;
 use drey_sim::shrink::{self, Shrunk};
 use drey_sim::throughput;
 use drey_sim::timeline::{Filter, html};
@@ -57,9 +57,8 @@ enum Command {
         /// The number of threads, by default one for each core.
         #[arg(long)]
         threads: Option<usize>,
-        /// Skip the seeds that have none of these scenarios.
-        #[arg(long = "scenario", value_enum, value_delimiter = ',')]
-        scenarios: Vec<Scenario>,
+        #[command(flatten)]
+        selection: Selection,
         /// Run each seed only once: twice as fast, but without the check that both runs are equal.
         #[arg(long)]
         once: bool,
@@ -111,9 +110,8 @@ enum Command {
         /// The number of seeds within which each mutation must be found.
         #[arg(long, default_value_t = 2_000)]
         seeds: u64,
-        /// Skip the seeds that have none of these scenarios.
-        #[arg(long = "scenario", value_enum, value_delimiter = ',', hide_possible_values = true)]
-        scenarios: Vec<Scenario>,
+        #[command(flatten)]
+        selection: Selection,
         /// Only the given number of mutations, those that are found soonest.
         #[arg(long)]
         quickest: Option<usize>,
@@ -178,9 +176,9 @@ fn main() -> ExitCode {
         }
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver),
         #[cfg(feature = "mutations")]
-        Command::Mutations { only, seeds, scenarios, quickest, threads } => {
+        Command::Mutations { only, seeds, selection, quickest, threads } => {
             let chosen = drey_sim::mutations::chosen(&only, quickest);
-            let seeds: Vec<u64> = seeds_with(&scenarios, 0..seeds).collect();
+            let seeds: Vec<u64> = selection.of(0..seeds).collect();
             !drey_sim::mutations::all_found(&chosen, &seeds, threads.unwrap_or_else(pool::cores))
         }
         #[cfg(feature = "mutations")]
@@ -200,8 +198,8 @@ fn main() -> ExitCode {
             }
             failed
         }
-        Command::Explore { seeds, from, threads, scenarios, once, keep_going, driver } => {
-            explore(from..from + seeds, &scenarios, driver, threads, once, keep_going)
+        Command::Explore { seeds, from, threads, selection, once, keep_going, driver } => {
+            explore(from..from + seeds, &selection, driver, threads, once, keep_going)
         }
     };
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -242,7 +240,7 @@ const PROGRESS_EVERY: u64 = 20;
 
 fn explore(
     seeds: std::ops::Range<u64>,
-    scenarios: &[Scenario],
+    selection: &Selection,
     driver: DriverKind,
     threads: Option<usize>,
     once: bool,
@@ -251,7 +249,7 @@ fn explore(
     let (started, runs_each) = (Instant::now(), if once { 1 } else { 2 });
     let mut totals = Totals::default();
     let run_seed = |seed| if once { run(seed, driver, Text::None) } else { run_twice(seed, driver) };
-    pool::each(seeds_with(scenarios, seeds), threads.unwrap_or_else(pool::cores), run_seed, |_, report| {
+    pool::each(selection.of(seeds), threads.unwrap_or_else(pool::cores), run_seed, |_, report| {
         totals.add(&report);
         let failed = report.verdict.is_err();
         if failed {
@@ -270,8 +268,8 @@ fn explore(
     if totals.is_idle() {
         println!("too many runs did too little to count");
     }
-    // Some kinds occur only in other scenarios.
-    let misses_kinds = scenarios.is_empty() && totals.misses_kinds();
+    // Some kinds occur only in other seeds.
+    let misses_kinds = selection.is_everything() && totals.misses_kinds();
     if misses_kinds {
         println!(
             "these kinds are not tested any more: fix the simulator, or say in sim/src/totals.rs why they may be missing"

@@ -1,6 +1,7 @@
 //! A node: its disk, its store and the peers that it knows outlive its process, which exists while
 //! the node runs.
 
+mod missing_files;
 mod recovery;
 mod start;
 
@@ -249,10 +250,22 @@ impl Node {
         if values.is_empty() {
             return false;
         }
-        let (key, value) = values.swap_remove((number % values.len() as u64) as usize);
+        let pair = values.swap_remove((number % values.len() as u64) as usize);
+        self.corrupt(pair, 1)
+    }
+
+    /// Changes these bits at the end of each value that fits, without the engine noticing.
+    pub fn corrupt_where(&mut self, group: GroupId, fits: impl Fn(&[u8]) -> bool, bits: u8) {
+        let values = self.process.as_ref().map(|process| process.values_without_ttl(group));
+        for pair in values.into_iter().flatten().filter(|(_, value)| fits(value)) {
+            self.corrupt(pair, bits);
+        }
+    }
+
+    fn corrupt(&mut self, (key, value): (Bytes, Bytes), bits: u8) -> bool {
         let mut corrupted = value.to_vec();
         if let Some(last) = corrupted.last_mut() {
-            *last ^= 1;
+            *last ^= bits;
         }
         self.store.write(WriteSet { changes: [(key, Some(corrupted.into()))].into() }).is_ok()
     }

@@ -173,7 +173,7 @@ impl Feature {
             Feature::Giants => plan.workloads.large_writes = 0,
             Feature::Registrars => plan.workloads.identities = 0,
             Feature::Misuse => plan.workloads.invalid_requests = 0,
-            Feature::Trials => plan.scenarios = false,
+            Feature::Trials => (plan.scenarios, plan.drill) = (false, None),
             Feature::MinorityDown => plan.minority_stays_down = false,
         }
     }

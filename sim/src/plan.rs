@@ -8,6 +8,7 @@ use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 
+use crate::drills::Drill;
 use crate::false_replies::FalseReply;
 use crate::overrides::Overrides;
 use crate::rng::Rng;
@@ -21,6 +22,9 @@ pub const SHARDS_MAX: u64 = 4;
 
 /// The write speed of a fast disk.
 const FAST_LOG_BYTES_PER_MS: u64 = 1 << 20;
+
+/// The memory for recent changes in seeds with a drill.
+const DRILL_CHANGES_BYTES_MAX: usize = 16 << 20;
 
 /// From this number of clients on, a seed counts as dense: turns, frames and log writes are shared.
 const DENSE_CLIENTS_MIN: usize = 80;
@@ -88,6 +92,8 @@ pub struct Plan {
     pub read_replicas: bool,
     /// The run includes a scenario after the faults.
     pub scenarios: bool,
+    /// The drill at the end of the run.
+    pub drill: Option<Drill>,
     /// The network between nodes.
     pub network: NetworkPlan,
     /// Disks and stores.
@@ -167,6 +173,7 @@ impl Plan {
             bits_are_lost: true,
             read_replicas: false,
             scenarios: true,
+            drill: None,
             network: NetworkPlan {
                 latency_ms_max: rng.between(5, 30),
                 loss: sometimes(rng, 80),
@@ -250,8 +257,25 @@ impl Plan {
         plan.draw_density();
         plan.draw_single_founder();
         plan.draw_read_replicas();
+        plan.draw_drill();
         plan.let_snapshots_finish();
         plan
+    }
+
+    /// Some seeds end with a drill. It needs stable leaders and the newest format.
+    fn draw_drill(&mut self) {
+        let rng = &mut Rng::stream(self.seed, "drills", 0);
+        if self.is_contended || self.is_dense() || self.older > 0 || !rng.chance(100) {
+            return;
+        }
+        if !self.drill.insert(Drill::draw(rng)).needs_real_sizes() {
+            return;
+        }
+        (self.log, self.transfer) = (LogLimits::default(), TransferLimits::default());
+        self.network.outbox_bytes_max = OUTBOX_BYTES_MAX;
+        self.scrub.part_bytes = ScrubLimits::default().part_bytes;
+        self.storage.purge_keys_max = usize::MAX;
+        self.storage.changes_bytes_max = DRILL_CHANGES_BYTES_MAX;
     }
 
     /// Comparisons write to the log even in a calm cluster. If no entries were kept for others, the
@@ -375,11 +399,8 @@ impl Plan {
     /// Hashing a large state takes longer than everything else, and a difference does not
     /// disappear.
     pub fn compare_every(&self) -> u64 {
-        if self.is_dense() || self.clients.floods > 0 || self.workloads.tables + self.workloads.large_writes > 0 {
-            32
-        } else {
-            1
-        }
+        let has_large_workload = self.clients.floods + self.workloads.tables + self.workloads.large_writes > 0;
+        if self.is_dense() || has_large_workload || self.drill.is_some_and(Drill::needs_real_sizes) { 32 } else { 1 }
     }
 
     /// Returns the number of hosts of nodes. They are numbered from 1.

@@ -10,7 +10,7 @@ mod status;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use drey_core::config::{Config, Timing};
+use drey_core::config::{Config, LiveSettings, Timing};
 use drey_core::log::SegmentId;
 use drey_core::mutation::{Mutation, is_on};
 use drey_core::placement::shard_of;
@@ -195,6 +195,11 @@ impl Process {
     pub fn set_disk_space(&mut self, space: DiskSpace, shared: &mut Shared) {
         self.space = space;
         self.send_to_all_shards(&Input::DiskSpace(space), shared);
+    }
+
+    /// Changes its settings.
+    pub fn change_settings(&mut self, settings: LiveSettings, shared: &mut Shared) {
+        self.send_to_all_shards(&Input::Settings(settings), shared);
     }
 
     /// Makes its disk hang from now on. Then the process ends.

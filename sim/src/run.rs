@@ -163,8 +163,8 @@ pub fn run_plan_twice(plan: &Plan, driver: DriverKind) -> Report {
     report
 }
 
-/// Runs all phases: faults, healing, recovery, an optional scenario, convergence, and the last
-/// checks.
+/// Runs all phases: faults, healing, recovery, an optional scenario, convergence, an optional
+/// drill, and the last checks.
 fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(), Violation> {
     world.run_until(|world| {
         let enough = world.clients.borrow().completed >= plan.completed_min;
@@ -196,6 +196,10 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     world.clients.borrow_mut().add_final_ttl_reads();
     world.clients.borrow_mut().add_final_workload_reads();
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
+    if let Some(drill) = plan.drill {
+        drill.run(world, plan)?;
+        await_convergence(world, plan)?;
+    }
     let quiet_ms = world.now_ms() + QUIET_MS;
     world.run_until(|world| world.now_ms() >= plan.simulated_ms_min.max(quiet_ms))?;
     check_purges(world, plan)?;

@@ -25,8 +25,6 @@ mod removed_members;
 mod returning_leader;
 mod rolled_back_disks;
 
-use std::ops::Range;
-
 use drey_core::GroupId;
 use drey_core::placement::{all_groups, group_of};
 
@@ -200,12 +198,6 @@ impl Scenario {
             Scenario::LostStores => lost_stores::lost_stores(world, plan, &hosts),
         }
     }
-}
-
-/// Returns the seeds of a range that have one of these scenarios, or all of them if none is given.
-pub fn seeds_with(scenarios: &[Scenario], seeds: Range<u64>) -> impl Iterator<Item = u64> {
-    let has_one = |seed| Scenario::draw(&Plan::draw(seed)).is_some_and(|drawn| scenarios.contains(&drawn));
-    seeds.filter(move |&seed| scenarios.is_empty() || has_one(seed))
 }
 
 fn hanging_disk(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
+use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};
 use crate::rng::Rng;
@@ -16,21 +16,28 @@ use crate::rng::Rng;
 thread_local! {
     /// The number of calls that succeed before one fails, within [`failing_after`].
     static CALLS_LEFT: Cell<Option<u64>> = const { Cell::new(None) };
+    /// The error of that call, until it is returned.
+    static ERROR: Cell<Option<StoreError>> = const { Cell::new(None) };
 }
 
-/// Runs a job. The store answers `calls` calls, fails the next one without an effect, and then
-/// works again. Returns the job's result, and whether the failure occurred.
-pub fn failing_after<T>(calls: u64, job: impl FnOnce() -> T) -> (T, bool) {
+/// Runs a job. The store and its views answer `calls` calls, fail the next one without an effect,
+/// and then work again. Returns the job's result, and the error if it occurred.
+pub fn failing_after<T>(calls: u64, is_damage: bool, job: impl FnOnce() -> T) -> (T, Option<StoreError>) {
+    let error = match is_damage {
+        true => StoreError::Damaged("a checksum is wrong".to_owned()),
+        false => StoreError::Failed("the disk says so".to_owned()),
+    };
     CALLS_LEFT.set(Some(calls));
+    ERROR.set(Some(error.clone()));
     // After a panic, the thread goes on with another run, which must not inherit the failure.
     let done = catch_unwind(AssertUnwindSafe(job));
     let has_failed = CALLS_LEFT.take().is_none();
-    (done.unwrap_or_else(|panic| resume_unwind(panic)), has_failed)
+    (done.unwrap_or_else(|panic| resume_unwind(panic)), has_failed.then_some(error))
 }
 
 fn count_call() -> Result<(), StoreError> {
     match CALLS_LEFT.replace(CALLS_LEFT.get().and_then(|left| left.checked_sub(1))) {
-        Some(0) => Err(StoreError::Failed("the disk says so".to_owned())),
+        Some(0) => ERROR.take().map_or(Ok(()), Err),
         _ => Ok(()),
     }
 }
@@ -95,18 +102,37 @@ impl Read for SharedStore {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        count_call()?;
         // Scans a view, so that the visitor can use the store.
-        let view = self.lock().view();
-        view.scan(start, end, reverse, visit)
+        self.view().scan(start, end, reverse, visit)
+    }
+}
+
+/// A view of the store, which can fail like the store itself.
+pub struct View(MemoryView);
+
+impl Read for View {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        count_call()?;
+        self.0.get(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        count_call()?;
+        self.0.scan(start, end, reverse, visit)
     }
 }
 
 impl Store for SharedStore {
-    type View = <MemoryStore as Store>::View;
+    type View = View;
 
-    fn view(&self) -> Self::View {
-        self.lock().view()
+    fn view(&self) -> View {
+        View(self.lock().view())
     }
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {

@@ -21,17 +21,19 @@ const RARE_SEEDS_MAX: u64 = 5;
 const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("raft message", "Foreign", "no peer sends it, and the guard that rejects it is fuzzed"),
     ("error", "ConditionFailed", NOT_OF_CORE),
-    ("error", "Overloaded", "rare, because members are removed one at a time and no client fills a queue"),
+    ("error", "Overloaded", "rare: only some drills fill a queue"),
     ("error", "DataLoss", NOT_OF_CORE),
-    ("error", "NotFound", NOT_OF_CORE),
     ("error", "Unauthenticated", NOT_OF_CORE),
     ("error", "PermissionDenied", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
-    ("input", "Settings", "changes limits, which the text tests cover"),
+    ("error", "NotFound", OF_ONE_DRILL),
+    ("input", "Settings", OF_ONE_DRILL),
+    ("fault", "drill interrupted", "calm groups seldom change their leaders"),
     ("request", "ChangesEnd", "only the shard itself sends it to its store"),
-    ("event", "Damaged", "the memory store reports no damage, and a node with a damaged log does not start"),
-    ("event", "ClockJumped", "one wall clock at a time is wrong, and no group is without a leader for an hour"),
+    ("event", "Damaged", "rare: a part of the errors of stores"),
+    ("event", "ClockJumped", OF_ONE_DRILL),
 ];
+const OF_ONE_DRILL: &str = "rare: only one of the drills has it";
 const NOT_OF_CORE: &str = "only the parts around core return it";
 
 /// Totals of many runs.

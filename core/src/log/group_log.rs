@@ -28,7 +28,7 @@ impl GroupLog {
     }
 
     /// Returns whether the log ends during the installation of a snapshot with this last entry.
-    pub(crate) fn was_installing(&self, last: (LogIndex, Term)) -> bool {
+    pub fn was_installing(&self, last: (LogIndex, Term)) -> bool {
         self.intent.as_ref().is_some_and(|intent| last == (intent.index, intent.term))
     }
 

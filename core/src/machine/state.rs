@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Error;
 use crate::machine::cursor::DecodeError;
@@ -316,11 +316,8 @@ impl Machine {
     /// Returns a hash of the state. It is equal on all replicas with the same applied index,
     /// whatever their engines and generations are.
     pub fn state_hash(&self, reader: &dyn Read) -> Result<u64, StoreError> {
-        let mut hash = Xxh3::new();
-        let mut add = |bytes: &[u8]| {
-            hash.update(&(bytes.len() as u64).to_le_bytes());
-            hash.update(bytes);
-        };
+        let mut hash = 0;
+        let mut add = |bytes: &[u8]| hash = xxh3_64_with_seed(&xxh3_64(bytes).to_le_bytes(), hash);
         let generation = self.generation();
         add(&Meta { generation: 0, ..self.meta.clone() }.encode());
         if let Some(members) = &self.members {
@@ -340,6 +337,6 @@ impl Machine {
                 ControlFlow::Continue(())
             })?;
         }
-        Ok(hash.digest())
+        Ok(hash)
     }
 }

@@ -56,15 +56,17 @@ pub enum RecoverError {
     /// A newer program wrote the data. Nothing is lost.
     #[error("{0}")]
     TooOld(String),
-    /// The disk did not sync the store. Nothing shows that its data is damaged.
+    /// The store could not be read or synced. Nothing shows that its data is damaged, so it must
+    /// not be replaced.
     #[error("{0}")]
-    NotSynced(String),
+    Failed(String),
 }
 
 impl From<StoreError> for RecoverError {
     fn from(error: StoreError) -> RecoverError {
         match error {
             StoreError::Unreadable(_) => RecoverError::TooOld(error.to_string()),
+            StoreError::Failed(_) if !is_on(Mutation::FailureTakenForDamage) => RecoverError::Failed(error.to_string()),
             StoreError::Damaged(_) | StoreError::Failed(_) => RecoverError::Damaged(error.to_string()),
         }
     }
@@ -100,7 +102,7 @@ pub fn start_shard<S: Store>(
         // to drop the entries before it.
         let has_installed = logged.is_some_and(|logged| logged.was_installing((stored.index, stored.term)));
         if has_installed && !is_on(Mutation::InstallationNotSyncedAtStart) {
-            store.persist().map_err(|error| RecoverError::NotSynced(error.to_string()))?;
+            store.persist()?;
         }
         recovered.stored.insert(group, stored);
         recovered.clocks.insert(group, machine.clock());
@@ -168,5 +170,17 @@ impl Shard {
             read_rounds: Vec::new(),
             config,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_damage_of_the_store_counts_as_damage() {
+        let is_damage = |error: StoreError| matches!(error.into(), RecoverError::Damaged(_));
+        assert!(is_damage(StoreError::Damaged("a checksum is wrong".to_owned())));
+        assert!(!is_damage(StoreError::Failed("too many open files".to_owned())));
     }
 }

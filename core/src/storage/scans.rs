@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use crate::machine::{Machine, Scan, ScanEnd};
+use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::{Entry, Page, Reply};
 use crate::store::{Read, Store, StoreError};
@@ -121,10 +122,10 @@ impl<V: Read> Scans<V> {
     /// false if all views were read recently.
     fn close_most_idle(&mut self, now_ms: u64) -> bool {
         let most_idle = self.open.iter().min_by_key(|(id, open)| (open.used_ms, **id));
-        let Some((&id, _)) = most_idle.filter(|(_, open)| now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN)
-        else {
-            return false;
+        let is_idle = |open: &OpenScan<V>| {
+            now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN || is_on(Mutation::ActiveViewClosed)
         };
+        let Some((&id, _)) = most_idle.filter(|(_, open)| is_idle(open)) else { return false };
         self.close(|other, _| other == id);
         true
     }

@@ -119,8 +119,8 @@ impl<S: Store> StorageWorker<S> {
             if self.store.get(&key)?.is_none() {
                 continue;
             }
-            // A snapshot whose progress cannot be read is given up, and received again.
-            if let Ok(Some((staging, staged))) = Staging::load(&self.store, machine) {
+            // A snapshot whose progress cannot be decoded is given up, and received again.
+            if let Some((staging, staged)) = Staging::load(&self.store, machine)? {
                 self.staging.insert(group, staging);
                 found.insert(group, staged);
             } else {

@@ -1,5 +1,6 @@
 //! Maps the errors of a node to exit codes and to the command that the user should try next.
 
+use drey_core::RecoverError;
 use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, StartError};
 
 use drey_tls::TlsError;
@@ -37,10 +38,13 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
         StartError::Identity(IdentityError::Left { .. }) => (Exit::Refused, join_command(args)),
         StartError::Identity(IdentityError::Damaged { .. } | IdentityError::Lost(_))
         | StartError::Damaged(_)
-        | StartError::Recover(_)
-        | StartError::Store { .. }
+        | StartError::Recover(RecoverError::Damaged(_) | RecoverError::TooOld(_))
         | StartError::DamagedStore { .. }
         | StartError::MemoryOnly { .. } => (Exit::Refused, replace_command(args)),
+        // The data may be intact, so the node keeps it.
+        StartError::Recover(RecoverError::Failed(_)) | StartError::Store { .. } => {
+            (Exit::Refused, format!("the same command again; if the disk keeps failing, {}", replace_command(args)))
+        }
         StartError::Identity(IdentityError::Io { .. })
         | StartError::Locked(LockError::Io { .. })
         | StartError::LogFile(_)

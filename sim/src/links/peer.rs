@@ -33,6 +33,8 @@ pub(super) struct Peer {
     pub(super) sent_ms: Option<u64>,
     /// This node's number of the link.
     pub(super) link: u64,
+    /// The encoded handshake of each of this node's shards. Empty after it has changed.
+    pub(super) hellos: Vec<Vec<u8>>,
     /// The number of the peer's process, which its link numbers contain.
     pub(super) start: u64,
     pub(super) readers: BTreeMap<u32, frame::FrameReader>,
@@ -90,6 +92,7 @@ impl Peer {
         self.up = false;
         self.dial_ms = now_ms + self.redial.broke(now_ms - self.up_ms);
         self.link += 1;
+        self.hellos.clear();
         self.out.iter_mut().for_each(Outbox::down);
         self.last.fill(None);
     }

@@ -4,9 +4,10 @@
 use drey_core::config::Config;
 use drey_core::log::RecoveredLog;
 use drey_core::recovery::lost_store::Positions;
+use drey_core::store::StoreError;
 use drey_core::system::Founder;
 use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
-use drey_core::{ShardId, start_shard};
+use drey_core::{RecoverError, ShardId, start_shard};
 
 use super::{CLUSTER, Clock, Node};
 use crate::checkers::Violation;
@@ -16,7 +17,11 @@ use crate::operator::{Membership, address_after};
 use crate::process::Process;
 use crate::rng::Rng;
 use crate::shared::Shared;
+use crate::store::failing_after;
 use crate::timeline::{Event, EventKind, Topic};
+
+/// About as many calls as the start of a shard makes to its store.
+const START_CALLS_MAX: u64 = 16;
 
 impl Node {
     /// Starts a process. Returns false if it ended at once.
@@ -48,8 +53,14 @@ impl Node {
         let mut shards = Vec::new();
         for shard in 0..self.shards {
             let seed = self.rng.next_u64();
-            let started =
-                start_shard(self.config(ShardId(shard)), seed, clock.read(shared.now_ms), &log, self.store.clone());
+            let (config, store) = (self.config(ShardId(shard)), self.store.clone());
+            let start = || start_shard(config, seed, clock.read(shared.now_ms), &log, store);
+            let is_damage = shared.now_ms.is_multiple_of(2);
+            let (started, failure) = failing_after(self.calls_before_failure(shard), is_damage, start);
+            if let Some(failure) = failure {
+                self.fail_at_start(&failure, started.err(), shared);
+                return false;
+            }
             match started {
                 Ok(started) => shards.push(started),
                 Err(_) if self.has_bit_rot => {
@@ -67,6 +78,9 @@ impl Node {
             for (_, worker) in &shards {
                 self.disk.positions.update(worker.positions());
             }
+        }
+        for (_, worker) in &shards {
+            shared.record_result(self.check_positions(&log, &worker.positions()));
         }
         if self.addresses_rng.chance(self.plan.moves) {
             self.moves += 1;
@@ -98,6 +112,41 @@ impl Node {
         });
         self.process = Some(process);
         true
+    }
+
+    /// Draws how many calls the store answers while a shard starts.
+    fn calls_before_failure(&self, shard: u32) -> u64 {
+        let start = (self.host as u64) << 32 | self.starts << 8 | u64::from(shard);
+        let rng = &mut Rng::stream(self.plan.seed, "failing starts", start);
+        if self.storage.job_fails_in > 0 && rng.chance(50) { rng.below(START_CALLS_MAX) } else { u64::MAX }
+    }
+
+    /// Ends a process whose store has reported an error while it started. A real node discards a
+    /// damaged store, so no other error may count as damage.
+    fn fail_at_start(&self, failure: &StoreError, error: Option<RecoverError>, shared: &mut Shared) {
+        shared.record_fault(self.host, Fault::StoreFailed, format_args!("node {} at its start", self.id()));
+        let law = match (failure, &error) {
+            (_, None) => "an error of the store fails its job",
+            (StoreError::Failed(_), Some(RecoverError::Failed(_)))
+            | (StoreError::Damaged(_), Some(RecoverError::Damaged(_))) => return,
+            _ => "a store is given up if it is damaged, and only then",
+        };
+        shared.record_violation(Violation::new(law, format!("node {}: {failure:?} became {error:?}", self.id())));
+    }
+
+    /// Checks that the node would know who votes if it lost its store now. That can be told for the
+    /// groups whose log begins just where their state is.
+    fn check_positions(&self, log: &RecoveredLog, stored: &Positions) -> Result<(), Violation> {
+        for (group, stored) in &stored.groups {
+            let has_installed =
+                log.groups.get(group).is_some_and(|log| log.was_installing((stored.index, stored.term)));
+            let kept = self.disk.positions.groups.get(group);
+            if has_installed && kept.is_none_or(|kept| kept.configuration != stored.configuration) {
+                let seen = format!("node {} group {group} is at {stored:?}, but has noted {kept:?}", self.id());
+                return Err(Violation::new("a log is enough to remain a member", seen));
+            }
+        }
+        Ok(())
     }
 
     /// Draws the newest format that the next process supports. Nodes are replaced with newer

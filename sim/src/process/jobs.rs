@@ -20,12 +20,13 @@ impl Process {
             StorageJob::SnapshotInstall { .. } => self.storage.job_fails_in.min(INSTALLATION_FAILS_IN),
             _ => self.storage.job_fails_in,
         };
+        let is_damage = shared.now_ms.is_multiple_of(2);
         let worker = &mut self.shards[number].worker;
-        let (done, has_failed) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
-            true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), || worker.run(job)),
-            false => (worker.run(job), false),
+        let (done, failure) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
+            true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || worker.run(job)),
+            false => (worker.run(job), None),
         };
-        if has_failed {
+        if failure.is_some() {
             self.disk_failed = true;
             shared.record_fault(self.host, Fault::StoreFailed, format_args!("node {} shard {number}", self.node));
             if !matches!(done, StorageDone::Failed(_)) {

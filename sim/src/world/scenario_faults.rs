@@ -1,6 +1,7 @@
 //! Faults that scenarios cause. Each hits the hosts that the scenario names, until the scenario
 //! ends it.
 
+use drey_core::config::LiveSettings;
 use drey_core::placement::all_groups;
 use drey_core::wire::Envelope;
 
@@ -99,6 +100,22 @@ impl World {
     /// Sets all wall clocks right.
     pub fn correct_wall_clocks(&mut self) {
         self.apply(Action::SetWallClock(0, 0));
+    }
+
+    /// Sets all wall clocks ahead. If no node runs, that is the same as if the time had passed.
+    pub fn advance_wall_clocks(&mut self, by_ms: u64) {
+        for node in &self.nodes {
+            node.borrow_mut().set_wall_clock(by_ms.cast_signed());
+        }
+    }
+
+    /// Changes the settings of all running nodes.
+    pub fn change_settings(&mut self, settings: LiveSettings) {
+        for node in &self.nodes {
+            if let Some(process) = &mut node.borrow_mut().process {
+                process.change_settings(settings, &mut self.shared.borrow_mut());
+            }
+        }
     }
 
     /// Sets the rate of lost datagrams, in per mille.

@@ -1,0 +1,110 @@
+//! Drills that create, fill and rename buckets.
+
+use bytes::Bytes;
+use drey_core::archive::restoring_batches;
+use drey_core::limits::BUCKETS_PER_GROUP_MAX;
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadOp, Reply, Write};
+use drey_core::placement::group_of;
+use drey_core::{GroupId, Version};
+
+use super::driller::{Driller, Stop, broken, create_bucket, ensure, has_code, key, put};
+
+/// The age of the archive that is restored.
+const AGE_MS: u64 = 60_000;
+/// More entries than fit into one batch of a restore.
+const ARCHIVED: u64 = 1_800;
+/// The size of the bounded bucket.
+const BOUND_BYTES: usize = 100;
+
+/// A group refuses buckets beyond its limit, until one is dropped.
+pub(super) fn many_buckets(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, Some(BOUND_BYTES as u64))?;
+    let large = || vec![7; BOUND_BYTES];
+    let in_txn = Write::Txn { compare: Vec::new(), success: Vec::new(), failure: vec![put("k", large())] };
+    let replace = driller.batch([BatchOp::Replace { key: key("k"), value: large().into() }]);
+    for write in [driller.write(in_txn), replace] {
+        driller.fails("an entry fits into its bucket", write, "quota_exceeded")?;
+    }
+
+    let create = |bucket| Operation::Write(Command { bucket, id: None, write: create_bucket(None, None) });
+    let mut creations = driller.names_in(driller.group()).map(create);
+    let answers = driller.ask_all(creations.by_ref().take(BUCKETS_PER_GROUP_MAX))?;
+    let wrong = answers.iter().find(|answer| answer.is_err() && !has_code(answer, "quota_exceeded"));
+    ensure("buckets are created or refused", wrong.is_none(), wrong)?;
+    let listed = match driller.succeeds(driller.read(ReadOp::ListBuckets { prefix: String::new() }))? {
+        Reply::Buckets(buckets) => buckets.len(),
+        reply => return Err(broken("buckets are listed", reply)),
+    };
+    ensure("a group has as many buckets as it may", listed == BUCKETS_PER_GROUP_MAX, listed)?;
+    driller.succeeds(driller.write(Write::DropBucket { created_version: None }))?;
+    creations.take(1).try_for_each(|create| driller.succeeds(create).map(drop))
+}
+
+/// A bucket is filled under another name, and then takes the place of the default bucket.
+pub(super) fn restores(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let group = group_of(&BucketName::DEFAULT, driller.plan.groups);
+    let names: Vec<BucketName> = driller.names_in(group).take(3).collect();
+    let [emptied, filled, free] = [0, 1, 2].map(|number| names[number].clone());
+    let foreign = driller.names_in(GroupId(group.0 % driller.plan.groups + 1)).take(1);
+    let rename =
+        |to: &BucketName, created_version, replace| Write::RenameBucket { to: to.clone(), created_version, replace };
+    let clear = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
+
+    driller.bucket = emptied.clone();
+    let created = driller.create(None, None)?.created_version;
+    driller.apply([put("k", "v")])?;
+    driller.succeeds(driller.write(clear.clone()))?;
+    driller.fails(
+        "an emptied bucket is not renamed",
+        driller.write(rename(&free, created, true)),
+        "bucket_not_found",
+    )?;
+
+    driller.bucket = filled.clone();
+    let created = driller.create(Some(AGE_MS), None)?.created_version;
+    let expected = restore(driller)?;
+    let mut refused = vec![
+        (rename(&filled, created, true), "invalid_argument"),
+        (rename(&emptied, created, false), "bucket_exists"),
+        (rename(&free, Version(created.0 + 1), true), "bucket_not_found"),
+    ];
+    refused.extend(foreign.map(|foreign| (rename(&foreign, created, true), "invalid_argument")));
+    for (write, code) in refused {
+        driller.fails("only a complete bucket is renamed, within its group", driller.write(write), code)?;
+    }
+
+    let replace = driller.rng.chance(500);
+    let to_default = driller.write(rename(&BucketName::DEFAULT, created, replace));
+    driller.bucket = BucketName::DEFAULT;
+    driller.apply([put("old", "v")])?;
+    if !replace {
+        driller.fails("keys are not replaced by accident", to_default.clone(), "bucket_exists")?;
+        driller.succeeds(driller.write(clear))?;
+    }
+    // The second attempt finds the work done.
+    for _ in 0..2 {
+        driller.succeeds(to_default.clone())?;
+    }
+    let found = driller.list(KeyRange::default())?;
+    let found: Vec<_> = found.into_iter().map(|entry| (entry.key, entry.ttl_ms.is_some())).collect();
+    ensure("a restore brings exactly the keys that live", found == expected, (found.len(), expected.len()))
+}
+
+/// Restores keys that stay, that will expire, and that have expired. Returns those that must be
+/// there, and whether each has a time to live.
+fn restore(driller: &mut Driller<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
+    let entry = |number: u64| Entry {
+        key: format!("k{number:04}").into(),
+        value: "v".into(),
+        version: Version(1),
+        ttl_ms: [None, Some(10 * AGE_MS), Some(AGE_MS)][number as usize % 3],
+    };
+    let entries: Vec<Entry> = (0..ARCHIVED).map(entry).collect();
+    let living = entries.iter().filter(|entry| entry.ttl_ms != Some(AGE_MS));
+    let expected = living.map(|entry| (entry.key.clone(), entry.ttl_ms.is_some())).collect();
+    for batch in restoring_batches(entries, AGE_MS, true).map_err(|error| broken("keys are valid", error))? {
+        driller.apply(batch.ops)?;
+    }
+    Ok(expected)
+}

@@ -1,0 +1,118 @@
+//! Drills with damage from which nothing may be lost.
+
+use drey_core::config::LiveSettings;
+use drey_core::operation::{Operation, Reply, ScrubStatus};
+use drey_core::placement::all_groups;
+
+use super::driller::{Driller, Stop, broken, ensure, put};
+use crate::checkers::Violation;
+use crate::world::World;
+
+/// How long it may take until replicas were compared, or are equal again.
+const WAITS_MS_MAX: u64 = 30_000;
+const POLL_MS: u64 = 500;
+/// A value that no other key has.
+const DISPUTED: &[u8] = b"disputed";
+
+/// No node would start if files were missing that it needs.
+pub(super) fn missing_files(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    for host in driller.world.member_hosts() {
+        let checked = driller.world.nodes[host - 1].borrow().check_missing_files(driller.world.now_ms());
+        checked.map_err(|seen| Violation::new("a node does not start without its data", seen))?;
+    }
+    Ok(())
+}
+
+/// A follower returns with an old copy of its disks. Its leader must send it the entries again
+/// that it has already acknowledged.
+pub(super) fn forgetful_follower(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    let (groups, hosts) = (driller.plan.groups, driller.world.member_hosts());
+    let leaders = |world: &World| -> Vec<_> {
+        let leader = |group| world.leader_host(group).map(|host| (host, world.term(host, group)));
+        all_groups(groups).map(leader).collect()
+    };
+    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
+    let Some(&follower) = hosts.iter().find(|&&host| host != driller.host && hosts.len() >= 3) else {
+        return Err(Stop::Interrupted);
+    };
+    driller.world.run_for(POLL_MS)?;
+    let (backup, before) = (driller.world.back_up(follower), leaders(driller.world));
+    driller.apply([put("forgotten", "v")])?;
+    driller.world.run_for(POLL_MS)?;
+    // After an election, the follower would also forget its vote.
+    if before.contains(&None) || leaders(driller.world) != before {
+        return Err(Stop::Interrupted);
+    }
+    // A leader may have entries that only one other member has. It must not lose them.
+    if before.iter().flatten().any(|(leader, _)| *leader == follower) && driller.plan.scrub.interval_ms > 0 {
+        return Err(Stop::Interrupted);
+    }
+    driller.world.stop(&[follower]);
+    driller.world.restore(follower, backup);
+    driller.world.start(&[follower]);
+    let until_ms = driller.world.now_ms() + WAITS_MS_MAX;
+    let agree = |world: &World| world.are_all_up() && all_groups(groups).all(|group| world.agrees(group));
+    driller.world.run_until(|world| agree(world) || world.now_ms() >= until_ms)?;
+    ensure("a follower gets again what it has forgotten", agree(driller.world), follower)?;
+    let value = driller.get("forgotten")?;
+    ensure("the group forgets nothing", value == Some("v".into()), value)
+}
+
+/// Each replica has another value. Nobody knows the right one, so none may replace its state.
+pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    driller.apply([put("k", DISPUTED)])?;
+    let (group, hosts) = (driller.group(), driller.world.member_hosts());
+    if hosts.iter().filter(|&&host| driller.world.votes(host)).count() < 3 {
+        return Err(Stop::Interrupted);
+    }
+    for &host in &hosts {
+        driller.host = host;
+        driller.get("k")?;
+    }
+    driller.world.run_for(POLL_MS)?;
+    driller.world.shared.borrow_mut().healing.clear();
+    for &host in &hosts {
+        let (mut node, mut shared) = (driller.world.nodes[host - 1].borrow_mut(), driller.world.shared.borrow_mut());
+        shared.corrupted.insert((group, node.id()));
+        node.corrupt_where(group, |value| value.ends_with(DISPUTED), host as u8);
+    }
+    let compared = await_passes(driller);
+    let healing = driller.world.shared.borrow().healing.clone();
+    // However the comparison has ended, only a write can make the replicas equal again.
+    loop {
+        match driller.apply([put("k", "settled")]) {
+            Err(Stop::Interrupted) => {}
+            settled => break settled.map(drop)?,
+        }
+    }
+    ensure("only a quorum decides which replica is wrong", healing.is_empty(), healing)?;
+    let scrub = compared?;
+    ensure("the difference is found", scrub.differences > 0, scrub)
+}
+
+/// Lets the running nodes compare their replicas often, until a whole pass has begun and ended.
+pub(super) fn await_passes(driller: &mut Driller<'_>) -> Result<ScrubStatus, Stop> {
+    let (group, join_timeout_ms) = (driller.group(), driller.plan.timing.join_timeout_ms);
+    let settings = LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms: 1_000, join_timeout_ms };
+    driller.world.change_settings(settings);
+    driller.host = driller.world.leader_host(group).ok_or(Stop::Interrupted)?;
+    let passes = await_comparison(driller, |_| true)?.passes;
+    await_comparison(driller, |scrub| scrub.passes >= passes + 2)
+}
+
+fn await_comparison(driller: &mut Driller<'_>, fits: impl Fn(&ScrubStatus) -> bool) -> Result<ScrubStatus, Stop> {
+    let group = driller.group();
+    for _ in 0..WAITS_MS_MAX / POLL_MS {
+        driller.world.run_for(POLL_MS)?;
+        let Reply::Status(status) = driller.succeeds(Operation::Status)? else { continue };
+        let status = status.groups.into_iter().find(|status| status.group == group);
+        // Another leader would count its passes from 0.
+        let scrub = status.and_then(|status| status.scrub).ok_or(Stop::Interrupted)?;
+        if fits(&scrub) {
+            return Ok(scrub);
+        }
+    }
+    Err(broken("replicas are compared once that is switched on", WAITS_MS_MAX))
+}

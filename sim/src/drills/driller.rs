@@ -1,0 +1,258 @@
+//! The client of a drill. It waits for its replies, so a drill reads like a program.
+
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use drey_core::name::{BucketName, Key, KeyRange};
+use drey_core::operation::{
+    BatchOp, BucketInfo, ChangesRead, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write,
+};
+use drey_core::placement::group_of;
+use drey_core::{Error, GroupId, RequestId, Version};
+
+use crate::checkers::Violation;
+use crate::plan::Plan;
+use crate::rng::Rng;
+use crate::world::World;
+
+/// The law that drills check.
+const LAW: &str = "limits hold as they are documented";
+/// The deadline of all requests.
+const DEADLINE_MS: u64 = 15_000;
+/// How often a request is sent while its group has no leader, and the pause between two attempts.
+const ATTEMPTS_MAX: usize = 50;
+const RETRY_MS: u64 = 200;
+
+/// Why a drill ends early.
+pub(super) enum Stop {
+    /// A law is broken.
+    Broken(Violation),
+    /// The right replies are not known, for example because the leader changed during a write.
+    Interrupted,
+}
+
+impl From<Violation> for Stop {
+    fn from(violation: Violation) -> Stop {
+        Stop::Broken(violation)
+    }
+}
+
+/// What a node answers.
+pub(super) type Answer = Result<Reply, Error>;
+
+/// The client.
+pub(super) struct Driller<'a> {
+    pub world: &'a mut World,
+    pub plan: &'a Plan,
+    pub rng: Rng,
+    /// The host that gets the requests. It may or may not lead.
+    pub host: usize,
+    /// The bucket of the requests, which no other client knows.
+    pub bucket: BucketName,
+}
+
+impl<'a> Driller<'a> {
+    pub fn new(world: &'a mut World, plan: &'a Plan) -> Driller<'a> {
+        let mut rng = Rng::stream(plan.seed, "drills", 1);
+        let host = *rng.pick(&world.member_hosts());
+        let bucket = bucket_name(format!("drill-{}", rng.below(100)));
+        Driller { world, plan, rng, host, bucket }
+    }
+
+    /// Returns the group of the bucket.
+    pub fn group(&self) -> GroupId {
+        group_of(&self.bucket, self.plan.groups)
+    }
+
+    /// Returns endless names of other buckets that belong to a group.
+    pub fn names_in(&self, group: GroupId) -> impl Iterator<Item = BucketName> + use<> {
+        let groups = self.plan.groups;
+        let names = (0..).map(|number: u64| bucket_name(format!("drill.{number}")));
+        names.filter(move |name| group_of(name, groups) == group)
+    }
+
+    /// Sends requests in one datagram, without waiting.
+    pub fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<RequestId> {
+        let (mut clients, mut shared) = (self.world.clients.borrow_mut(), self.world.shared.borrow_mut());
+        let send = |operation| clients.send_for_drill(self.host, operation, DEADLINE_MS, &mut shared);
+        operations.into_iter().map(send).collect()
+    }
+
+    /// Waits for the replies to requests.
+    pub fn receive(&mut self, ids: &[RequestId]) -> Result<Vec<Answer>, Stop> {
+        let until_ms = self.world.now_ms() + 2 * DEADLINE_MS;
+        let mut answers = Vec::with_capacity(ids.len());
+        for &id in ids {
+            let mut answer = None;
+            self.world.run_until(|world| {
+                answer = world.shared.borrow_mut().exchange.take_drill_reply(id);
+                answer.is_some() || world.now_ms() >= until_ms
+            })?;
+            match answer {
+                Some(Err(Error::OutcomeUnknown)) => return Err(Stop::Interrupted),
+                Some(answer) => answers.push(answer),
+                None => return Err(broken("each request is answered", id)),
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Sends requests at once, and waits for their replies.
+    pub fn ask_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<Vec<Answer>, Stop> {
+        let ids = self.send(operations);
+        let answers = self.receive(&ids)?;
+        if answers.iter().any(is_leaderless) { Err(Stop::Interrupted) } else { Ok(answers) }
+    }
+
+    /// Sends a request until its group has a leader, and returns the reply.
+    pub fn ask(&mut self, operation: Operation) -> Result<Answer, Stop> {
+        for _ in 0..ATTEMPTS_MAX {
+            let ids = self.send([operation.clone()]);
+            match self.receive(&ids)?.pop() {
+                Some(answer) if !is_leaderless(&answer) => return Ok(answer),
+                _ => self.world.run_for(RETRY_MS)?,
+            }
+        }
+        Err(broken("a calm group has a leader", operation))
+    }
+
+    /// Returns the reply to a request that must succeed.
+    pub fn succeeds(&mut self, operation: Operation) -> Result<Reply, Stop> {
+        self.ask(operation)?.map_err(|error| broken("a request succeeds", error))
+    }
+
+    /// Sends a request that must fail with this code. `claim` says why.
+    pub fn fails(&mut self, claim: &str, operation: Operation, code: &str) -> Result<(), Stop> {
+        let answer = self.ask(operation)?;
+        ensure(claim, has_code(&answer, code), answer)
+    }
+
+    /// Returns a write to the bucket.
+    pub fn write(&self, write: Write) -> Operation {
+        Operation::Write(Command { bucket: self.bucket.clone(), id: None, write })
+    }
+
+    /// Returns a batch for the bucket.
+    pub fn batch(&self, ops: impl IntoIterator<Item = BatchOp>) -> Operation {
+        self.write(Write::Batch { ops: ops.into_iter().collect() })
+    }
+
+    /// Returns a linearizable read of the bucket's group.
+    pub fn read(&self, op: ReadOp) -> Operation {
+        Operation::Read(self.group(), ReadMode::Linearizable, op)
+    }
+
+    /// Returns a read of the host's own copy of the group.
+    pub fn local_read(&self, op: ReadOp) -> Operation {
+        Operation::Read(self.group(), ReadMode::Local, op)
+    }
+
+    /// Returns the start of a scan of the bucket.
+    pub fn scan(&self, range: KeyRange, keys_only: bool) -> ReadOp {
+        ReadOp::Scan { bucket: self.bucket.clone(), range, limit: 0, reverse: false, keys_only }
+    }
+
+    /// Returns a read that waits for changes of the bucket.
+    pub fn watch(&self, range: KeyRange, from: Version) -> Operation {
+        let (bucket, from) = (self.bucket.clone(), Some(from));
+        let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: 1 << 20 };
+        self.local_read(ReadOp::Changes(Box::new(read)))
+    }
+
+    /// Creates the bucket, and waits until the host has it.
+    pub fn create(&mut self, default_ttl_ms: Option<u64>, max_bytes: Option<u64>) -> Result<BucketInfo, Stop> {
+        self.succeeds(self.write(create_bucket(default_ttl_ms, max_bytes)))?;
+        self.describe()
+    }
+
+    /// Describes the bucket.
+    pub fn describe(&mut self) -> Result<BucketInfo, Stop> {
+        match self.succeeds(self.read(ReadOp::DescribeBucket { bucket: self.bucket.clone() }))? {
+            Reply::Buckets(mut buckets) if buckets.len() == 1 => Ok(buckets.remove(0)),
+            reply => Err(broken("a bucket is described", reply)),
+        }
+    }
+
+    /// Applies a batch. Returns its version.
+    pub fn apply(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<Version, Stop> {
+        match self.succeeds(self.batch(ops))? {
+            Reply::Batch { version, .. } => Ok(version),
+            reply => Err(broken("a batch is applied", reply)),
+        }
+    }
+
+    /// Returns the value of a key.
+    pub fn get(&mut self, name: &str) -> Result<Option<Bytes>, Stop> {
+        match self.succeeds(self.read(ReadOp::Get { bucket: self.bucket.clone(), key: key(name) }))? {
+            Reply::Entry(entry) => Ok(entry.map(|entry| entry.value)),
+            reply => Err(broken("a key is read", reply)),
+        }
+    }
+
+    /// Returns the entries of all pages of a scan, without values.
+    pub fn list(&mut self, range: KeyRange) -> Result<Vec<Entry>, Stop> {
+        let (mut entries, mut operation) = (Vec::new(), self.read(self.scan(range, true)));
+        loop {
+            let page = match self.succeeds(operation)? {
+                Reply::Page(page) => page,
+                reply => return Err(broken("a scan has pages", reply)),
+            };
+            entries.extend(page.entries);
+            let Some(view) = page.next else { return Ok(entries) };
+            // The mode of later pages makes no difference.
+            operation = self.read(ReadOp::ScanNext { view });
+        }
+    }
+}
+
+/// Breaks the law unless a claim holds.
+pub(super) fn ensure(claim: &str, holds: bool, seen: impl Debug) -> Result<(), Stop> {
+    if holds { Ok(()) } else { Err(broken(claim, seen)) }
+}
+
+/// Returns the violation for a claim that does not hold.
+pub(super) fn broken(claim: &str, seen: impl Debug) -> Stop {
+    let seen: String = format!("{seen:?}").chars().take(500).collect();
+    Stop::Broken(Violation::new(LAW, format!("not true that {claim}: {seen}")))
+}
+
+/// Checks that no request has failed.
+pub(super) fn all_served(answers: &[Answer]) -> Result<(), Stop> {
+    match answers.iter().find(|answer| answer.is_err()) {
+        Some(answer) if is_leaderless(answer) => Err(Stop::Interrupted),
+        failed => ensure("all requests are served", failed.is_none(), failed),
+    }
+}
+
+pub(super) fn has_code(answer: &Answer, code: &str) -> bool {
+    answer.as_ref().is_err_and(|error| error.code() == code)
+}
+
+fn is_leaderless(answer: &Answer) -> bool {
+    matches!(answer, Err(Error::NoLeader | Error::NotReady(_)))
+}
+
+pub(super) fn key(name: impl Into<String>) -> Key {
+    Key::new(name.into()).expect("a good key")
+}
+
+pub(super) fn put(name: impl Into<String>, value: impl Into<Bytes>) -> BatchOp {
+    BatchOp::Put { key: key(name), value: value.into(), ttl_ms: None }
+}
+
+pub(super) fn prefix(prefix: &'static str) -> KeyRange {
+    KeyRange::prefix(prefix.into()).expect("a good prefix")
+}
+
+/// Returns a range that no key can be in.
+pub(super) fn empty_range() -> KeyRange {
+    KeyRange { start: Some("k".into()), end: Some("k".into()) }
+}
+
+pub(super) fn create_bucket(default_ttl_ms: Option<u64>, max_bytes: Option<u64>) -> Write {
+    Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1 }
+}
+
+fn bucket_name(name: String) -> BucketName {
+    BucketName::new(name).expect("a good name")
+}

@@ -1,0 +1,110 @@
+//! A drill with mistakes that [`crate::workloads::invalid_requests`] does not make, and with other
+//! rare requests.
+
+use bytes::Bytes;
+use drey_core::NodeId;
+use drey_core::Version;
+use drey_core::limits::{
+    BATCH_RANGES_MAX, GRANTS_MAX, IDENTITY_NAME_BYTES_MAX, KEY_BOUND_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{BatchOp, ChangesRead, Command, Condition, Operation, ReadOp, Reply, Write};
+use drey_core::system::{Grant, Identity, Permission, SystemWrite};
+
+use super::driller::{Driller, Stop, ensure, key, prefix, put};
+use super::replies::keyed;
+
+/// Each mistake is refused with the right error, and changes nothing.
+pub(super) fn mistakes(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    driller.apply([put("k", "v")])?;
+    let system = |write| Operation::Write(Command::system(write));
+    let mut invalid: Vec<Operation> = invalid_writes().map(|write| driller.write(write)).into();
+    invalid.extend(invalid_joins().chain(invalid_identities()).map(system));
+    invalid.push(system(SystemWrite::RaiseFormat { format: u16::MAX, changes: 0 }));
+    let rename = Write::RenameBucket { to: driller.bucket.clone(), created_version: Version(1), replace: true };
+    invalid.push(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write: rename }));
+    // These cannot have an id.
+    let revoke = |name: String| system(SystemWrite::RevokeIdentity { name });
+    invalid.extend([driller.write(Write::OpenSession), revoke("a".into())].map(|write| keyed(write, "a", "b")));
+    for operation in invalid {
+        driller.fails("an invalid write is refused", operation, "invalid_argument")?;
+    }
+
+    let leave = system(SystemWrite::Leave { member: NodeId(u64::MAX) });
+    for operation in [leave, revoke("a".repeat(IDENTITY_NAME_BYTES_MAX + 1))] {
+        driller.fails("nothing unknown is removed", operation, "not_found")?;
+    }
+    let value = driller.get("k")?;
+    ensure("refused writes have no effect", value == Some("v".into()), value)?;
+    rare_requests(driller)
+}
+
+/// Valid requests that other clients do not send. Each write is repeated, so that its reply is read
+/// from the store.
+fn rare_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let expire = Write::Expire { key: key("k"), ttl_ms: Some(1), condition: Some(Condition::Exists(false)) };
+    let delete = vec![BatchOp::DeleteRange { range: prefix("k"), return_keys: true }];
+    let txn = Write::Txn { compare: Vec::new(), success: delete, failure: Vec::new() };
+    let clear = Write::DeleteRange { range: KeyRange::default(), return_keys: true, in_steps: false };
+    let mut replies = Vec::new();
+    for (number, write) in [expire, txn, clear].into_iter().enumerate() {
+        let write = keyed(driller.write(write), &number.to_string(), "rare");
+        let (first, second) = (driller.succeeds(write.clone())?, driller.succeeds(write)?);
+        ensure("a repeated write gets the same reply", first == second, (&first, second))?;
+        replies.push(first);
+    }
+    let are_right = matches!(&replies[..], [
+        Reply::Expire { applied: false, .. },
+        Reply::Txn { results, .. },
+        Reply::DeleteRange { deleted: Some(0), .. },
+    ] if results[0].keys == ["k"]);
+    ensure("only the transaction changes the key", are_right, replies)?;
+
+    let version = driller.apply([put("k", "v")])?;
+    let (bucket, range) = (driller.bucket.clone(), prefix("k"));
+    let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
+    let reply = driller.succeeds(driller.read(ReadOp::Changes(Box::new(read))))?;
+    ensure("a watch begins after all writes", matches!(&reply, Reply::Changes(read) if read.next > version), reply)
+}
+
+fn invalid_writes() -> [Write; 5] {
+    let delete = |start: Bytes, end: Option<Bytes>| Write::DeleteRange {
+        range: KeyRange { start: Some(start), end },
+        return_keys: false,
+        in_steps: false,
+    };
+    let delete_in_batch = BatchOp::DeleteRange { range: prefix("k"), return_keys: false };
+    [
+        Write::Batch { ops: vec![delete_in_batch; BATCH_RANGES_MAX + 1] },
+        Write::Batch { ops: vec![put("k", vec![7; VALUE_BYTES_MAX]); 2] },
+        delete(vec![0; KEY_BOUND_BYTES_MAX + 1].into(), None),
+        delete("z".into(), Some("a".into())),
+        Write::SkipVersions { last: Version(u64::MAX) },
+    ]
+}
+
+fn invalid_joins() -> impl Iterator<Item = SystemWrite> {
+    let names = [String::new(), "a b".to_owned(), "a".repeat(NODE_NAME_BYTES_MAX + 1)];
+    let addresses = ["0.0.0.0:1", "host", ":1", "host:0", "a b:1"];
+    let pairs = names.into_iter().map(|name| (name, "host:1"));
+    let pairs = pairs.chain(addresses.map(|address| ("name".to_owned(), address)));
+    pairs.map(|(name, address)| SystemWrite::Join {
+        name,
+        address: address.to_owned(),
+        incarnation: None,
+        never_votes: false,
+    })
+}
+
+fn invalid_identities() -> impl Iterator<Item = SystemWrite> {
+    let names = [String::new(), "a b".to_owned(), "a".repeat(IDENTITY_NAME_BYTES_MAX + 1)];
+    let grant = |buckets: &str| Grant { buckets: buckets.to_owned(), permission: Permission::Read };
+    let grants = [vec![grant("*"); GRANTS_MAX + 1], vec![grant("")], vec![grant("*a")], vec![grant(&"a".repeat(200))]];
+    let pairs = names.into_iter().map(|name| (name, Vec::new()));
+    let pairs = pairs.chain(grants.map(|grants| ("name".to_owned(), grants)));
+    pairs.map(|(name, grants)| SystemWrite::CreateIdentity {
+        identity: Identity { name, token: Some([1; 32]), is_admin: true, grants, created_ms: 1, expires_ms: None },
+        only_first: false,
+    })
+}

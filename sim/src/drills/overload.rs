@@ -1,0 +1,114 @@
+//! Drills with more requests than a node accepts. It must refuse the excess without an effect, and
+//! serve the rest.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use drey_core::limits::{
+    BATCH_OPS_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, VALUE_BYTES_MAX,
+    WATCHES_WAITING_MAX,
+};
+use drey_core::name::KeyRange;
+use drey_core::operation::{BatchOp, Operation, Reply};
+use drey_core::{Error, RequestId, Version};
+
+use super::driller::{Answer, Driller, Stop, all_served, broken, ensure, key, prefix, put};
+
+/// The time between two waves of requests. Each arrives in another turn.
+const WAVE_MS: u64 = 50;
+/// So many full batches have more changes than the store takes at once.
+const BATCHES: usize = 14;
+
+/// Increments pile up while the leader cannot commit them.
+pub(super) fn many_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    let increment = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
+    // The first wave is too large for the inbox, and the second one finds the shard full.
+    let waves = [vec![increment.clone(); REQUESTS_PENDING_MAX + 1], vec![increment; 10]];
+    let served = count_served(&send_to_stalled_group(driller, waves)?, near(REQUESTS_PENDING_MAX))?;
+    let counted = driller.get("count")?;
+    ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
+}
+
+/// Large values pile up while the leader cannot commit them.
+pub(super) fn many_bytes(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    // The links of another node would drop so many bytes.
+    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
+    let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
+    let write = driller.batch([put("large", value), BatchOp::Increment { key: key("count"), by: 1 }]);
+    let wave = vec![write; UNAPPLIED_BYTES_MAX / VALUE_BYTES_MAX + 2];
+    let answers = send_to_stalled_group(driller, [wave.clone(), wave.clone(), wave])?;
+    // One turn takes up to the first limit, and all turns together up to the second one.
+    let served =
+        count_served(&answers, UNAPPLIED_BYTES_MAX / VALUE_BYTES_MAX - 1..=UNCOMMITTED_BYTES_MAX / VALUE_BYTES_MAX)?;
+    let counted = driller.get("count")?;
+    ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
+}
+
+/// Batches pile up while the leader cannot commit them, and are then applied together.
+pub(super) fn many_changes(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.create(None, None)?;
+    let batch = |first: usize| driller.batch((first..first + BATCH_OPS_MAX).map(|key| put(key.to_string(), "")));
+    let mut batches: Vec<Operation> = (0..BATCHES).map(|number| number * BATCH_OPS_MAX).map(batch).collect();
+    let last = batches.split_off(BATCHES - 1);
+    all_served(&send_to_stalled_group(driller, [batches, last])?)?;
+    let listed = driller.list(KeyRange::default())?.len();
+    ensure("each batch is there", listed == BATCHES * BATCH_OPS_MAX, listed)
+}
+
+/// Every watch that was accepted gets the next change.
+pub(super) fn many_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let next = Version(driller.create(None, None)?.created_version.0 + 1);
+    let wave = vec![driller.watch(prefix("k"), next); REQUESTS_PENDING_MAX / 2 + 1];
+    let ids = send_waves(driller, vec![wave; 2 * WATCHES_WAITING_MAX / REQUESTS_PENDING_MAX])?;
+    let version = driller.apply([put("k", "v")])?;
+    let answers = driller.receive(&ids)?;
+    count_served(&answers, near(WATCHES_WAITING_MAX))?;
+    let has_change = |reply: &Reply| match reply {
+        Reply::Changes(read) => read.changes.iter().map(|change| change.version).eq([version]),
+        _ => false,
+    };
+    let wrong = answers.iter().flatten().find(|reply| !has_change(reply));
+    ensure("each watch gets the change", wrong.is_none(), wrong)
+}
+
+/// Sends waves of writes while no log is synced, for less than an election timeout.
+fn send_to_stalled_group<const N: usize>(
+    driller: &mut Driller<'_>,
+    waves: [Vec<Operation>; N],
+) -> Result<Vec<Answer>, Stop> {
+    let until_ms = driller.world.now_ms() + (N as u64 + 1) * WAVE_MS;
+    driller.world.member_hosts().into_iter().for_each(|host| driller.world.hang_disk(host, until_ms));
+    let ids = send_waves(driller, waves)?;
+    driller.receive(&ids)
+}
+
+fn send_waves(
+    driller: &mut Driller<'_>,
+    waves: impl IntoIterator<Item = Vec<Operation>>,
+) -> Result<Vec<RequestId>, Stop> {
+    let mut ids = Vec::new();
+    for wave in waves {
+        ids.extend(driller.send(wave));
+        driller.world.run_for(WAVE_MS)?;
+    }
+    Ok(ids)
+}
+
+/// Returns the number of successes. All other requests must have been refused as an overload.
+fn count_served(answers: &[Answer], expected: RangeInclusive<usize>) -> Result<usize, Stop> {
+    match answers.iter().find(|answer| !matches!(answer, Ok(_) | Err(Error::Overloaded(_)))) {
+        Some(Err(Error::NoLeader)) => return Err(Stop::Interrupted),
+        Some(other) => return Err(broken("requests are served or refused", other)),
+        None => {}
+    }
+    let served = answers.iter().flatten().count();
+    ensure("as many requests are served as the limit allows", expected.contains(&served), (served, &expected))?;
+    Ok(served)
+}
+
+/// Returns the numbers just below a limit. The nodes' own requests count against it, too.
+fn near(limit: usize) -> RangeInclusive<usize> {
+    limit - 10..=limit
+}
