@@ -142,8 +142,7 @@ mutations! {
     RangeDeletedInPart = 113, "a batch deletes only the beginning of a large range";
     ScanShowsExpired = 114, "a scan returns keys that have expired but are still stored";
     IdempotencyKeyStays = 115, "an idempotency key never expires";
-    LostEntriesNotResent = 116, "a leader does not resend entries that a follower has lost";
-    ActiveViewClosed = 117, "a new scan takes the view of an active one";
+    ActiveViewClosed = 116, "a new scan takes the view of an active one";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -9,6 +9,7 @@
 //! A node may have moved to another address. Its peers then send to the old one, where nothing
 //! listens, until one side finds the other.
 
+mod heard;
 mod peer;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use drey_core::{ClusterId, Incarnation, NodeId};
 
 use crate::operator::{address_of, host_of_address, hosts_of};
 use crate::timeline::MessageId;
+use heard::HeardHellos;
 use peer::Peer;
 
 /// The longest time without a datagram.
@@ -84,6 +86,7 @@ pub struct Links {
     /// The members, once the state of the system group has named them.
     members: Option<Arc<Members>>,
     peers: BTreeMap<NodeId, Peer>,
+    heard: HeardHellos,
     /// The addresses of the other nodes when this process started, as the operator configured them.
     configured_addresses: Vec<String>,
     /// The number of peers that this process has ever had.
@@ -129,6 +132,7 @@ impl Links {
             start,
             members: None,
             peers: BTreeMap::new(),
+            heard: HeardHellos::default(),
             configured_addresses,
             added: 0,
             lost: Vec::new(),
@@ -273,8 +277,8 @@ impl Links {
         while !rest.is_empty() {
             let fixed = rest.first_chunk::<FIXED_BYTES>().ok_or("a handshake is cut short")?;
             let length = Hello::length(fixed).map_err(|error| error.to_string())?;
-            let hello = rest.split_to(length.min(rest.len()));
-            let hello = Hello::decode(&hello).map_err(|error| error.to_string())?;
+            let hello = self.heard.decode(&rest[..length.min(rest.len())]).map_err(|error| error.to_string())?;
+            rest.advance(length);
             let peer_status = self.peer_status(hello.from);
             let is_newer = hello.members > self.own.members && peer_status == PeerStatus::Unknown;
             if is_newer && hello.to == self.own.from {

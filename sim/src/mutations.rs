@@ -23,10 +23,6 @@ const REPLACEMENT_SEEDS: u64 = 1_000;
 /// The longest description of a violation.
 const SEEN_CHARS_MAX: usize = 200;
 
-/// A mutation that takes more seeds than a search has. It is planted on request, and by its seed
-/// in [`REGRESSIONS`].
-const RAREST: Mutation = Mutation::PositionsMissInstallation;
-
 /// Mutations that the first few seeds find, according to `docs/mutations.md`.
 const QUICKEST: &[u8] = &[7, 14, 15, 21, 23, 24, 30, 34, 36, 37];
 
@@ -42,7 +38,8 @@ const REGRESSIONS: &[(&str, Mutation, u64, DriverKind)] = &[
     ("two members were removed that could not both be spared", Mutation::RemovedTogether, 13, DriverKind::Queue),
     ("a purge skipped a bucket", Mutation::PurgeSkipsBucket, 3, DriverKind::Queue),
     ("a learner was not promoted in an idle group", Mutation::IdleLearnerWaits, 158, DriverKind::Queue),
-    ("a start did not note who votes in a snapshot", Mutation::PositionsMissInstallation, 607_659, DriverKind::Queue),
+    ("a start did not note who votes in a snapshot", Mutation::PositionsMissInstallation, 30, DriverKind::Queue),
+    ("a start took any error of the store for damage", Mutation::FailureTakenForDamage, 27, DriverKind::Queue),
 ];
 
 /// Plants each former bug. Its seed must find it, and pass without it. If plans are drawn in
@@ -100,8 +97,7 @@ pub fn chosen(only: &[u8], quickest: Option<usize>) -> Vec<Mutation> {
     let quickest_ones = &QUICKEST[..quickest.map_or(0, |count| count.min(QUICKEST.len()))];
     let wanted = |number: u8| match quickest {
         Some(_) => quickest_ones.contains(&number),
-        None if only.is_empty() => number != RAREST.number(),
-        None => only.contains(&number),
+        None => only.is_empty() || only.contains(&number),
     };
     Mutation::ALL.iter().copied().filter(|mutation| wanted(mutation.number())).collect()
 }

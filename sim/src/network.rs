@@ -30,10 +30,15 @@ pub enum Cut {
     OneWay,
 }
 
-/// Datagrams from one host to another.
+/// The way from one host to another.
 #[derive(Default)]
-struct OrderedQueue {
-    /// The number of the next datagram.
+struct Path {
+    cut: Cut,
+    /// Additional latency: until when, and how much. Datagrams stay in order.
+    clog: (u64, u64),
+    /// The number of sent datagrams.
+    sent: u64,
+    /// The number of the next datagram to receive.
     next: u64,
     /// Datagrams that arrived before their turn, by number, with their times of arrival.
     early: BTreeMap<u64, (u64, Datagram)>,
@@ -44,20 +49,13 @@ pub struct Network {
     rng: Rng,
     /// The current rates of faults between nodes.
     pub rates: NetworkPlan,
-    /// The cut paths, by sender and receiver.
-    cuts: BTreeMap<(usize, usize), Cut>,
-    /// Additional latency, by sender and receiver: until when, and how much. Datagrams stay in
-    /// order.
-    clogs: BTreeMap<(usize, usize), (u64, u64)>,
-    /// For each receiver, the datagrams that arrived, ordered by the time at which they may be
-    /// received. The second part of the key is random, or a count if the datagram was delayed.
-    waiting: Vec<BTreeMap<(u64, u64), Datagram>>,
+    /// All paths, by receiver and sender.
+    paths: Vec<Vec<Path>>,
+    /// For each receiver, the delayed datagrams, ordered by the time at which they may be received
+    /// and then by a count.
+    delayed: Vec<BTreeMap<(u64, u64), Datagram>>,
     /// Whether datagrams between two hosts stay in order, as in a connection.
     pub in_order: bool,
-    /// The number of sent datagrams, by sender and receiver.
-    numbers: BTreeMap<(usize, usize), u64>,
-    /// For each receiver and sender, the datagrams that must be received in order.
-    queues: BTreeMap<(usize, usize), OrderedQueue>,
     /// The number of delayed datagrams.
     waited: u64,
     /// The number of sent datagrams.
@@ -67,29 +65,19 @@ pub struct Network {
 impl Network {
     /// Creates a network.
     pub fn new(rng: Rng, rates: NetworkPlan, hosts: usize) -> Network {
-        let waiting = (0..hosts).map(|_| BTreeMap::new()).collect();
-        Network {
-            rng,
-            rates,
-            cuts: BTreeMap::new(),
-            clogs: BTreeMap::new(),
-            waiting,
-            in_order: false,
-            numbers: BTreeMap::new(),
-            queues: BTreeMap::new(),
-            waited: 0,
-            sent: 0,
-        }
+        let paths = (0..hosts).map(|_| (0..hosts).map(|_| Path::default()).collect()).collect();
+        let delayed = (0..hosts).map(|_| BTreeMap::new()).collect();
+        Network { rng, rates, paths, delayed, in_order: false, waited: 0, sent: 0 }
     }
 
     /// Records that the driver cuts or heals a path.
     pub fn set_cut(&mut self, from: usize, to: usize, cut: Cut) {
-        self.cuts.insert((from, to), cut);
+        self.paths[to][from].cut = cut;
     }
 
     /// Returns whether the path between two hosts is cut in any direction.
     pub fn is_cut(&self, one: usize, other: usize) -> bool {
-        [(one, other), (other, one)].iter().any(|path| self.cuts.get(path).is_some_and(|cut| *cut != Cut::None))
+        self.paths[one][other].cut != Cut::None || self.paths[other][one].cut != Cut::None
     }
 
     /// Delays everything that is sent on these paths until `until_ms`.
@@ -99,12 +87,12 @@ impl Network {
 
     /// Adds latency to these paths. No datagram is delayed beyond `until_ms`.
     pub fn slow_down(&mut self, paths: &[(usize, usize)], by_ms: u64, until_ms: u64) {
-        self.clogs.extend(paths.iter().map(|&path| (path, (until_ms, by_ms))));
+        paths.iter().for_each(|&(from, to)| self.paths[to][from].clog = (until_ms, by_ms));
     }
 
     /// Ends all additional latency.
     pub fn unclog(&mut self) {
-        self.clogs.clear();
+        self.paths.iter_mut().flatten().for_each(|path| path.clog = (0, 0));
     }
 
     /// Sends a datagram.
@@ -118,7 +106,9 @@ impl Network {
     ) -> Result<(), String> {
         self.sent += 1;
         let between_nodes = from != CLIENTS && to != CLIENTS;
-        match self.cuts.get(&(from, to)).copied().unwrap_or_default() {
+        let path = self.paths.get_mut(to).ok_or_else(|| format!("host {from} to host {to}, which is not there"))?;
+        let path = &mut path[from];
+        match path.cut {
             Cut::None => {}
             Cut::BothWays if between_nodes => faults.record(Fault::Partitioned),
             Cut::OneWay if between_nodes => faults.record(Fault::PartitionedOneWay),
@@ -134,15 +124,13 @@ impl Network {
             faults.record(Fault::Delayed);
             not_before_ms = now_ms + self.rng.between(5, rates.delay_ms_max);
         }
-        if let Some(&(until_ms, by_ms)) = self.clogs.get(&(from, to))
-            && until_ms > now_ms
-        {
+        let (until_ms, by_ms) = path.clog;
+        if until_ms > now_ms {
             faults.record(Fault::Clogged);
             not_before_ms = not_before_ms.max(until_ms.min(now_ms.saturating_add(by_ms)));
         }
-        let numbers = self.numbers.entry((from, to)).or_default();
-        *numbers += 1;
-        let number = *numbers;
+        path.sent += 1;
+        let number = path.sent;
         net.send(to, Datagram { from, is_copy: false, number, not_before_ms, body: body.clone() })?;
         if between_nodes && self.rng.chance(rates.duplication) {
             let not_before_ms = now_ms + self.rng.between(0, rates.delay_ms_max);
@@ -153,52 +141,44 @@ impl Network {
 
     /// Returns the datagrams that a host receives now, in random order.
     pub fn receive(&mut self, net: &mut dyn Net, to: usize, now_ms: u64, faults: &mut Faults) -> Vec<Datagram> {
-        let (waiting, cuts) = (&mut self.waiting[to], &self.cuts);
+        let (delayed, paths) = (&mut self.delayed[to], &mut self.paths[to]);
+        let mut arrived = Vec::new();
         while let Some(datagram) = net.receive() {
-            let place = if datagram.not_before_ms > now_ms {
+            if datagram.not_before_ms > now_ms {
                 self.waited += 1;
-                self.waited
+                delayed.insert((datagram.not_before_ms, self.waited), datagram);
             } else {
-                self.rng.next_u64()
-            };
-            waiting.insert((datagram.not_before_ms.max(now_ms), place), datagram);
+                arrived.push(((now_ms, self.rng.next_u64()), datagram));
+            }
         }
-        let mut due = Vec::new();
-        while let Some(first) = waiting.first_entry()
-            && first.key().0 <= now_ms
-        {
-            let datagram = first.remove();
+        while let Some(first) = delayed.first_entry().filter(|first| first.key().0 <= now_ms) {
+            arrived.push(first.remove_entry());
+        }
+        arrived.sort_unstable_by_key(|(place, _)| *place);
+        let mut due = Vec::with_capacity(arrived.len());
+        for (_, datagram) in arrived {
+            let path = &mut paths[datagram.from];
             // A datagram in transit is lost if its path is cut.
-            if cuts.get(&(datagram.from, to)).is_some_and(|cut| *cut != Cut::None) {
+            if path.cut != Cut::None {
                 faults.record(Fault::CutOnItsWay);
                 continue;
             }
             faults.record_times(Fault::Duplicated, u64::from(datagram.is_copy));
-            due.push(datagram);
-        }
-        self.put_in_order(to, now_ms, due)
-    }
-
-    /// Holds back datagrams that arrive before their turn, but not longer than an earlier one can
-    /// be in transit.
-    fn put_in_order(&mut self, to: usize, now_ms: u64, arrived: Vec<Datagram>) -> Vec<Datagram> {
-        let mut due = Vec::new();
-        for datagram in arrived {
-            let queue = self.queues.entry((to, datagram.from)).or_default();
-            if self.in_order && datagram.number > queue.next {
-                queue.early.insert(datagram.number, (now_ms, datagram));
+            if self.in_order && datagram.number > path.next {
+                path.early.insert(datagram.number, (now_ms, datagram));
                 continue;
             }
-            queue.next = queue.next.max(datagram.number + 1);
+            path.next = path.next.max(datagram.number + 1);
             due.push(datagram);
         }
+        // A datagram waits for its turn, but not longer than an earlier one can be in transit.
         let longest_ms = self.rates.latency_ms_max + TICK_MS;
-        for (_, queue) in self.queues.range_mut((to, 0)..(to + 1, 0)) {
-            while let Some(first) = queue.early.first_entry()
-                && (*first.key() <= queue.next || now_ms >= first.get().0 + longest_ms)
+        for path in paths {
+            while let Some(first) = path.early.first_entry()
+                && (*first.key() <= path.next || now_ms >= first.get().0 + longest_ms)
             {
                 let (number, (_, datagram)) = first.remove_entry();
-                queue.next = queue.next.max(number + 1);
+                path.next = path.next.max(number + 1);
                 due.push(datagram);
             }
         }

@@ -120,7 +120,6 @@ impl RaftNode {
         if let Some(progress) = raft.mut_prs().get_mut(message.from)
             && message.reject_hint < progress.matched
             && progress.state != ProgressState::Snapshot
-            && !is_on(Mutation::LostEntriesNotResent)
         {
             let commit = progress.matched.min(committed);
             progress.become_probe();

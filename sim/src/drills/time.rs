@@ -37,14 +37,17 @@ pub(super) fn many_expiries(driller: &mut Driller<'_>) -> Result<(), Stop> {
         reads.extend(driller.send([describe.clone(), scan.clone()]));
         driller.world.run_for(2 * TICK_MS)?;
     }
-    for answer in driller.receive(&reads)? {
-        let is_all_or_none = match &answer {
-            // A replica that is behind may not have the batch yet.
-            Ok(Reply::Buckets(buckets)) => [0, 1, KEYS as u64 + 1].contains(&buckets[0].keys_estimate),
-            Ok(Reply::Page(page)) => [0, last_keys].contains(&page.entries.len()),
-            _ => false,
+    for pair in driller.receive(&reads)?.chunks(2) {
+        let [Ok(Reply::Buckets(buckets)), Ok(Reply::Page(page))] = pair else {
+            return Err(broken("local reads are answered", pair));
         };
-        ensure("keys expire together", is_all_or_none, answer)?;
+        // The keys may arrive or expire between the count and the scan.
+        let seen = (buckets[0].keys_estimate as usize, page.entries.len());
+        let is_all_or_none = match seen {
+            (1, scanned) => scanned == 0,
+            (counted, scanned) => [0, KEYS + 1].contains(&counted) && [0, last_keys].contains(&scanned),
+        };
+        ensure("keys expire together", is_all_or_none, seen)?;
     }
 
     driller.world.run_for(TTL_MS)?;

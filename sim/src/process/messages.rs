@@ -22,7 +22,8 @@ impl Process {
     pub(super) fn dial(&mut self, shared: &mut Shared) {
         let (own, now_ms, network, exchange) = (self.host, shared.now_ms, &shared.network, &shared.exchange);
         let refuses = |host| exchange.refuses(host).filter(|_| !network.is_cut(own, host));
-        let closed = self.links.close_refused(now_ms, refuses);
+        // Most of the time no process has ended, and this runs in every tick.
+        let closed = if exchange.refusing.is_empty() { Vec::new() } else { self.links.close_refused(now_ms, refuses) };
         let gone = self.links.dial(now_ms, refuses);
         closed.into_iter().for_each(|peer| self.send_to_all_shards(&Input::PeerDown(peer), shared));
         gone.into_iter().for_each(|peer| self.report_peer_gone(peer, shared));
