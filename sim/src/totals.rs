@@ -217,12 +217,10 @@ mod tests {
 
     #[test]
     fn expected_missing_kinds_exist() {
-        let coverage = Coverage::default();
-        for (category, kind, _) in EXPECTED_MISSING {
-            let is_there = |(name, kinds): &(&str, Vec<(&str, u64)>)| {
-                name == category && kinds.iter().any(|(name, _)| name == kind)
-            };
-            assert!(coverage.categories().iter().any(is_there), "{category} {kind}");
+        // Without a run, every kind is absent.
+        let kinds = Totals::default().absent();
+        for &(category, kind, _) in EXPECTED_MISSING {
+            assert!(kinds.contains(&(category, kind)), "{category} {kind}");
         }
     }
 }

@@ -71,7 +71,9 @@ pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
         driller.host = host;
         driller.get("k")?;
     }
-    driller.world.run_for(POLL_MS)?;
+    // In a running comparison, a quorum could have read the value before it changes.
+    compare_every(driller, 0)?;
+    await_comparison(driller, |scrub| !scrub.is_running)?;
     driller.world.shared.borrow_mut().healing.clear();
     for &host in &hosts {
         let (mut node, mut shared) = (driller.world.nodes[host - 1].borrow_mut(), driller.world.shared.borrow_mut());
@@ -94,12 +96,17 @@ pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
 
 /// Lets the running nodes compare their replicas often, until a whole pass has begun and ended.
 pub(super) fn await_passes(driller: &mut Driller<'_>) -> Result<ScrubStatus, Stop> {
-    let (group, join_timeout_ms) = (driller.group(), driller.plan.timing.join_timeout_ms);
-    let settings = LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms: 1_000, join_timeout_ms };
-    driller.world.change_settings(settings);
-    driller.host = driller.world.leader_host(group).ok_or(Stop::Interrupted)?;
+    compare_every(driller, 1_000)?;
     let passes = await_comparison(driller, |_| true)?.passes;
     await_comparison(driller, |scrub| scrub.passes >= passes + 2)
+}
+
+/// Sets the interval of comparisons on all nodes, and turns to the leader, which knows their status.
+fn compare_every(driller: &mut Driller<'_>, scrub_interval_ms: u64) -> Result<(), Stop> {
+    let join_timeout_ms = driller.plan.timing.join_timeout_ms;
+    driller.world.change_settings(LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms, join_timeout_ms });
+    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
+    Ok(())
 }
 
 fn await_comparison(driller: &mut Driller<'_>, fits: impl Fn(&ScrubStatus) -> bool) -> Result<ScrubStatus, Stop> {
