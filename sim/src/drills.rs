@@ -69,8 +69,9 @@ pub enum Drill {
 impl Drill {
     /// Draws a drill. Those that move much data take long to simulate, and are rarer.
     pub fn draw(rng: &mut Rng) -> Drill {
-        let (slow, quick): (Vec<Drill>, Vec<Drill>) = Drill::value_variants().iter().partition(|drill| drill.is_slow());
-        let drills = if rng.chance(200) { slow } else { quick };
+        let is_slow = rng.chance(200);
+        let mut drills = Drill::value_variants().to_vec();
+        drills.retain(|drill| drill.is_slow() == is_slow);
         *rng.pick(&drills)
     }
 

@@ -4,7 +4,7 @@ use drey_core::config::LiveSettings;
 use drey_core::operation::{Operation, Reply, ScrubStatus};
 use drey_core::placement::all_groups;
 
-use super::driller::{Driller, Stop, broken, ensure, put};
+use super::driller::{ATTEMPTS_MAX, Driller, Stop, broken, ensure, put};
 use crate::checkers::Violation;
 use crate::world::World;
 
@@ -83,12 +83,9 @@ pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
     let compared = await_passes(driller);
     let healing = driller.world.shared.borrow().healing.clone();
     // However the comparison has ended, only a write can make the replicas equal again.
-    loop {
-        match driller.apply([put("k", "settled")]) {
-            Err(Stop::Interrupted) => {}
-            settled => break settled.map(drop)?,
-        }
-    }
+    let mut attempts = (0..ATTEMPTS_MAX).map(|_| driller.apply([put("k", "settled")]));
+    let settled = attempts.find(|result| !matches!(result, Err(Stop::Interrupted)));
+    settled.ok_or_else(|| broken("a write succeeds in the end", ATTEMPTS_MAX))??;
     ensure("only a quorum decides which replica is wrong", healing.is_empty(), healing)?;
     let scrub = compared?;
     ensure("the difference is found", scrub.differences > 0, scrub)
@@ -101,14 +98,16 @@ pub(super) fn await_passes(driller: &mut Driller<'_>) -> Result<ScrubStatus, Sto
     await_comparison(driller, |scrub| scrub.passes >= passes + 2)
 }
 
-/// Sets the interval of comparisons on all nodes, and turns to the leader, which knows their status.
+/// Sets the interval of comparisons on all nodes. Later requests go to the leader.
 fn compare_every(driller: &mut Driller<'_>, scrub_interval_ms: u64) -> Result<(), Stop> {
     let join_timeout_ms = driller.plan.timing.join_timeout_ms;
-    driller.world.change_settings(LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms, join_timeout_ms });
+    let live = LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms, join_timeout_ms };
+    driller.world.change_settings(live);
     driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
     Ok(())
 }
 
+/// Waits until the leader's status of comparisons fits.
 fn await_comparison(driller: &mut Driller<'_>, fits: impl Fn(&ScrubStatus) -> bool) -> Result<ScrubStatus, Stop> {
     let group = driller.group();
     for _ in 0..WAITS_MS_MAX / POLL_MS {

@@ -20,7 +20,7 @@ const LAW: &str = "limits hold as they are documented";
 /// The deadline of all requests.
 const DEADLINE_MS: u64 = 15_000;
 /// How often a request is sent while its group has no leader, and the pause between two attempts.
-const ATTEMPTS_MAX: usize = 50;
+pub(super) const ATTEMPTS_MAX: usize = 50;
 const RETRY_MS: u64 = 200;
 
 /// Why a drill ends early.
@@ -37,7 +37,7 @@ impl From<Violation> for Stop {
     }
 }
 
-/// What a node answers.
+/// The result of a request.
 pub(super) type Answer = Result<Reply, Error>;
 
 /// The client.

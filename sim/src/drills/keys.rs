@@ -22,13 +22,16 @@ pub(super) fn many_keys(driller: &mut Driller<'_>) -> Result<(), Stop> {
     ensure("a count ends at its limit", counted == KEYS_COUNTED_MAX, counted)?;
 
     let delete = |range, in_steps| Write::DeleteRange { range, return_keys: false, in_steps };
-    driller.fails("too many keys are not deleted", driller.write(delete(prefix("k"), false)), "invalid_argument")?;
-    let in_batch = driller.batch([put("a", "1"), BatchOp::DeleteRange { range: prefix("k"), return_keys: false }]);
+    let at_once = driller.write(delete(prefix("k"), false));
+    driller.fails("too many keys are not deleted", at_once, "invalid_argument")?;
+    let delete_op = BatchOp::DeleteRange { range: prefix("k"), return_keys: false };
+    let in_batch = driller.batch([put("a", "1"), delete_op]);
     driller.fails("too many keys are not deleted in a batch", in_batch, "invalid_argument")?;
     let left = driller.list(KeyRange::default())?.len();
     ensure("a refused deletion has no effect", left == keys, left)?;
 
-    let steps = [(empty_range(), 0, false), (KeyRange::default(), keys - EXCESS, true), (prefix("k"), EXCESS, false)];
+    let first_step = (KeyRange::default(), DELETE_RANGE_KEYS_MAX, true);
+    let steps = [(empty_range(), 0, false), first_step, (prefix("k"), EXCESS, false)];
     for (range, expected, has_more) in steps {
         let reply = driller.succeeds(driller.write(delete(range, true)))?;
         let is_right = matches!(reply, Reply::DeleteRange { deleted: Some(deleted), more, .. }

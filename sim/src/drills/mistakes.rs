@@ -65,7 +65,8 @@ fn rare_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
     let (bucket, range) = (driller.bucket.clone(), prefix("k"));
     let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
     let reply = driller.succeeds(driller.read(ReadOp::Changes(Box::new(read))))?;
-    ensure("a watch begins after all writes", matches!(&reply, Reply::Changes(read) if read.next > version), reply)
+    let is_later = matches!(&reply, Reply::Changes(read) if read.next > version);
+    ensure("a watch begins after all writes", is_later, reply)
 }
 
 fn invalid_writes() -> [Write; 5] {
@@ -100,7 +101,8 @@ fn invalid_joins() -> impl Iterator<Item = SystemWrite> {
 fn invalid_identities() -> impl Iterator<Item = SystemWrite> {
     let names = [String::new(), "a b".to_owned(), "a".repeat(IDENTITY_NAME_BYTES_MAX + 1)];
     let grant = |buckets: &str| Grant { buckets: buckets.to_owned(), permission: Permission::Read };
-    let grants = [vec![grant("*"); GRANTS_MAX + 1], vec![grant("")], vec![grant("*a")], vec![grant(&"a".repeat(200))]];
+    let too_many = vec![grant("*"); GRANTS_MAX + 1];
+    let grants = [too_many, vec![grant("")], vec![grant("*a")], vec![grant(&"a".repeat(200))]];
     let pairs = names.into_iter().map(|name| (name, Vec::new()));
     let pairs = pairs.chain(grants.map(|grants| ("name".to_owned(), grants)));
     pairs.map(|(name, grants)| SystemWrite::CreateIdentity {

@@ -3,13 +3,10 @@
 use drey_core::log::{LogScan, RecoveredLog, SegmentId};
 use drey_core::placement::shard_of;
 use drey_core::recovery::quorum_loss::SoleMember;
-use drey_core::{LogIndex, ShardId, start_shard};
+use drey_core::{INITIAL_LOG_POSITION, ShardId, start_shard};
 
 use super::{CLUSTER, Clock, Node};
 use crate::store::SharedStore;
-
-/// The log of a founder begins after this entry. It needs no store up to there.
-const FOUNDED: LogIndex = LogIndex(1);
 
 impl Node {
     /// Checks that a start would notice the loss of a segment or of the store, unless it needs
@@ -52,10 +49,10 @@ impl Node {
         let now = Clock { mono_base_ms: 0, wall_base_ms: self.wall_base_ms() }.read(now_ms);
         let founders = self.config(ShardId(0)).founders;
         let survivor = SoleMember { node: self.id(), epoch: u64::MAX, groups: self.plan.groups, founders };
-        for (&group, truncated) in log.groups.iter().filter(|(_, log)| log.truncated.0 > FOUNDED) {
+        for (&group, group_log) in log.groups.iter().filter(|(_, log)| log.truncated.0 > INITIAL_LOG_POSITION.0) {
             let config = self.config(shard_of(group, self.shards));
             if start_shard(config, 0, now, log, SharedStore::default()).is_ok()
-                || survivor.recover(group, Some(truncated.clone()), &mut SharedStore::default()).is_ok()
+                || survivor.recover(group, Some(group_log.clone()), &mut SharedStore::default()).is_ok()
             {
                 return Err(format!("node {} continues group {group} with an empty store", self.id()));
             }
