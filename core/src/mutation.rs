@@ -143,6 +143,7 @@ mutations! {
     ScanShowsExpired = 114, "a scan returns keys that have expired but are still stored";
     IdempotencyKeyStays = 115, "an idempotency key never expires";
     ActiveViewClosed = 116, "a new scan takes the view of an active one";
+    WritesProlongHearsay = 117, "each write starts the wait again after which a peer's false members are dropped";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -52,6 +52,8 @@ pub struct Shared {
     voters: BTreeSet<(GroupId, NodeId)>,
     /// See `voters`.
     pub promoted: Vec<(GroupId, NodeId)>,
+    /// Whether a group was left with a single voter in this step.
+    pub is_voter_alone: bool,
     /// Members that a leader decided to remove because they never arrived, although they had.
     pub timed_out_wrongly: BTreeSet<NodeId>,
     /// By host: the newest format that its current process supports, and the time of its start.
@@ -82,6 +84,7 @@ impl Shared {
             arrived: BTreeSet::new(),
             voters: BTreeSet::new(),
             promoted: Vec::new(),
+            is_voter_alone: false,
             timed_out_wrongly: BTreeSet::new(),
             formats: BTreeMap::new(),
             format_is_raised: false,
@@ -95,6 +98,7 @@ impl Shared {
         if group == SYSTEM_GROUP {
             self.arrived.extend(voters.iter().chain(learners));
         }
+        self.is_voter_alone |= voters.len() == 1;
         for &voter in voters {
             if self.voters.insert((group, voter)) {
                 self.promoted.push((group, voter));

@@ -143,6 +143,10 @@ impl World {
             .unwrap_or_else(|panic| Err(format!("a host panicked: {}", panic_message(&*panic))))
             .map_err(|seen| Violation::new("nothing panics", seen))?;
         self.check_promoted();
+        if std::mem::take(&mut self.shared.borrow_mut().is_voter_alone) {
+            // A wrong clock of the only voter would be a majority.
+            self.correct_wall_clocks();
+        }
         self.handle_deaths(now_ms);
         match self.shared.borrow().violation() {
             Some(violation) => Err(violation.clone()),

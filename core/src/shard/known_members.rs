@@ -11,16 +11,23 @@ use std::sync::Arc;
 use crate::mutation::{Mutation, is_on};
 use crate::system::Members;
 
-/// How long a peer may know more changes than an up-to-date state, in milliseconds.
+/// How long a peer may know more changes than an up-to-date state, in milliseconds. The time adds
+/// up: each write leaves the state behind for a moment, and must not start the wait again.
 const AHEAD_MS_MAX: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct KnownMembers {
     /// The members from the system group's state.
     own: Option<Arc<Members>>,
-    /// The members from a peer that knows of later changes, and the time since which the own state
-    /// should have these changes, too.
-    heard: Option<(Arc<Members>, u64)>,
+    heard: Option<Hearsay>,
+}
+
+/// The members from a peer that knows of later changes.
+struct Hearsay {
+    members: Arc<Members>,
+    /// How long the own state has been up to date without these changes.
+    unconfirmed_ms: u64,
+    checked_at_ms: u64,
 }
 
 impl KnownMembers {
@@ -36,10 +43,9 @@ impl KnownMembers {
 
     /// Takes the members from a new state. Returns them if the shards need to know.
     pub fn applied(&mut self, members: Arc<Members>) -> Option<Arc<Members>> {
-        let is_behind = |(heard, _): &(Arc<Members>, u64)| heard.changes() > members.changes();
-        let heard = self.heard.take_if(|heard| !is_behind(heard));
+        let heard = self.heard.take_if(|heard| heard.members.changes() <= members.changes());
         // If there was no state, the shards got the peer's members as they are.
-        let was_known = self.own.is_none() && heard.is_some_and(|(heard, _)| heard == members);
+        let was_known = self.own.is_none() && heard.is_some_and(|heard| heard.members == members);
         self.own = Some(Arc::clone(&members));
         (self.heard.is_none() && !was_known).then_some(members)
     }
@@ -47,10 +53,10 @@ impl KnownMembers {
     /// Takes the members from a peer. Returns the members that the shards need to know, if they
     /// have changed.
     pub fn hear(&mut self, members: Arc<Members>, now_ms: u64) -> Option<Arc<Members>> {
-        let known = self.heard.as_ref().map(|(heard, _)| heard).or(self.own.as_ref());
+        let known = self.heard.as_ref().map(|heard| &heard.members).or(self.own.as_ref());
         let is_news = known.is_none_or(|known| known.changes() < members.changes());
         is_news.then(|| {
-            self.heard = Some((Arc::clone(&members), now_ms));
+            self.heard = Some(Hearsay { members: Arc::clone(&members), unconfirmed_ms: 0, checked_at_ms: now_ms });
             match &self.own {
                 Some(own) => Arc::new(own.with_hearsay(&members)),
                 // Without a state, the peer is the only source.
@@ -62,11 +68,14 @@ impl KnownMembers {
     /// Drops the members from a peer if an up-to-date state has not confirmed them for long. Then
     /// returns those from the state.
     pub fn doubt(&mut self, now_ms: u64, is_up_to_date: impl FnOnce() -> bool) -> Option<Arc<Members>> {
-        let (_, since_ms) = self.heard.as_mut()?;
-        if self.own.is_none() || !is_up_to_date() {
-            *since_ms = now_ms;
+        let heard = self.heard.as_mut()?;
+        if self.own.is_some() && is_up_to_date() {
+            heard.unconfirmed_ms += now_ms.saturating_sub(heard.checked_at_ms);
+        } else if is_on(Mutation::WritesProlongHearsay) {
+            heard.unconfirmed_ms = 0;
         }
-        if now_ms < *since_ms + AHEAD_MS_MAX || is_on(Mutation::HearsayStays) {
+        heard.checked_at_ms = now_ms;
+        if heard.unconfirmed_ms < AHEAD_MS_MAX || is_on(Mutation::HearsayStays) {
             return None;
         }
         self.heard = None;
@@ -101,6 +110,15 @@ mod tests {
         assert_eq!(known.doubt(64_999, || true), None);
         assert_eq!(known.doubt(65_000, || true), Some(members(2)));
         assert_eq!(known.applied(members(3)), Some(members(3)));
+    }
+
+    #[test]
+    fn frequent_writes_do_not_keep_the_members_from_a_peer() {
+        let mut known = KnownMembers::found(Some(members(1)));
+        known.hear(members(5), 0).unwrap();
+        let is_up_to_date = |now_ms: u64| !now_ms.is_multiple_of(1_000);
+        let mut ticks = (100..60_000).step_by(100);
+        assert_eq!(ticks.find(|&now_ms| known.doubt(now_ms, || is_up_to_date(now_ms)).is_some()), Some(5_500));
     }
 
     #[test]

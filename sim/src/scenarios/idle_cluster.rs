@@ -27,6 +27,8 @@ pub(super) fn idle_cluster(world: &mut World, plan: &Plan, hosts: &[usize]) -> R
         let seen = format!("(leader's host, term) of each group: {before:?}, then {after:?}");
         return Err(Violation::new("a calm cluster keeps its leaders", seen));
     }
+    // Read replicas cannot lead.
+    let hosts: Vec<usize> = hosts.iter().copied().filter(|&host| world.votes(host)).collect();
     let shards: Vec<u32> = hosts.iter().map(|&host| world.nodes[host - 1].borrow().shards()).collect();
     // Each shard spreads only the leaders of its own groups. Nodes with different numbers of shards
     // cannot agree on one distribution.
