@@ -8,6 +8,7 @@ mod buckets;
 mod damage;
 mod driller;
 mod keys;
+mod members;
 mod mistakes;
 mod operations;
 mod overload;
@@ -64,6 +65,8 @@ pub enum Drill {
     ForgetfulFollower,
     /// All replicas differ from each other.
     NoMajority,
+    /// Peers and new nodes make wrong claims about the members.
+    FalseMembers,
 }
 
 impl Drill {
@@ -82,8 +85,8 @@ impl Drill {
 
     /// Returns whether the drill needs the segments and messages of a real cluster.
     pub fn needs_real_sizes(self) -> bool {
-        use Drill::{ForgetfulFollower, MissingFiles, NextDay};
-        !matches!(self, NextDay | MissingFiles | ForgetfulFollower)
+        use Drill::{FalseMembers, ForgetfulFollower, MissingFiles, NextDay};
+        !matches!(self, NextDay | MissingFiles | ForgetfulFollower | FalseMembers)
     }
 
     /// Runs the drill. All members are up, and there are no faults.
@@ -123,6 +126,7 @@ impl Drill {
             Drill::MissingFiles => damage::missing_files(driller),
             Drill::ForgetfulFollower => damage::forgetful_follower(driller),
             Drill::NoMajority => damage::no_majority(driller),
+            Drill::FalseMembers => members::false_members(driller),
         }
     }
 }

@@ -11,6 +11,7 @@
 
 mod heard;
 mod peer;
+mod refusals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -181,6 +181,11 @@ impl Node {
         changes
     }
 
+    /// Sets the wall clock of a stopped node ahead for good. That does not count as an error.
+    pub fn advance_wall_clock(&mut self, by_ms: u64) {
+        self.skew_ms += by_ms;
+    }
+
     /// Sets the free disk space.
     pub fn set_disk_space(&mut self, space: DiskSpace, shared: &mut Shared) {
         if self.space == space {
@@ -296,6 +301,11 @@ impl Node {
         let mut known = self.known.clone();
         let is_accepted = process.accepts_impostor(now_ms, peer, of_another_cluster, &mut known);
         !is_accepted && known == self.known
+    }
+
+    /// Checks that the node refuses wrong handshakes of a peer.
+    pub fn check_refusals(&self, peer: NodeId) -> Result<(), String> {
+        self.process.as_ref().map_or(Ok(()), |process| process.check_refusals(peer, &self.known))
     }
 
     /// Returns whether the node is running.

@@ -28,6 +28,8 @@ mod rolled_back_disks;
 use drey_core::GroupId;
 use drey_core::placement::{all_groups, group_of};
 
+pub(crate) use byzantine_members::with_changes;
+
 use crate::checkers::Violation;
 use crate::clients::Task;
 use crate::disk_space::{AMPLE, FULL, LOW};

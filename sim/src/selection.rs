@@ -11,27 +11,27 @@ use crate::scenarios::Scenario;
 pub struct Selection {
     /// Skip the seeds that have none of these scenarios.
     #[arg(long = "scenario", value_enum, value_delimiter = ',')]
-    scenarios: Vec<Scenario>,
-    /// Skip the seeds that have none of these drills.
-    #[arg(long = "drill", value_enum, value_delimiter = ',')]
-    drills: Vec<Drill>,
+    scenarios: Option<Vec<Scenario>>,
+    /// Skip the seeds that have none of these drills. Without a value: that have no drill.
+    #[arg(long = "drill", value_enum, value_delimiter = ',', num_args = 0..=1)]
+    drills: Option<Vec<Drill>>,
 }
 
 impl Selection {
     /// Returns whether no seed is skipped.
     pub fn is_everything(&self) -> bool {
-        self.scenarios.is_empty() && self.drills.is_empty()
+        self.scenarios.is_none() && self.drills.is_none()
     }
 
     /// Returns the selected seeds of a range.
     pub fn of(&self, seeds: Range<u64>) -> impl Iterator<Item = u64> {
         seeds.filter(|&seed| {
             let plan = Plan::draw(seed);
-            is_among(Scenario::draw(&plan), &self.scenarios) && is_among(plan.drill, &self.drills)
+            is_among(Scenario::draw(&plan), self.scenarios.as_deref()) && is_among(plan.drill, self.drills.as_deref())
         })
     }
 }
 
-fn is_among<T: PartialEq>(drawn: Option<T>, wanted: &[T]) -> bool {
-    wanted.is_empty() || drawn.is_some_and(|drawn| wanted.contains(&drawn))
+fn is_among<T: PartialEq>(drawn: Option<T>, wanted: Option<&[T]>) -> bool {
+    wanted.is_none_or(|wanted| drawn.is_some_and(|drawn| wanted.is_empty() || wanted.contains(&drawn)))
 }

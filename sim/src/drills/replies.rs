@@ -1,21 +1,26 @@
 //! A drill for the replies that a group keeps, so that it applies no write twice.
 
 use drey_core::limits::{
-    IDEMPOTENCY_REPLY_BYTES_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX, VALUE_BYTES_MAX,
+    IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_REPLY_BYTES_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX,
+    VALUE_BYTES_MAX,
 };
 use drey_core::operation::{BatchOp, Command, Operation, Reply, Write, WriteId};
 
-use super::driller::{Driller, Stop, broken, ensure, key, put};
+use super::driller::{Driller, Stop, all_served, broken, ensure, key, put};
 
-/// Large replies push the oldest ones out. A session then refuses its writes, but an idempotency
-/// key is forgotten.
+/// How many writes are sent at once.
+const AT_ONCE: usize = 500;
+
+/// Large or many replies push the oldest ones out. A session then refuses its writes, but an
+/// idempotency key is forgotten.
 pub(super) fn large_replies(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.create(None, None)?;
     driller.apply([put("large", vec![7; VALUE_BYTES_MAX])])?;
     let count = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }, BatchOp::Get { key: key("large") }]);
-    let applied = match driller.rng.chance(500) {
-        true => fill_idempotency_keys(driller, &count)?,
-        false => fill_session(driller, &count)?,
+    let applied = match driller.rng.below(3) {
+        0 => fill_idempotency_keys(driller, &count)?,
+        1 => fill_session(driller, &count)?,
+        _ => use_many_idempotency_keys(driller)?,
     };
     let counted = driller.get("count")?;
     ensure("the right writes were applied", counted == Some(applied.to_string().into()), (counted, applied))
@@ -31,6 +36,20 @@ fn fill_idempotency_keys(driller: &mut Driller<'_>, count: &Operation) -> Result
     driller.fails("an idempotency key belongs to one request", other, "invalid_argument")?;
     // The last key was still known, the first one was not.
     Ok(last + 1)
+}
+
+/// Returns how often the counter must have been incremented.
+fn use_many_idempotency_keys(driller: &mut Driller<'_>) -> Result<u64, Stop> {
+    let count = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
+    let count = |number: usize| keyed(count.clone(), &number.to_string(), "count");
+    driller.succeeds(count(0))?;
+    for first in (1..=IDEMPOTENCY_KEYS_MAX).step_by(AT_ONCE) {
+        all_served(&driller.ask_all((first..first + AT_ONCE).map(count))?)?;
+    }
+    // The last key is still known, the first one is not.
+    driller.succeeds(count(IDEMPOTENCY_KEYS_MAX))?;
+    driller.succeeds(count(0))?;
+    Ok(IDEMPOTENCY_KEYS_MAX as u64 + 2)
 }
 
 /// Returns how often `count` must have been applied.

@@ -96,6 +96,11 @@ impl Process {
             || self.links.accepts_outsider_as(peer, known)
     }
 
+    /// Checks that wrong handshakes of a peer are refused.
+    pub fn check_refusals(&self, peer: NodeId, known: &KnownPeers) -> Result<(), String> {
+        self.links.check_refusals(peer, known)
+    }
+
     /// Receives a false message of a peer. It takes the same way as any other.
     pub fn receive_false_message(&mut self, from: NodeId, envelope: Envelope, shared: &mut Shared) {
         let shard = self.shard_of(envelope.group);

@@ -47,6 +47,7 @@ pub(super) fn byzantine_members(world: &mut World, plan: &Plan, hosts: &[usize])
                 format!("host {victim} took one for host {sender}'s node"),
             ));
         }
+        world.check_refusals(sender, victim).map_err(|seen| Violation::new("strangers are sent away", seen))?;
         let group = *rng.pick(&groups);
         if let Some(envelope) = draw(world, rng, group, (sender, victim, third)) {
             world.send_false_message(sender, victim, envelope);
@@ -150,12 +151,17 @@ fn draw(
                 name: member.name.clone(),
                 address: member.address.clone(),
             };
-            let mut bytes = Members::bootstrap(&others.map(founder).collect::<Vec<_>>()).encode().to_vec();
-            // After the format comes the number of membership changes.
-            bytes[1..9].copy_from_slice(&absurd.to_le_bytes());
-            let members = Arc::new(Members::decode(bytes.into()).ok()?);
+            let members = with_changes(&Members::bootstrap(&others.map(founder).collect::<Vec<_>>()), absurd)?;
             Some(Envelope { group: SYSTEM_GROUP, body: Body::Members(members) })
         }
         _ => None,
     }
+}
+
+/// Returns the members with a false number of changes.
+pub(crate) fn with_changes(members: &Members, changes: u64) -> Option<Arc<Members>> {
+    let mut bytes = members.encode().to_vec();
+    // After the format comes the number of membership changes.
+    bytes[1..9].copy_from_slice(&changes.to_le_bytes());
+    Members::decode(bytes.into()).ok().map(Arc::new)
 }

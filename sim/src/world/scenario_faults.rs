@@ -102,10 +102,10 @@ impl World {
         self.apply(Action::SetWallClock(0, 0));
     }
 
-    /// Sets all wall clocks ahead. If no node runs, that is the same as if the time had passed.
+    /// Sets all wall clocks ahead while no node runs, as if the time had passed.
     pub fn advance_wall_clocks(&mut self, by_ms: u64) {
         for node in &self.nodes {
-            node.borrow_mut().set_wall_clock(by_ms.cast_signed());
+            node.borrow_mut().advance_wall_clock(by_ms);
         }
     }
 
@@ -141,5 +141,10 @@ impl World {
         self.shared.borrow_mut().record_fault(victim, Fault::StrangerLinked, format_args!("as node {claimed}"));
         let mut victim = self.nodes[victim - 1].borrow_mut();
         [true, false].into_iter().all(|of_another| victim.rejects_impostors(now_ms, claimed, of_another))
+    }
+
+    /// Checks that `victim` refuses wrong handshakes of the node on `host`.
+    pub fn check_refusals(&self, host: usize, victim: usize) -> Result<(), String> {
+        self.nodes[victim - 1].borrow().check_refusals(self.id_of(host))
     }
 }
