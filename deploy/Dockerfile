@@ -15,10 +15,12 @@ WORKDIR /drey
 COPY . .
 RUN CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist --bin drey \
  && mkdir -p /image/data \
- && cp target/dist/drey /image/
+ && cp target/dist/drey /image/ \
+ && deploy/notices >/image/THIRD-PARTY-NOTICES
 
 FROM ${BASE}
 COPY --from=build /image/drey /usr/local/bin/drey
+COPY --from=build /image/THIRD-PARTY-NOTICES /usr/share/doc/drey/
 # A new volume takes its owner from this directory.
 COPY --from=build --chown=65532:65532 /image/data /data
 USER 65532:65532

@@ -86,9 +86,24 @@ fn write_pages(command: &Command, directory: &Path) -> std::io::Result<u64> {
     let mut page = Vec::new();
     Man::new(command.clone().name(name.clone())).render(&mut page)?;
     std::fs::create_dir_all(directory)?;
-    std::fs::write(directory.join(format!("{name}.1")), page)?;
+    std::fs::write(directory.join(format!("{name}.1")), lay_out_examples(&String::from_utf8_lossy(&page)))?;
     let parts = command.get_subcommands().filter(|part| !part.is_hide_set());
     parts.map(|part| write_pages(part, directory)).try_fold(1, |sum, pages| Ok(sum + pages?))
+}
+
+/// Turns the examples of a man page into a list. Otherwise, `man` would wrap their two columns like
+/// ordinary text.
+fn lay_out_examples(page: &str) -> String {
+    let Some((before, examples)) = page.split_once(".SH EXTRA\nExamples:\n") else { return page.to_owned() };
+    let lines = examples.lines().map(|line| match line.strip_prefix("  ") {
+        Some(example) => match example.trim().split_once("  ") {
+            Some((command, effect)) => format!(".TP\n\\fB{command}\\fR\n\\&{}\n", effect.trim()),
+            None => format!(".TP\n\\fB{}\\fR\n", example.trim()),
+        },
+        None if line.is_empty() => ".PP\n".to_owned(),
+        None => format!("{line}\n"),
+    });
+    format!("{before}.SH EXAMPLES\n{}", lines.collect::<String>())
 }
 
 fn write(common: &CommonArgs, print: impl FnOnce(&mut Output) -> Result<(), Failure>) -> ExitCode {
@@ -116,6 +131,8 @@ mod tests {
         assert!(pages > 40, "{pages} pages");
         assert!(page("drey-backup-save.1").contains(".TH drey-backup-save 1"));
         assert!(page("drey.1").contains("drey\\-set(1)"));
+        assert!(page("drey.1").contains(".SH EXAMPLES\n.TP\n\\fBdrey start\\fR\n"));
+        assert!(page("drey-set.1").contains("DREY_SERVER"));
         assert!(["drey.1", "drey-backup.1"].iter().all(|name| !page(name).contains("help(1)")));
         for shell in Shell::value_variants() {
             let script = String::from_utf8(completions_of(*shell)).expect("it is text");
