@@ -49,7 +49,7 @@ pub enum Drill {
     ManyChanges,
     /// Values and replies reach their largest size.
     LargeValues,
-    /// Kept replies fill the memory of sessions and idempotency keys.
+    /// Kept replies reach the limits of sessions and idempotency keys.
     LargeReplies,
     /// Archived keys are restored, and their bucket gets another name.
     Restores,

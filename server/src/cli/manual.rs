@@ -95,6 +95,10 @@ fn write_pages(command: &Command, directory: &Path) -> std::io::Result<u64> {
 /// ordinary text.
 fn lay_out_examples(page: &str) -> String {
     let Some((before, examples)) = page.split_once(".SH EXTRA\nExamples:\n") else { return page.to_owned() };
+    if examples.contains("\n   ") {
+        // An example of several lines keeps its layout.
+        return format!("{before}.SH EXAMPLES\n.nf\n{examples}.fi\n");
+    }
     let lines = examples.lines().map(|line| match line.strip_prefix("  ") {
         Some(example) => match example.trim().split_once("  ") {
             Some((command, effect)) => format!(".TP\n\\fB{command}\\fR\n\\&{}\n", effect.trim()),
@@ -132,6 +136,7 @@ mod tests {
         assert!(page("drey-backup-save.1").contains(".TH drey-backup-save 1"));
         assert!(page("drey.1").contains("drey\\-set(1)"));
         assert!(page("drey.1").contains(".SH EXAMPLES\n.TP\n\\fBdrey start\\fR\n"));
+        assert!(page("drey-txn.1").contains(".SH EXAMPLES\n.nf\n"));
         assert!(page("drey-set.1").contains("DREY_SERVER"));
         assert!(["drey.1", "drey-backup.1"].iter().all(|name| !page(name).contains("help(1)")));
         for shell in Shell::value_variants() {

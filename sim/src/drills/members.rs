@@ -32,17 +32,23 @@ pub(super) fn false_members(driller: &mut Driller<'_>) -> Result<(), Stop> {
         let envelope = Envelope { group: SYSTEM_GROUP, body: Body::Members(Arc::clone(&lie)) };
         driller.world.send_false_message(sender, victim, envelope);
     }
+    driller.world.run_for(PAUSE_MS)?;
+    if all_know(driller.world, &members) {
+        // Nobody has believed it.
+        return Err(Stop::Interrupted);
+    }
     let joins: Vec<SystemWrite> = members.iter().flat_map(conflicting_joins).collect();
-    for join in joins.into_iter().cycle() {
-        driller.fails("nobody takes the place of a member", Operation::Write(Command::system(join)), "refused")?;
-        driller.world.run_for(PAUSE_MS)?;
+    loop {
+        for join in joins.iter().cloned() {
+            driller.fails("nobody takes the place of a member", Operation::Write(Command::system(join)), "refused")?;
+            driller.world.run_for(PAUSE_MS)?;
+        }
         let members = read_members(driller)?;
         if all_know(driller.world, &members) {
-            break;
+            return Ok(());
         }
         ensure("a false list of members is dropped", driller.world.now_ms() < until_ms, members)?;
     }
-    Ok(())
 }
 
 fn read_members(driller: &mut Driller<'_>) -> Result<Members, Stop> {

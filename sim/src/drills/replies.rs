@@ -42,13 +42,16 @@ fn fill_idempotency_keys(driller: &mut Driller<'_>, count: &Operation) -> Result
 fn use_many_idempotency_keys(driller: &mut Driller<'_>) -> Result<u64, Stop> {
     let count = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
     let count = |number: usize| keyed(count.clone(), &number.to_string(), "count");
-    driller.succeeds(count(0))?;
-    for first in (1..=IDEMPOTENCY_KEYS_MAX).step_by(AT_ONCE) {
-        all_served(&driller.ask_all((first..first + AT_ONCE).map(count))?)?;
+    let in_turn = |driller: &mut Driller<'_>, numbers: [usize; 2]| {
+        numbers.into_iter().try_for_each(|number| driller.succeeds(count(number)).map(drop))
+    };
+    in_turn(driller, [0, 1])?;
+    let others: Vec<usize> = (2..=IDEMPOTENCY_KEYS_MAX).collect();
+    for numbers in others.chunks(AT_ONCE) {
+        all_served(&driller.ask_all(numbers.iter().copied().map(count))?)?;
     }
-    // The last key is still known, the first one is not.
-    driller.succeeds(count(IDEMPOTENCY_KEYS_MAX))?;
-    driller.succeeds(count(0))?;
+    // The second key is still known, the first one is not.
+    in_turn(driller, [1, 0])?;
     Ok(IDEMPOTENCY_KEYS_MAX as u64 + 2)
 }
 
