@@ -111,6 +111,12 @@ impl Client {
                     earlier_refusal = Some(error.message.clone());
                     error
                 }
+                // The last attempt may have too little time to learn again why it cannot connect.
+                Outcome::TimedOut if earlier_refusal.is_none() => {
+                    let unreachable = last.as_ref().filter(|last| last.code == Code::Unreachable);
+                    let reason = unreachable.map(|last| last.message.as_str());
+                    Error { message: with_earlier_refusal(&error.message, reason), ..error }
+                }
                 _ => Error { message: with_earlier_refusal(&error.message, earlier_refusal.as_deref()), ..error },
             });
             let verdict = self.shared.state().router.finished(self.shared.now_ms(), &mut call, outcome);
