@@ -12,7 +12,7 @@ pub struct Selection {
     /// Skip the seeds that have none of these scenarios.
     #[arg(long = "scenario", value_enum, value_delimiter = ',')]
     scenarios: Option<Vec<Scenario>>,
-    /// Skip the seeds that have none of these drills. Without a value: that have no drill.
+    /// Skip the seeds that have none of these drills. Without a value, any drill counts.
     #[arg(long = "drill", value_enum, value_delimiter = ',', num_args = 0..=1)]
     drills: Option<Vec<Drill>>,
 }

@@ -60,7 +60,8 @@ fn read_members(driller: &mut Driller<'_>) -> Result<Members, Stop> {
 
 fn all_know(world: &World, members: &Members) -> bool {
     let shared = world.shared.borrow();
-    world.member_hosts().iter().all(|host| shared.exchange.members.get(host).is_some_and(|known| **known == *members))
+    let knows = |host| shared.exchange.members.get(&host).map(Arc::as_ref) == Some(members);
+    world.member_hosts().into_iter().all(knows)
 }
 
 /// Returns joins with the name of a member, and with its disk if that is listed. Its address is of

@@ -12,9 +12,12 @@ const OUTSIDER: Origin = Origin { dialed: false, authenticated: false };
 /// A founding member, whose disk is not in the list of members.
 const FOUNDER: PeerStatus = PeerStatus::Member(None);
 
+/// The result of a check. An error says what the node did wrong.
+type Checked = Result<(), String>;
+
 impl Links {
     /// Checks that this node refuses each wrong handshake of a peer, and remembers nothing of it.
-    pub fn check_refusals(&self, peer: NodeId, known: &KnownPeers) -> Result<(), String> {
+    pub fn check_refusals(&self, peer: NodeId, known: &KnownPeers) -> Checked {
         let Some(&incarnation) = known.incarnations.get(&peer) else { return Ok(()) };
         // Only in a later epoch can a peer be from an earlier one.
         let own = Hello { to: peer, epoch: self.own.epoch + 1, ..self.own.clone() };
@@ -49,9 +52,12 @@ impl Links {
 
 /// Two founding members without a secret dial each other for the first time. Each refuses the
 /// other until it has learned at the other's address who lives there.
-fn first_meeting(own: &Hello, peer: &Hello) -> Result<(), String> {
+fn first_meeting(own: &Hello, peer: &Hello) -> Checked {
     let mut known = KnownPeers::default();
-    let is_accepted = |known: &KnownPeers, hello: &Hello| known.clone().judge(own, FOUNDER, hello, OUTSIDER).is_ok();
+    let is_accepted = |known: &KnownPeers, hello: &Hello| {
+        let mut copy = known.clone();
+        copy.judge(own, FOUNDER, hello, OUTSIDER).is_ok()
+    };
     let was_accepted = is_accepted(&known, peer);
     refuse(peer, own, RefusalDuration::UntilDialed, &mut known)?;
     let impostor = Hello { incarnation: Incarnation(peer.incarnation.0 ^ 1), ..peer.clone() };
@@ -62,7 +68,7 @@ fn first_meeting(own: &Hello, peer: &Hello) -> Result<(), String> {
 }
 
 /// The peer refuses a node that has dialed it. The node must get the refusal as it was sent.
-fn refuse(peer: &Hello, own: &Hello, duration: RefusalDuration, known: &mut KnownPeers) -> Result<(), String> {
+fn refuse(peer: &Hello, own: &Hello, duration: RefusalDuration, known: &mut KnownPeers) -> Checked {
     let refusal = Refusal { reason: "not now".to_owned(), duration };
     let answer = Hello::decode(&peer.refuse(own, refusal.clone()).encode());
     match answer.and_then(|answer| known.judge(own, FOUNDER, &answer, DIALED)) {
