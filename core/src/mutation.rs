@@ -144,6 +144,8 @@ mutations! {
     IdempotencyKeyStays = 115, "an idempotency key never expires";
     ActiveViewClosed = 116, "a new scan takes the view of an active one";
     WritesProlongHearsay = 117, "each write starts the wait again after which a peer's false members are dropped";
+    WaitingMemberCounts = 118, "a member whose snapshot has not begun counts as one that takes entries";
+    StatelessMemberLeads = 119, "the leadership is offered to a member that has lost its state";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -17,15 +17,17 @@ impl Replica {
         let voters = self.raft.configuration().voters();
         let able = self.raft.matched().into_iter();
         let able = able.filter(|(peer, _)| peers_up.contains(peer) && voters.contains(peer) && may_lead(*peer));
+        let able = able.filter(|(peer, _)| !self.health.is_stateless(*peer));
         if let Some((transferee, _)) = able.max_by_key(|(_, matched)| *matched) {
             self.raft.transfer_leadership(transferee);
         }
     }
 
-    /// Transfers the leadership to this member, if it votes and is not behind.
+    /// Transfers the leadership to this member, if it votes, has a state and is not behind.
     pub fn transfer_leadership_to(&mut self, transferee: NodeId) {
         let may_lead = transferee != self.node && self.raft.configuration().voters().contains(&transferee);
-        if may_lead && !self.raft.is_handing_over() && self.raft.has_caught_up(transferee) {
+        let has_state = !self.health.is_stateless(transferee);
+        if may_lead && has_state && !self.raft.is_handing_over() && self.raft.has_caught_up(transferee) {
             self.raft.transfer_leadership(transferee);
         }
     }

@@ -5,6 +5,8 @@
 //! their state, they first ask the leader for permission. The leader lets them start one after the
 //! other, so that the rest still is a majority.
 
+use std::collections::BTreeMap;
+
 use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
@@ -34,8 +36,15 @@ pub(in crate::replica) struct StateHealth {
     /// The last term in which this replica reported on its state. Only that term's leader may call
     /// the state wrong.
     reported_term: Option<Term>,
-    /// As a leader: the last member that got permission, and when.
-    permitted: Option<(NodeId, u64)>,
+    /// As a leader: the members that have lost their state.
+    stateless: BTreeMap<NodeId, Stateless>,
+}
+
+/// What a leader knows of a member without a state.
+struct Stateless {
+    may_copy: bool,
+    /// When it last asked for permission, or needed a snapshot.
+    seen_ms: u64,
 }
 
 impl StateHealth {
@@ -53,6 +62,11 @@ impl StateHealth {
         self.reported_term = Some(term);
     }
 
+    /// As a leader: returns whether a member has reported that it has no state.
+    pub fn is_stateless(&self, member: NodeId) -> bool {
+        self.stateless.contains_key(&member) && !is_on(Mutation::StatelessMemberLeads)
+    }
+
     /// Notes that a snapshot has replaced the state.
     pub fn state_replaced(&mut self) {
         (self.reported_term, self.is_wrong, self.waits_since_ms) = (None, false, None);
@@ -62,6 +76,7 @@ impl StateHealth {
 impl Replica {
     /// Requests the leader's state if this replica's own is wrong or lost. Called once per tick.
     pub fn heal(&mut self, turn: &mut Turn) {
+        self.forget_healed_members(turn);
         if !self.health.is_wrong || self.is_installing() {
             return;
         }
@@ -104,30 +119,34 @@ impl Replica {
         if index != NO_STATE {
             return self.scrub.answered(from, index, hash);
         }
-        if !self.health.is_wrong && self.can_do_without(from, turn) {
-            self.health.permitted = Some((from, turn.now.mono_ms));
+        let may_copy = !self.health.is_wrong && self.can_do_without(from);
+        self.health.stateless.insert(from, Stateless { may_copy, seen_ms: turn.now.mono_ms });
+        if may_copy {
             self.send(from, Body::Differs { term }, turn);
         }
     }
 
-    /// Returns whether this member may receive a snapshot now: no other member receives one, or the
-    /// rest still is a majority.
-    fn can_do_without(&self, member: NodeId, turn: &Turn) -> bool {
-        let voters = self.raft.voters();
-        let receiving: Vec<NodeId> = self
-            .snapshots
-            .sending
-            .peers()
-            .into_iter()
-            .filter(|peer| *peer != member && voters.contains(peer))
-            .collect();
-        let rest: Vec<NodeId> =
-            voters.into_iter().filter(|voter| *voter != member && !receiving.contains(voter)).collect();
-        // Another member may have permission, but may not have started yet.
-        let is_other_next = self.health.permitted.is_some_and(|(other, since_ms)| {
-            other != member && turn.now.mono_ms < since_ms + turn.config.timing.election_ms()
+    /// Forgets the members that have neither asked for permission nor needed a snapshot for an
+    /// election timeout. Both have short pauses, for example when a transfer begins again.
+    fn forget_healed_members(&mut self, turn: &Turn) {
+        self.health.stateless.retain(|&member, known| {
+            if self.snapshots.sending.is_needed_by(member) {
+                known.seen_ms = turn.now.mono_ms;
+            }
+            turn.now.mono_ms < known.seen_ms + turn.config.timing.election_ms()
         });
-        !is_other_next && (receiving.is_empty() || self.raft.is_quorum(&rest))
+    }
+
+    /// Returns whether this member may receive a snapshot now: no other voter does, or the rest
+    /// still is a majority.
+    fn can_do_without(&self, member: NodeId) -> bool {
+        let is_away = |voter: &NodeId| {
+            let may_copy = self.health.stateless.get(voter).is_some_and(|known| known.may_copy);
+            may_copy || self.snapshots.sending.is_needed_by(*voter)
+        };
+        let others = self.raft.voters().into_iter().filter(|voter| *voter != member);
+        let (away, rest): (Vec<NodeId>, Vec<NodeId>) = others.partition(is_away);
+        away.is_empty() || self.raft.is_quorum(&rest)
     }
 
     /// The leader answers a report: a majority has another state, or this replica may replace its

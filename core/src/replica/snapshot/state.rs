@@ -82,6 +82,12 @@ impl Sending {
         !self.wanted.is_empty()
     }
 
+    /// Returns whether a peer receives a snapshot, or waits for its transfer to start.
+    pub fn is_needed_by(&self, peer: NodeId) -> bool {
+        let waits = self.wanted.contains_key(&peer) && !is_on(Mutation::WaitingMemberCounts);
+        waits || self.transfers.contains_key(&peer)
+    }
+
     pub fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
         let transfer = Transfer {
             ticket,
