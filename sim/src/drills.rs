@@ -5,18 +5,26 @@
 //! has built up is also replayed from a log, loaded from a store, and compared.
 
 mod buckets;
+mod cluster;
 mod damage;
 mod driller;
+mod histories;
 mod keys;
+mod lies;
 mod members;
 mod mistakes;
 mod operations;
 mod overload;
+mod recovery;
 mod replies;
+mod snapshots;
+mod stalls;
 mod time;
 mod values;
 
 use clap::ValueEnum;
+use drey_core::config::{LogLimits, ScrubLimits, TransferLimits};
+use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 
 use crate::checkers::Violation;
 use crate::faults::Fault;
@@ -25,6 +33,9 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 use driller::{Driller, Stop};
+
+/// The memory for recent changes in drills with real sizes.
+const CHANGES_BYTES_MAX: usize = 16 << 20;
 
 /// A drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -67,6 +78,30 @@ pub enum Drill {
     NoMajority,
     /// Peers and new nodes make wrong claims about the members.
     FalseMembers,
+    /// More nodes join than a leader waits for.
+    ManyJoins,
+    /// More buckets come and go than a group remembers.
+    PassingBuckets,
+    /// A bucket has more bytes than one request may delete.
+    LargeBucket,
+    /// Outdated messages arrive.
+    LateMessages,
+    /// Pages of scans arrive around their deadlines.
+    LatePages,
+    /// Leaders change while a store is stuck in a comparison.
+    StalledComparison,
+    /// A log disk hangs while a snapshot is installed.
+    HangingInstallation,
+    /// A member needs two large snapshots of one leader.
+    TwoSnapshots,
+    /// A snapshot takes more than ten minutes, while another member waits for its own.
+    SlowHealing,
+    /// All disks but one are rolled back, twice.
+    LostHistories,
+    /// A leader contradicts an entry of its own term.
+    Contradiction,
+    /// A store is lost after a lost quorum.
+    TwoLosses,
 }
 
 impl Drill {
@@ -79,14 +114,36 @@ impl Drill {
     }
 
     fn is_slow(self) -> bool {
-        use Drill::{LargeReplies, LargeValues, ManyBytes, ManyChanges, ManyRequests, ManyWatches};
+        use Drill::*;
         matches!(self, ManyRequests | ManyWatches | ManyBytes | ManyChanges | LargeValues | LargeReplies)
+            || matches!(self, PassingBuckets | LargeBucket | TwoSnapshots | SlowHealing)
     }
 
     /// Returns whether the drill needs the segments and messages of a real cluster.
     pub fn needs_real_sizes(self) -> bool {
-        use Drill::{FalseMembers, ForgetfulFollower, MissingFiles, NextDay};
-        !matches!(self, NextDay | MissingFiles | ForgetfulFollower | FalseMembers)
+        use Drill::*;
+        !matches!(self, NextDay | MissingFiles | ForgetfulFollower | FalseMembers | LateMessages)
+    }
+
+    /// Changes a plan, so that its cluster suits the drill.
+    pub fn prepare(self, plan: &mut Plan) {
+        if self.needs_real_sizes() {
+            (plan.log, plan.transfer) = (LogLimits::default(), TransferLimits::default());
+            plan.network.outbox_bytes_max = OUTBOX_BYTES_MAX;
+            plan.scrub.part_bytes = ScrubLimits::default().part_bytes;
+            plan.storage.purge_keys_max = usize::MAX;
+            plan.storage.changes_bytes_max = CHANGES_BYTES_MAX;
+        }
+        if matches!(self, Drill::TwoSnapshots | Drill::SlowHealing) {
+            // The log is short, and all transfers of a node share one rate.
+            (plan.log.segment_bytes, plan.log.segments_kept, plan.workloads.large_writes) = (256 << 10, 1, 0);
+            (plan.shards, plan.reshard) = (vec![1; plan.hosts()], 0);
+            plan.timing.snapshot_resume_timeout_ms = 20_000;
+            plan.transfer.chunk_bytes = 4 << 10;
+        }
+        if self == Drill::PassingBuckets {
+            plan.storage.changes_bytes_max = 3_000;
+        }
     }
 
     /// Runs the drill. All members are up, and there are no faults.
@@ -97,6 +154,8 @@ impl Drill {
             Ok(()) => world.shared.borrow_mut().record_fault(CLIENTS, Fault::Drilled, format_args!("{self:?}")),
             Err(Stop::Broken(violation)) => return Err(violation),
             Err(Stop::Interrupted) => {
+                driller.change_settings(plan.transfer.bytes_per_second, plan.scrub.interval_ms);
+                world.start_all();
                 world.shared.borrow_mut().record_fault(CLIENTS, Fault::DrillInterrupted, format_args!("{self:?}"));
             }
         }
@@ -127,6 +186,18 @@ impl Drill {
             Drill::ForgetfulFollower => damage::forgetful_follower(driller),
             Drill::NoMajority => damage::no_majority(driller),
             Drill::FalseMembers => members::false_members(driller),
+            Drill::ManyJoins => members::many_joins(driller),
+            Drill::PassingBuckets => buckets::passing_buckets(driller),
+            Drill::LargeBucket => values::large_bucket(driller),
+            Drill::LateMessages => lies::late_messages(driller),
+            Drill::LatePages => stalls::late_pages(driller),
+            Drill::StalledComparison => stalls::stalled_comparison(driller),
+            Drill::HangingInstallation => snapshots::hanging_installation(driller),
+            Drill::TwoSnapshots => snapshots::two_snapshots(driller),
+            Drill::SlowHealing => snapshots::slow_healing(driller),
+            Drill::LostHistories => histories::lost_histories(driller),
+            Drill::Contradiction => histories::contradiction(driller),
+            Drill::TwoLosses => recovery::two_losses(driller),
         }
     }
 }

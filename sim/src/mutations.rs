@@ -40,7 +40,7 @@ const REGRESSIONS: &[(&str, Mutation, u64, DriverKind)] = &[
     ("a learner was not promoted in an idle group", Mutation::IdleLearnerWaits, 158, DriverKind::Queue),
     ("a start did not note who votes in a snapshot", Mutation::PositionsMissInstallation, 30, DriverKind::Queue),
     ("a start took any error of the store for damage", Mutation::FailureTakenForDamage, 27, DriverKind::Queue),
-    ("writes kept a false list of members alive", Mutation::WritesProlongHearsay, 219, DriverKind::Queue),
+    ("writes kept a false list of members alive", Mutation::WritesProlongHearsay, 169, DriverKind::Queue),
 ];
 
 /// Plants each former bug. Its seed must find it, and pass without it. If plans are drawn in

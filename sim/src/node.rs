@@ -1,7 +1,8 @@
 //! A node: its disk, its store and the peers that it knows outlive its process, which exists while
 //! the node runs.
 
-mod missing_files;
+mod damaged_segments;
+mod possible_recoveries;
 mod recovery;
 mod start;
 

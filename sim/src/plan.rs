@@ -23,9 +23,6 @@ pub const SHARDS_MAX: u64 = 4;
 /// The write speed of a fast disk.
 const FAST_LOG_BYTES_PER_MS: u64 = 1 << 20;
 
-/// The memory for recent changes in seeds with a drill.
-const DRILL_CHANGES_BYTES_MAX: usize = 16 << 20;
-
 /// From this number of clients on, a seed counts as dense: turns, frames and log writes are shared.
 const DENSE_CLIENTS_MIN: usize = 80;
 
@@ -268,14 +265,8 @@ impl Plan {
         if self.is_contended || self.is_dense() || self.older > 0 || !rng.chance(100) {
             return;
         }
-        if !self.drill.insert(Drill::draw(rng)).needs_real_sizes() {
-            return;
-        }
-        (self.log, self.transfer) = (LogLimits::default(), TransferLimits::default());
-        self.network.outbox_bytes_max = OUTBOX_BYTES_MAX;
-        self.scrub.part_bytes = ScrubLimits::default().part_bytes;
-        self.storage.purge_keys_max = usize::MAX;
-        self.storage.changes_bytes_max = DRILL_CHANGES_BYTES_MAX;
+        let drill = *self.drill.insert(Drill::draw(rng));
+        drill.prepare(self);
     }
 
     /// Comparisons write to the log even in a calm cluster. If no entries were kept for others, the

@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, VecDeque};
 use drey_core::config::{Config, LiveSettings, Timing};
 use drey_core::log::SegmentId;
 use drey_core::mutation::{Mutation, is_on};
+use drey_core::operation::{Operation, Request};
 use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
-use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
+use drey_core::{DiskSpace, Error, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
 
 use crate::checkers::Violation;
 use crate::disk::Disk;
@@ -206,6 +207,11 @@ impl Process {
     pub fn stall(&mut self, until_ms: u64, death: Death) {
         self.disk_hangs_until_ms = until_ms;
         self.stall = Some((until_ms, death));
+    }
+
+    /// Lets its store begin no new job before this time.
+    pub fn stall_store(&mut self, until_ms: u64) {
+        self.shards.iter_mut().for_each(|shard| shard.busy_until_ms = until_ms.max(shard.busy_until_ms));
     }
 
     fn shard_of(&self, group: GroupId) -> usize {
@@ -435,7 +441,7 @@ impl Process {
                 // The content of the disk is unknown now. The process ends, and the next one reads
                 // what there is.
                 self.died = Some(Death::Kill);
-                return;
+                return self.check_failed_shard(number, shared);
             }
             let seen = format!("node {} shard {number}: {why}", self.node);
             shared.record_violation(Violation::new("a shard serves while nothing failed", seen));
@@ -447,6 +453,17 @@ impl Process {
         if running.jobs.len() > JOBS_MAX {
             let seen = format!("node {} shard {number}: {} storage jobs wait", self.node, running.jobs.len());
             shared.record_violation(Violation::new("queues are bounded", seen));
+        }
+    }
+
+    /// A real process needs a moment to end. Requests that arrive meanwhile must be refused.
+    fn check_failed_shard(&mut self, number: usize, shared: &mut Shared) {
+        let (now, mut outputs) = (self.clock.read(shared.now_ms), Vec::new());
+        let request = Request { deadline_ms: u64::MAX, operation: Operation::Status };
+        self.shards[number].shard.step(now, Input::Request(RequestId(0), request), &mut outputs);
+        if !matches!(outputs[..], [Output::Reply(_, Err(Error::NotReady(_)))]) {
+            let seen = format!("node {} shard {number} has failed, and answers {outputs:?}", self.node);
+            shared.record_violation(Violation::new("each request is answered once", seen));
         }
     }
 

@@ -28,7 +28,7 @@ mod rolled_back_disks;
 use drey_core::GroupId;
 use drey_core::placement::{all_groups, group_of};
 
-pub(crate) use byzantine_members::with_changes;
+pub(crate) use byzantine_members::{raft_envelope, with_changes};
 
 use crate::checkers::Violation;
 use crate::clients::Task;

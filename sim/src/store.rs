@@ -70,6 +70,18 @@ impl SharedStore {
         SharedStore::of(self.lock().clone())
     }
 
+    /// Returns an independent copy without the batches since it was last persisted.
+    pub fn copy_of_persisted(&self) -> SharedStore {
+        let mut store = self.lock().clone();
+        store.crash(0);
+        SharedStore::of(store)
+    }
+
+    /// Returns all keys and values.
+    pub fn pairs(&self) -> Vec<(Bytes, Bytes)> {
+        self.lock().pairs()
+    }
+
     /// Returns the number of batches so far. While a process runs, nothing else changes the data.
     pub fn batches(&self) -> u64 {
         self.batches.load(Ordering::Relaxed)

@@ -1,19 +1,19 @@
 //! Drills that create, fill and rename buckets.
 
 use bytes::Bytes;
-use drey_core::archive::restoring_batches;
+use drey_core::archive::{ArchivedBucket, Reader, Record, Source, Writer, restoring_batches};
 use drey_core::limits::BUCKETS_PER_GROUP_MAX;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 use drey_core::{GroupId, Version};
 
-use super::driller::{Driller, Stop, broken, create_bucket, ensure, has_code, key, put};
+use super::driller::{Driller, Stop, all_served, broken, create_bucket, ensure, has_code, key, prefix, put};
 
 /// The age of the archive that is restored.
 const AGE_MS: u64 = 60_000;
 /// More entries than fit into one batch of a restore.
-const ARCHIVED: u64 = 1_800;
+const ARCHIVED: u64 = 3_300;
 /// The size of the bounded bucket.
 const BOUND_BYTES: usize = 100;
 
@@ -39,6 +39,23 @@ pub(super) fn many_buckets(driller: &mut Driller<'_>) -> Result<(), Stop> {
     ensure("a group has as many buckets as it may", listed == BUCKETS_PER_GROUP_MAX, listed)?;
     driller.succeeds(driller.write(Write::DropBucket { created_version: None }))?;
     creations.take(1).try_for_each(|create| driller.succeeds(create).map(drop))
+}
+
+/// More buckets come and go than a group remembers. A watch of the first one still learns that its
+/// changes are forgotten.
+pub(super) fn passing_buckets(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    const AT_ONCE: usize = 512;
+    let first = driller.create(None, None)?.created_version;
+    driller.apply([put("k", "v")])?;
+    let names: Vec<BucketName> = driller.names_in(driller.group()).take(2 * BUCKETS_PER_GROUP_MAX).collect();
+    for names in names.chunks(AT_ONCE) {
+        for write in [create_bucket(None, None), Write::DropBucket { created_version: None }] {
+            let command = |bucket: &BucketName| Command { bucket: bucket.clone(), id: None, write: write.clone() };
+            all_served(&driller.ask_all(names.iter().map(command).map(Operation::Write))?)?;
+        }
+    }
+    let reply = driller.succeeds(driller.watch(KeyRange::default(), first))?;
+    ensure("a watch learns that changes are missing", matches!(reply, Reply::ChangesForgotten { .. }), reply)
 }
 
 /// A bucket is filled under another name, and then takes the place of the default bucket.
@@ -82,10 +99,15 @@ pub(super) fn restores(driller: &mut Driller<'_>) -> Result<(), Stop> {
         driller.fails("keys are not replaced by accident", to_default.clone(), "bucket_exists")?;
         driller.succeeds(driller.write(clear))?;
     }
+    let next = Version(driller.apply([BatchOp::Delete { key: key("none") }])?.0 + 1);
+    let watch = driller.send([driller.watch(prefix("k0"), next)]);
     // The second attempt finds the work done.
     for _ in 0..2 {
+        driller.get("none")?;
         driller.succeeds(to_default.clone())?;
     }
+    let answers = driller.receive(&watch)?;
+    ensure("a watch learns of the new keys", matches!(answers[0], Ok(Reply::ChangesForgotten { .. })), answers)?;
     let found = driller.list(KeyRange::default())?;
     let found: Vec<_> = found.into_iter().map(|entry| (entry.key, entry.ttl_ms.is_some())).collect();
     ensure("a restore brings exactly the keys that live", found == expected, (found.len(), expected.len()))
@@ -96,15 +118,27 @@ pub(super) fn restores(driller: &mut Driller<'_>) -> Result<(), Stop> {
 fn restore(driller: &mut Driller<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
     let entry = |number: u64| Entry {
         key: format!("k{number:04}").into(),
-        value: "v".into(),
+        // The first batch is full of keys, and a later one of bytes.
+        value: vec![7; if number < ARCHIVED / 2 { 1 } else { 400 }].into(),
         version: Version(1),
         ttl_ms: [None, Some(10 * AGE_MS), Some(AGE_MS)][number as usize % 3],
     };
     let entries: Vec<Entry> = (0..ARCHIVED).map(entry).collect();
+    archive_options(driller)?;
     let living = entries.iter().filter(|entry| entry.ttl_ms != Some(AGE_MS));
     let expected = living.map(|entry| (entry.key.clone(), entry.ttl_ms.is_some())).collect();
     for batch in restoring_batches(entries, AGE_MS, true).map_err(|error| broken("keys are valid", error))? {
         driller.apply(batch.ops)?;
     }
     Ok(expected)
+}
+
+/// An archive keeps the options of a bucket.
+fn archive_options(driller: &Driller<'_>) -> Result<(), Stop> {
+    let (name, default_ttl_ms, max_bytes) = (driller.bucket.clone(), Some(AGE_MS), Some(BOUND_BYTES as u64));
+    let bucket = ArchivedBucket { name, created_ms: 1, version: Version(1), default_ttl_ms, max_bytes };
+    let (mut writer, start) = Writer::start(&Source::default());
+    let archive = [start, writer.bucket(&bucket)].concat();
+    let read = Reader::new(&archive[..]).and_then(|mut reader| reader.next());
+    ensure("options are archived", matches!(&read, Ok(Some(Record::Bucket(read))) if *read == bucket), read)
 }

@@ -1,26 +1,28 @@
 //! Drills with damage from which nothing may be lost.
 
-use drey_core::config::LiveSettings;
 use drey_core::operation::{Operation, Reply, ScrubStatus};
 use drey_core::placement::all_groups;
+use raft::eraftpb::{Message, MessageType};
 
+use super::cluster::WAITS_MS_MAX;
 use super::driller::{ATTEMPTS_MAX, Driller, Stop, broken, ensure, put};
+use super::recovery::check_recoveries;
 use crate::checkers::Violation;
-use crate::world::World;
+use crate::world::{TICK_MS, World};
 
-/// How long it may take until replicas were compared, or are equal again.
-const WAITS_MS_MAX: u64 = 30_000;
 const POLL_MS: u64 = 500;
+/// The number of writes while a follower is away.
+const LATER_WRITES: usize = 5;
 /// A value that no other key has.
 const DISPUTED: &[u8] = b"disputed";
 
 /// No node would start if files were missing that it needs.
 pub(super) fn missing_files(driller: &mut Driller<'_>) -> Result<(), Stop> {
     for host in driller.world.member_hosts() {
-        let checked = driller.world.nodes[host - 1].borrow().check_missing_files(driller.world.now_ms());
+        let checked = driller.world.nodes[host - 1].borrow().check_damaged_segments();
         checked.map_err(|seen| Violation::new("a node does not start without its data", seen))?;
     }
-    Ok(())
+    check_recoveries(driller)
 }
 
 /// A follower returns with an old copy of its disks. Its leader must send it the entries again
@@ -50,20 +52,33 @@ pub(super) fn forgetful_follower(driller: &mut Driller<'_>) -> Result<(), Stop> 
     }
     driller.world.stop(&[follower]);
     driller.world.restore(follower, backup);
+    // It gets these in later messages than the forgotten one.
+    let later = (0..LATER_WRITES).try_for_each(|_| driller.apply([put("later", vec![7; 1_000])]).map(drop));
     driller.world.start(&[follower]);
-    let until_ms = driller.world.now_ms() + WAITS_MS_MAX;
-    let agree = |world: &World| world.are_all_up() && all_groups(groups).all(|group| world.agrees(group));
-    driller.world.run_until(|world| agree(world) || world.now_ms() >= until_ms)?;
-    ensure("a follower gets again what it has forgotten", agree(driller.world), follower)?;
+    later?;
+    offer_leadership_while_behind(driller, follower)?;
+    driller.await_agreement()?;
     let value = driller.get("forgotten")?;
     ensure("the group forgets nothing", value == Some("v".into()), value)
+}
+
+/// Once the follower knows that it has lost entries, it is asked to take over in each tick.
+fn offer_leadership_while_behind(driller: &mut Driller<'_>, follower: usize) -> Result<(), Stop> {
+    let (group, id, leader) = (driller.group(), driller.world.id_of(follower), driller.world.id_of(driller.host));
+    for _ in 0..POLL_MS / TICK_MS {
+        if driller.world.shared.borrow().divergence.was_notified(group, id) {
+            driller.tell_raft(leader, follower, MessageType::MsgTimeoutNow, Message::default());
+        }
+        driller.world.run_for(TICK_MS)?;
+    }
+    Ok(())
 }
 
 /// Each replica has another value. Nobody knows the right one, so none may replace its state.
 pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.create(None, None)?;
     driller.apply([put("k", DISPUTED)])?;
-    let (group, hosts) = (driller.group(), driller.world.member_hosts());
+    let hosts = driller.world.member_hosts();
     if hosts.iter().filter(|&&host| driller.world.votes(host)).count() < 3 {
         return Err(Stop::Interrupted);
     }
@@ -75,11 +90,7 @@ pub(super) fn no_majority(driller: &mut Driller<'_>) -> Result<(), Stop> {
     compare_every(driller, 0)?;
     await_comparison(driller, |scrub| !scrub.is_running)?;
     driller.world.shared.borrow_mut().healing.clear();
-    for &host in &hosts {
-        let (mut node, mut shared) = (driller.world.nodes[host - 1].borrow_mut(), driller.world.shared.borrow_mut());
-        shared.corrupted.insert((group, node.id()));
-        node.corrupt_where(group, |value| value.ends_with(DISPUTED), host as u8);
-    }
+    hosts.iter().for_each(|&host| driller.corrupt(host, DISPUTED));
     let compared = await_passes(driller);
     let healing = driller.world.shared.borrow().healing.clone();
     // However the comparison has ended, only a write can make the replicas equal again.
@@ -100,9 +111,7 @@ pub(super) fn await_passes(driller: &mut Driller<'_>) -> Result<ScrubStatus, Sto
 
 /// Sets the interval of comparisons on all nodes. Later requests go to the leader.
 fn compare_every(driller: &mut Driller<'_>, scrub_interval_ms: u64) -> Result<(), Stop> {
-    let join_timeout_ms = driller.plan.timing.join_timeout_ms;
-    let live = LiveSettings { snapshot_bytes_per_second: 0, scrub_interval_ms, join_timeout_ms };
-    driller.world.change_settings(live);
+    driller.change_settings(0, scrub_interval_ms);
     driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
     Ok(())
 }

@@ -73,9 +73,13 @@ impl<'a> Driller<'a> {
 
     /// Sends requests in one datagram, without waiting.
     pub fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<RequestId> {
+        operations.into_iter().map(|operation| self.send_within(operation, DEADLINE_MS)).collect()
+    }
+
+    /// Sends a request with its own deadline, without waiting.
+    pub fn send_within(&mut self, operation: Operation, deadline_ms: u64) -> RequestId {
         let (mut clients, mut shared) = (self.world.clients.borrow_mut(), self.world.shared.borrow_mut());
-        let send = |operation| clients.send_for_drill(self.host, operation, DEADLINE_MS, &mut shared);
-        operations.into_iter().map(send).collect()
+        clients.send_for_drill(self.host, operation, deadline_ms, &mut shared)
     }
 
     /// Waits for the replies to requests.

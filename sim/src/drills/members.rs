@@ -1,14 +1,17 @@
-//! A drill with wrong claims about the members.
+//! Drills with wrong claims about the members, and with nodes that never start.
 
 use std::sync::Arc;
 
 use drey_core::Incarnation;
+use drey_core::limits::{JOINS_PENDING_MAX, MEMBERS_MAX};
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply};
-use drey_core::placement::SYSTEM_GROUP;
+use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::system::{Member, Members, SystemWrite};
 use drey_core::wire::{Body, Envelope};
 
-use super::driller::{Driller, Stop, broken, ensure};
+use super::cluster::WAITS_MS_MAX;
+use super::driller::{Driller, Stop, broken, ensure, has_code};
+use crate::operator::address_after;
 use crate::scenarios::with_changes;
 use crate::world::World;
 
@@ -16,6 +19,8 @@ use crate::world::World;
 const BELIEVED_MS_MAX: u64 = 30_000;
 /// The pause between two writes to the system group.
 const PAUSE_MS: u64 = 100;
+/// How long a store stalls while members come and go.
+const STALL_MS: u64 = 25_000;
 /// A number of changes that is never reached.
 const FALSE_CHANGES: u64 = 1 << 40;
 
@@ -49,6 +54,63 @@ pub(super) fn false_members(driller: &mut Driller<'_>) -> Result<(), Stop> {
         }
         ensure("a false list of members is dropped", driller.world.now_ms() < until_ms, members)?;
     }
+}
+
+/// More nodes join than a leader waits for. None of them starts, so all lose their places again.
+pub(super) fn many_joins(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let before = read_members(driller)?.iter().count();
+    driller.host = driller.world.leader_host(SYSTEM_GROUP).ok_or(Stop::Interrupted)?;
+    let host = driller.host;
+    let join = |number| absent_join(host, number);
+    let answers = driller.ask_all((0..=JOINS_PENDING_MAX).map(join))?;
+    let is_right =
+        answers.iter().flatten().count() == JOINS_PENDING_MAX && has_code(&answers[JOINS_PENDING_MAX], "overloaded");
+    ensure("one join is too many", is_right, answers.last())?;
+    driller.fails("a leader waits for few members", join(JOINS_PENDING_MAX), "overloaded")?;
+
+    remove_absent(driller, 0)?;
+    driller.fails("a removed disk does not join again", join(0), "refused")?;
+    // Removals that overlap are proposed again after some seconds.
+    driller.world.run_for(WAITS_MS_MAX)?;
+    let has_none = |world: &World| {
+        world.shared.borrow().exchange.members.get(&host).is_some_and(|members| members.iter().count() == before)
+    };
+    driller.wait_until("absent members lose their places", has_none)?;
+    fill_members(driller)?;
+    driller.wait_until("removed members are forgotten", has_none)
+}
+
+/// A removed member is listed until all groups have reported that it is gone. If one cannot, the
+/// list grows to its limit.
+fn fill_members(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let (host, groups) = (driller.host, driller.plan.groups);
+    let mut leaders = all_groups(groups).filter_map(|group| driller.world.leader_host(group));
+    let silent = leaders.find(|&leader| leader != host).ok_or(Stop::Interrupted)?;
+    driller.world.stall_store(silent, STALL_MS);
+    for number in (1..=MEMBERS_MAX).map(|number| JOINS_PENDING_MAX + number) {
+        let answer = driller.ask(absent_join(host, number))?;
+        let listed = read_members(driller)?.iter().count();
+        ensure("members are bounded", listed <= MEMBERS_MAX, listed)?;
+        if has_code(&answer, "quota_exceeded") {
+            return Ok(());
+        }
+        remove_absent(driller, number)?;
+    }
+    Err(Stop::Interrupted)
+}
+
+/// Returns the join of a node at a port of `host` where nothing listens.
+fn absent_join(host: usize, number: usize) -> Operation {
+    let (name, address) = (format!("absent-{number}"), address_after(host, 1_000 + number as u64));
+    let incarnation = Some(Incarnation(u64::MAX / 2 - number as u64));
+    Operation::Write(Command::system(SystemWrite::Join { name, address, incarnation, never_votes: false }))
+}
+
+fn remove_absent(driller: &mut Driller<'_>, number: usize) -> Result<(), Stop> {
+    let members = read_members(driller)?;
+    let absent = members.iter().find(|member| member.name == format!("absent-{number}"));
+    let member = absent.ok_or_else(|| broken("a join takes a place", &members))?.id;
+    driller.succeeds(Operation::Write(Command::system(SystemWrite::Leave { member }))).map(drop)
 }
 
 fn read_members(driller: &mut Driller<'_>) -> Result<Members, Stop> {

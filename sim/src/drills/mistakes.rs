@@ -2,16 +2,16 @@
 //! rare requests.
 
 use bytes::Bytes;
-use drey_core::NodeId;
-use drey_core::Version;
 use drey_core::limits::{
-    BATCH_RANGES_MAX, GRANTS_MAX, IDENTITY_NAME_BYTES_MAX, KEY_BOUND_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+    ADDRESS_BYTES_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX, IDENTITY_NAME_BYTES_MAX,
+    KEY_BOUND_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use drey_core::name::{BucketName, KeyRange};
+use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, ChangesRead, Command, Condition, Operation, ReadOp, Reply, Write};
 use drey_core::system::{Grant, Identity, Permission, SystemWrite};
+use drey_core::{Error, NodeId, Version};
 
-use super::driller::{Driller, Stop, ensure, key, prefix, put};
+use super::driller::{Answer, Driller, Stop, broken, empty_range, ensure, key, prefix, put};
 use super::replies::keyed;
 
 /// Each mistake is refused with the right error, and changes nothing.
@@ -37,7 +37,44 @@ pub(super) fn mistakes(driller: &mut Driller<'_>) -> Result<(), Stop> {
     }
     let value = driller.get("k")?;
     ensure("refused writes have no effect", value == Some("v".into()), value)?;
-    rare_requests(driller)
+    long_errors(driller)?;
+    rare_requests(driller)?;
+    rare_watches(driller)
+}
+
+/// An error that quotes a long key is kept for a repeated write. It is cut between two characters.
+fn long_errors(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    for padding in ["", "a", "aa"] {
+        // The quote has a character of three bytes for each invalid byte.
+        let name = [padding.as_bytes(), &[0xff; KEY_BYTES_MAX - 2]].concat();
+        let key = Key::new(name).map_err(|error| broken("a key is valid", error))?;
+        let text = BatchOp::Put { key: key.clone(), value: "text".into(), ttl_ms: None };
+        let increment = keyed(driller.batch([text, BatchOp::Increment { key, by: 1 }]), &format!("long{padding}"), "");
+        driller.fails("text is not incremented", increment.clone(), "invalid_argument")?;
+        let answer = driller.ask(increment)?;
+        let is_cut = matches!(&answer, Err(Error::InvalidArgument(text)) if text.len() <= ERROR_TEXT_BYTES_MAX);
+        ensure("a kept error is bounded", is_cut, answer)?;
+    }
+    Ok(())
+}
+
+/// Watches of a range without keys end at their deadlines: alone, and beside other watches.
+fn rare_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    let next = Version(driller.apply([put("k", "v")])?.0 + 1);
+    let (empty, other) = (driller.watch(empty_range(), next), driller.watch(prefix("other"), next));
+    let own = driller.bucket.clone();
+    driller.bucket = driller.names_in(driller.group()).next().unwrap_or(own);
+    let (bucket, range) = (driller.bucket.clone(), prefix("k"));
+    let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
+    driller.fails("a watch needs its bucket", driller.read(ReadOp::Changes(Box::new(read))), "bucket_not_found")?;
+    let next = Version(driller.create(None, None)?.created_version.0 + 1);
+    let elsewhere = driller.watch(prefix("k"), next);
+
+    let watches = [(&empty, 1), (&other, 2), (&empty, 3), (&elsewhere, 4), (&empty, 5)];
+    let ids = watches.map(|(watch, seconds)| driller.send_within(watch.clone(), seconds * 1_000));
+    let answers = driller.receive(&ids)?;
+    let is_quiet = |answer: &Answer| matches!(answer, Ok(Reply::Changes(read)) if read.changes.is_empty());
+    ensure("a watch without changes ends quietly", answers.iter().all(is_quiet), answers)
 }
 
 /// Valid requests that other clients do not send. Each write is repeated, so that its reply is read
@@ -47,6 +84,7 @@ fn rare_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
     let delete = vec![BatchOp::DeleteRange { range: prefix("k"), return_keys: true }];
     let txn = Write::Txn { compare: Vec::new(), success: delete, failure: Vec::new() };
     let clear = Write::DeleteRange { range: KeyRange::default(), return_keys: true, in_steps: false };
+    let without_id = driller.write(txn.clone());
     let mut replies = Vec::new();
     for (number, write) in [expire, txn, clear].into_iter().enumerate() {
         let write = keyed(driller.write(write), &number.to_string(), "rare");
@@ -60,6 +98,7 @@ fn rare_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
         Reply::DeleteRange { deleted: Some(0), .. },
     ] if results[0].keys == ["k"]);
     ensure("only the transaction changes the key", are_right, replies)?;
+    driller.succeeds(without_id)?;
 
     let version = driller.apply([put("k", "v")])?;
     let (bucket, range) = (driller.bucket.clone(), prefix("k"));
@@ -87,15 +126,11 @@ fn invalid_writes() -> [Write; 5] {
 
 fn invalid_joins() -> impl Iterator<Item = SystemWrite> {
     let names = [String::new(), "a b".to_owned(), "a".repeat(NODE_NAME_BYTES_MAX + 1)];
-    let addresses = ["0.0.0.0:1", "host", ":1", "host:0", "a b:1"];
-    let pairs = names.into_iter().map(|name| (name, "host:1"));
-    let pairs = pairs.chain(addresses.map(|address| ("name".to_owned(), address)));
-    pairs.map(|(name, address)| SystemWrite::Join {
-        name,
-        address: address.to_owned(),
-        incarnation: None,
-        never_votes: false,
-    })
+    let long = format!("{}:1", "a".repeat(ADDRESS_BYTES_MAX));
+    let addresses = ["0.0.0.0:1", "host", ":1", "host:0", "a b:1", &long];
+    let pairs = names.into_iter().map(|name| (name, "host:1".to_owned()));
+    let pairs = pairs.chain(addresses.map(|address| ("name".to_owned(), address.to_owned())));
+    pairs.map(|(name, address)| SystemWrite::Join { name, address, incarnation: None, never_votes: false })
 }
 
 fn invalid_identities() -> impl Iterator<Item = SystemWrite> {

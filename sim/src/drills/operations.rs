@@ -32,6 +32,9 @@ pub(super) fn many_identities(driller: &mut Driller<'_>) -> Result<(), Stop> {
         Reply::Members { members, .. } => members.identities().iter().any(|other| *other == identity(number)),
         _ => false,
     };
+    let reply = driller.succeeds(create(0, true))?;
+    let has_any = matches!(&reply, Reply::Members { members, .. } if !members.identities().is_empty());
+    ensure("there is a first identity", has_any, reply)?;
     let reply = driller.succeeds(create(0, false))?;
     ensure("an identity keeps its grants", has(&reply, 0), reply)?;
     let reply = driller.succeeds(create(1, true))?;

@@ -10,9 +10,11 @@ use drey_core::limits::{
 };
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Operation, Reply};
+use drey_core::wire::Body;
 use drey_core::{Error, RequestId, Version};
 
-use super::driller::{Answer, Driller, Stop, all_served, broken, ensure, key, prefix, put};
+use super::driller::{Answer, Driller, Stop, all_served, broken, ensure, has_code, key, prefix, put};
+use super::snapshots::next_page_at;
 
 /// The time between two waves of requests. Each arrives in another turn.
 const WAVE_MS: u64 = 50;
@@ -24,10 +26,31 @@ pub(super) fn many_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.create(None, None)?;
     let increment = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
     // The first wave is too large for the inbox, and the second one finds the shard full.
-    let waves = [vec![increment.clone(); REQUESTS_PENDING_MAX + 1], vec![increment; 10]];
-    let served = count_served(&send_to_stalled_group(driller, waves)?, near(REQUESTS_PENDING_MAX))?;
+    let waves = [vec![increment.clone(); REQUESTS_PENDING_MAX + 1], vec![increment.clone(); 10]];
+    stall_logs(driller, waves.len() + 1);
+    let ids = send_waves(driller, waves)?;
+    let (full, of_peer) = (driller.host, ask_as_peer(driller, increment));
+    let served = count_served(&driller.receive(&ids)?, near(REQUESTS_PENDING_MAX))?;
+    let answers = driller.receive(&of_peer)?;
+    let is_refused = |answer| has_code(answer, "overloaded");
+    ensure("a peer's read is refused", answers.iter().all(is_refused), answers.clone())?;
+    driller.host = full;
     let counted = driller.get("count")?;
     ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
+}
+
+/// Lets a peer send a read to the host, and a write that the host would have to pass on.
+fn ask_as_peer(driller: &mut Driller<'_>, write: Operation) -> Vec<RequestId> {
+    let (full, leader) = (driller.host, driller.world.leader_host(driller.group()));
+    let is_third = |&host: &usize| host != full && Some(host) != leader;
+    let Some(peer) = driller.world.member_hosts().into_iter().find(is_third) else { return Vec::new() };
+    if let Operation::Write(command) = write
+        && leader.is_some_and(|leader| leader != full)
+    {
+        driller.tell(driller.world.id_of(peer), full, Body::Forward { id: u64::MAX, deadline_in_ms: 1_000, command });
+    }
+    driller.host = peer;
+    driller.send([next_page_at(driller, driller.world.id_of(full))])
 }
 
 /// Large values pile up while the leader cannot commit them.
@@ -74,14 +97,18 @@ pub(super) fn many_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
 }
 
 /// Sends waves of writes while no log is synced, for less than an election timeout.
-fn send_to_stalled_group<const N: usize>(
+pub(super) fn send_to_stalled_group<const N: usize>(
     driller: &mut Driller<'_>,
     waves: [Vec<Operation>; N],
 ) -> Result<Vec<Answer>, Stop> {
-    let until_ms = driller.world.now_ms() + (N as u64 + 1) * WAVE_MS;
-    driller.world.member_hosts().into_iter().for_each(|host| driller.world.hang_disk(host, until_ms));
+    stall_logs(driller, N);
     let ids = send_waves(driller, waves)?;
     driller.receive(&ids)
+}
+
+fn stall_logs(driller: &mut Driller<'_>, waves: usize) {
+    let until_ms = driller.world.now_ms() + (waves as u64 + 1) * WAVE_MS;
+    driller.world.member_hosts().into_iter().for_each(|host| driller.world.hang_disk(host, until_ms));
 }
 
 fn send_waves(

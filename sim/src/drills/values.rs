@@ -1,17 +1,26 @@
-//! A drill with the largest values, and with numbers that cannot be incremented.
+//! Drills with the largest values, and with numbers that cannot be incremented.
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::limits::{CHANGES_APPLIED_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::{
+    BATCH_OPS_MAX, CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX,
+    VALUE_BYTES_MAX,
+};
 use drey_core::name::KeyRange;
-use drey_core::operation::{BatchOp, ReadOp, Reply};
+use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
 
-use super::driller::{Driller, Stop, empty_range, ensure, key, prefix, put};
+use super::driller::{Driller, Stop, all_served, empty_range, ensure, key, prefix, put};
+use super::overload::send_to_stalled_group;
 
 /// More of the largest values than one reply or one page may read.
 const VALUES: usize = SCAN_PAGE_READ_BYTES_MAX / VALUE_BYTES_MAX + 1;
 /// How long a watch may take to reach its node.
 const ARRIVES_MS: u64 = 200;
+/// How long the store of a follower stalls.
+const STALL_MS: u64 = 10_000;
+const TTL_MS: u64 = 5_000;
+/// A key is not read this long after its end.
+const LATE_MS: u64 = 1_000;
 
 /// What would exceed the size of a value or of a reply is refused as a whole.
 pub(super) fn large_values(driller: &mut Driller<'_>) -> Result<(), Stop> {
@@ -42,11 +51,60 @@ pub(super) fn large_values(driller: &mut Driller<'_>) -> Result<(), Stop> {
         let is_told = matches!(reply, Reply::TooLarge { bytes, .. } if bytes == VALUE_BYTES_MAX + "k0".len());
         ensure("a bounded read tells the size", is_told, reply)?;
     }
+    let fits = ReadOp::GetUpTo { bucket: driller.bucket.clone(), key: key("k0"), bytes_max: 2 * bytes_max };
+    let reply = driller.succeeds(driller.read(fits))?;
+    ensure("a bounded read returns what fits", matches!(reply, Reply::Entry(Some(_))), reply)?;
     for number in [&b"007"[..], b"9223372036854775807", b"9223372036854775808", b"\xff"] {
         let increment = driller.batch([put("n", number), BatchOp::Increment { key: key("n"), by: 1 }]);
         driller.fails("only plain numbers of 64 bits are incremented", increment, "invalid_argument")?;
     }
+    scan_past_expired(driller)?;
     outgrow_changes(driller)
+}
+
+/// The keys of a whole page have expired, but are still stored. The scan continues behind them.
+fn scan_past_expired(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    driller.apply([put("e", "first"), put("e.", vec![7; SCAN_PAGE_BYTES_MAX]), put("ez", "last")])?;
+    // They are removed last.
+    let timed = |name: String, value: Bytes| BatchOp::Put { key: key(name), value, ttl_ms: Some(TTL_MS) };
+    let mut batches = vec![driller.batch((0..BATCH_OPS_MAX).map(|number| timed(format!("a{number}"), Bytes::new())))];
+    batches.extend(
+        (0..2 * VALUES).map(|number| driller.batch([timed(format!("e{number}"), vec![7; VALUE_BYTES_MAX].into())])),
+    );
+    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
+    all_served(&driller.ask_all(batches)?)?;
+    driller.world.stall_store(driller.host, TTL_MS + LATE_MS + ARRIVES_MS);
+    driller.world.run_for(TTL_MS + LATE_MS)?;
+    let (mut keys, mut read) = (Vec::new(), Some(driller.scan(prefix("e"), false)));
+    while let Some(op) = read.take() {
+        if let Reply::Page(page) = driller.succeeds(driller.read(op))? {
+            keys.extend(page.entries.into_iter().map(|entry| entry.key));
+            read = page.next.map(|view| ReadOp::ScanNext { view });
+        }
+    }
+    ensure("a scan skips expired keys", keys == ["e", "e.", "ez"], keys)
+}
+
+/// A bucket has more bytes than one request may delete, and than a follower with a stalled store
+/// accepts.
+pub(super) fn large_bucket(driller: &mut Driller<'_>) -> Result<(), Stop> {
+    // The size of a bounded bucket is counted again after a restart.
+    driller.create(None, Some(1 << 30))?;
+    let (leader, follower) = driller.leader_and_follower()?;
+    let (values, value) = (DELETE_RANGE_BYTES_MAX / VALUE_BYTES_MAX, Bytes::from(vec![7; VALUE_BYTES_MAX]));
+    driller.host = leader;
+    driller.world.stall_store(follower, STALL_MS);
+    for number in 0..values + 2 {
+        driller.apply([put(format!("k{number:02}"), value.clone())])?;
+    }
+    let delete = |in_steps| Write::DeleteRange { range: prefix("k"), return_keys: false, in_steps };
+    driller.fails("too many bytes are not deleted", driller.write(delete(false)), "invalid_argument")?;
+    let reply = driller.succeeds(driller.write(delete(true)))?;
+    // Keys count, too.
+    let is_right = matches!(reply, Reply::DeleteRange { deleted: Some(deleted), more: true, .. }
+        if deleted as usize == values - 1);
+    ensure("a step deletes as much as it may", is_right, reply)?;
+    driller.await_agreement()
 }
 
 /// A small batch changes more than is kept for watches. They must learn that changes are missing.
@@ -59,5 +117,10 @@ fn outgrow_changes(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.apply(vec![append; CHANGES_APPLIED_BYTES_MAX / half + 1])?;
     let answers = driller.receive(&watches)?;
     let are_told = answers.iter().all(|answer| matches!(answer, Ok(Reply::ChangesForgotten { .. })));
-    ensure("watches learn that changes are missing", are_told, answers)
+    ensure("watches learn that changes are missing", are_told, answers)?;
+
+    // Two smaller batches do the same, if they are applied together.
+    let append = BatchOp::Append { key: key("grows"), value: "1".into() };
+    let batch = driller.batch(vec![append; CHANGES_APPLIED_BYTES_MAX / half * 2 / 3]);
+    all_served(&send_to_stalled_group(driller, [vec![batch.clone()], vec![batch]])?)
 }

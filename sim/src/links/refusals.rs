@@ -35,6 +35,7 @@ impl Links {
             (Hello { epoch: own.epoch - 1, ..right.clone() }, AUTHENTICATED),
             (Hello { epoch: own.epoch + 1, ..right.clone() }, AUTHENTICATED),
             (Hello { shard: right.shards, ..right.clone() }, AUTHENTICATED),
+            (Hello { shards: 0, ..right.clone() }, AUTHENTICATED),
             (Hello { to: peer, ..right.clone() }, AUTHENTICATED),
             (Hello { from: own.from, ..right.clone() }, AUTHENTICATED),
             (Hello { from: NodeId(u64::MAX), ..right.clone() }, DIALED),
@@ -42,6 +43,13 @@ impl Links {
         ];
         if let Some((hello, _)) = wrong.iter().find(|(hello, origin)| judge(hello, *origin) != (false, true)) {
             return Err(format!("it accepts or remembers {hello:?}"));
+        }
+        // A node that claims to be a new member needs a proof, and an id of its own.
+        for (from, origin) in [(NodeId(u64::MAX), OUTSIDER), (own.from, AUTHENTICATED)] {
+            let hello = Hello { from, members: u64::MAX, ..right.clone() };
+            if known.clone().judge(&own, PeerStatus::Unknown, &hello, origin).is_ok() {
+                return Err(format!("it accepts the newcomer {hello:?}"));
+            }
         }
         for duration in [RefusalDuration::Temporary, RefusalDuration::Permanent] {
             refuse(&right, &own, duration, &mut known.clone())?;

@@ -99,13 +99,14 @@ fn send_rising_terms(world: &mut World, rng: &mut Rng, hosts: &[usize], group: G
     let highest = BELIEVED_BY_ALL + wall_ms - 1_000;
     for term in [term + (1 << 32), term + (1 << 32) + (1 << 16), highest, highest + 60_000] {
         let heartbeat = eraftpb::Message { from, to, term, ..Default::default() };
-        if let Some(envelope) = envelope(group, MessageType::MsgHeartbeat, heartbeat) {
+        if let Some(envelope) = raft_envelope(group, MessageType::MsgHeartbeat, heartbeat) {
             world.send_false_message(sender, victim, envelope);
         }
     }
 }
 
-fn envelope(group: GroupId, kind: MessageType, mut message: eraftpb::Message) -> Option<Envelope> {
+/// Returns a message of Raft for a group.
+pub(crate) fn raft_envelope(group: GroupId, kind: MessageType, mut message: eraftpb::Message) -> Option<Envelope> {
     message.set_msg_type(kind);
     let message = Message::decode(Bytes::from(message.encode_to_vec())).ok()?;
     Some(Envelope { group, body: Body::Raft(message) })
@@ -122,7 +123,7 @@ fn draw(
     let (leader, term, committed) = world.follows(victim, group)?;
     let (from, to) = (world.id_of(sender).0, world.id_of(victim).0);
     let honest = eraftpb::Message { from, to, term, ..Default::default() };
-    let raft = |kind, message| envelope(group, kind, message);
+    let raft = |kind, message| raft_envelope(group, kind, message);
     let absurd = NUMBER_MAX - rng.below(3);
     match rng.below(8) {
         0 => raft(MessageType::MsgHeartbeat, eraftpb::Message { term: absurd, ..honest }),

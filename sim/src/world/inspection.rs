@@ -154,6 +154,11 @@ impl World {
         nodes.filter(leads).map(|node| node.host()).next()
     }
 
+    /// Returns whether each group has a leader.
+    pub fn has_all_leaders(&self) -> bool {
+        all_groups(self.plan.groups).all(|group| self.leader_host(group).is_some())
+    }
+
     /// Returns the term of a group on a host.
     pub fn term(&self, host: usize, group: GroupId) -> Option<u64> {
         self.nodes[host - 1].borrow().process.as_ref()?.term(group)

@@ -1,6 +1,7 @@
 //! Faults that scenarios cause. Each hits the hosts that the scenario names, until the scenario
 //! ends it.
 
+use drey_core::NodeId;
 use drey_core::config::LiveSettings;
 use drey_core::placement::all_groups;
 use drey_core::wire::Envelope;
@@ -35,6 +36,13 @@ impl World {
     /// Suspends the process of a node.
     pub fn pause(&mut self, host: usize, length_ms: u64) {
         self.apply(Action::Pause(host, length_ms));
+    }
+
+    /// Lets the store of a node begin no new job for a while.
+    pub fn stall_store(&mut self, host: usize, length_ms: u64) {
+        self.shared.borrow_mut().record_fault(host, Fault::SlowStore, format_args!("host {host} for {length_ms} ms"));
+        let until_ms = self.now_ms() + length_ms;
+        self.nodes[host - 1].borrow_mut().process.iter_mut().for_each(|process| process.stall_store(until_ms));
     }
 
     /// Lets a suspended process continue.
@@ -125,7 +133,12 @@ impl World {
 
     /// Delivers a false message to `victim` that claims to be from the node on `sender`.
     pub fn send_false_message(&mut self, sender: usize, victim: usize, envelope: Envelope) {
-        let from = self.nodes[sender - 1].borrow().id();
+        self.send_false_message_of(self.id_of(sender), victim, envelope);
+    }
+
+    /// Delivers a false message to `victim` that claims to be from this node. It may be gone.
+    pub fn send_false_message_of(&mut self, from: NodeId, victim: usize, envelope: Envelope) {
+        let sender = (1..=self.plan.hosts()).find(|&host| self.id_of(host) == from);
         let mut shared = self.shared.borrow_mut();
         shared.divergence.has_false_messages = true;
         shared.record_fault(sender, Fault::PeerLied, format_args!("to host {victim}"));
