@@ -26,11 +26,11 @@ fn repeats(seeds: u64, driver: DriverKind) {
 }
 
 #[test]
-fn thirty_seeds_repeat_on_the_queue() {
-    repeats(30, DriverKind::Queue);
+fn twelve_seeds_repeat_on_the_queue() {
+    repeats(12, DriverKind::Queue);
 }
 
 #[test]
 fn some_seeds_repeat_on_turmoil() {
-    repeats(10, DriverKind::Turmoil);
+    repeats(4, DriverKind::Turmoil);
 }

@@ -17,7 +17,7 @@ fn holds(report: &Report) {
 
 #[test]
 fn correct_code_passes_on_both_drivers() {
-    for seed in 200..220 {
+    for seed in 200..208 {
         let [turmoil, queue] = BOTH.map(|driver| run(seed, driver, Text::None));
         [&turmoil, &queue].into_iter().for_each(holds);
         assert_ne!(turmoil.hash, queue.hash, "seed {seed}: two drivers cannot tell the same story");

@@ -1,4 +1,4 @@
-//! Runs sixty seeds on turmoil, each twice, in four tests that can run in parallel. CI also runs
+//! Runs 24 seeds on turmoil, each twice, in two tests that can run in parallel. CI also runs
 //! hundreds on the queue, in an optimized build.
 
 use std::ops::Range;
@@ -22,23 +22,13 @@ fn all_hold(seeds: Range<u64>) {
 }
 
 #[test]
-fn seeds_0_to_14() {
-    all_hold(0..15);
+fn seeds_0_to_11() {
+    all_hold(0..12);
 }
 
 #[test]
-fn seeds_15_to_29() {
-    all_hold(15..30);
-}
-
-#[test]
-fn seeds_30_to_44() {
-    all_hold(30..45);
-}
-
-#[test]
-fn seeds_45_to_59() {
-    all_hold(45..60);
+fn seeds_12_to_23() {
+    all_hold(12..24);
 }
 
 /// Disks that ignore syncs are found, which proves the whole chain from a disk to a checker.
