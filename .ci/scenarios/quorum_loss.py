@@ -190,7 +190,8 @@ def recover(node, lost_at, service):
     begun_at = time.monotonic()
     node.start(None, "--recover", "--yes")
     intent = node.data_dir / "recovery.json"
-    while not intent.exists():
+    # Until then, a start without --recover would cancel the recovery.
+    while not (intent.exists() and '"begun": true' in intent.read_text()):
         if node.process.poll() is not None or time.monotonic() > begun_at + SERVED_WITHIN_S:
             raise Failed("the recovery does not start")
         time.sleep(0.001)
