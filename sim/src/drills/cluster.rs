@@ -1,4 +1,4 @@
-//! What a drill does to the cluster besides its requests.
+//! Lets a drill move leaders, change settings, and wait for the cluster.
 
 use drey_core::config::LiveSettings;
 use drey_core::operation::Operation;

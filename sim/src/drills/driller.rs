@@ -71,6 +71,11 @@ impl<'a> Driller<'a> {
         names.filter(move |name| group_of(name, groups) == group)
     }
 
+    /// Returns one of these names.
+    pub fn name_in(&self, group: GroupId, number: usize) -> BucketName {
+        self.names_in(group).nth(number).expect("the names do not end")
+    }
+
     /// Sends requests in one datagram, without waiting.
     pub fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<RequestId> {
         operations.into_iter().map(|operation| self.send_within(operation, DEADLINE_MS)).collect()

@@ -19,9 +19,9 @@ pub(super) fn lost_histories(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.bucket = BucketName::DEFAULT;
     let (_, witness) = driller.leader_and_follower()?;
     let mut expected = Vec::new();
-    for (round, bucket) in driller.names_in(driller.group()).take(2).enumerate() {
-        lose_history(driller, witness, &bucket, round == 0)?;
-        expected.push((bucket, "lost".into()));
+    for round in 0..2 {
+        lose_history(driller, witness, round)?;
+        expected.push((driller.name_in(driller.group(), round), "lost".into()));
     }
     let kept = driller.world.nodes[witness - 1].borrow().divergent_keys(driller.group());
     let is_twice = |(bucket, key): &&(BucketName, Bytes)| *bucket == driller.bucket && key.starts_with(b"twice");
@@ -30,7 +30,8 @@ pub(super) fn lost_histories(driller: &mut Driller<'_>) -> Result<(), Stop> {
 }
 
 /// Lets all members but `witness` forget some writes, and continue without them.
-fn lose_history(driller: &mut Driller<'_>, witness: usize, bucket: &BucketName, is_first: bool) -> Result<(), Stop> {
+fn lose_history(driller: &mut Driller<'_>, witness: usize, round: usize) -> Result<(), Stop> {
+    let (bucket, is_first) = (&driller.name_in(driller.group(), round), round == 0);
     let (group, hosts) = (driller.group(), driller.world.member_hosts());
     let others: Vec<usize> = hosts.iter().copied().filter(|&host| host != witness).collect();
     let leader = driller.lead_at(others[0])?;
@@ -56,9 +57,8 @@ fn lose_history(driller: &mut Driller<'_>, witness: usize, bucket: &BucketName, 
     } else {
         others.iter().for_each(|&host| driller.world.hang_disk(host, u64::MAX));
         let (fill, drop) = (Write::Batch { ops: vec![put("k", "v")] }, Write::DropBucket { created_version: None });
-        for bucket in driller.names_in(group).skip(2).take(1) {
-            driller.send([create_bucket(None, None), fill.clone(), drop.clone()].map(|write| write_to(&bucket, write)));
-        }
+        let dropped = driller.name_in(group, 2);
+        driller.send([create_bucket(None, None), fill, drop].map(|write| write_to(&dropped, write)));
         driller.send([driller.batch([BatchOp::Delete { key: key("gone") }])]);
     }
     driller.world.run_for(SPREADS_MS)?;

@@ -49,7 +49,8 @@ fn long_errors(driller: &mut Driller<'_>) -> Result<(), Stop> {
         let name = [padding.as_bytes(), &[0xff; KEY_BYTES_MAX - 2]].concat();
         let key = Key::new(name).map_err(|error| broken("a key is valid", error))?;
         let text = BatchOp::Put { key: key.clone(), value: "text".into(), ttl_ms: None };
-        let increment = keyed(driller.batch([text, BatchOp::Increment { key, by: 1 }]), &format!("long{padding}"), "");
+        let batch = driller.batch([text, BatchOp::Increment { key, by: 1 }]);
+        let increment = keyed(batch, &format!("long{padding}"), "");
         driller.fails("text is not incremented", increment.clone(), "invalid_argument")?;
         let answer = driller.ask(increment)?;
         let is_cut = matches!(&answer, Err(Error::InvalidArgument(text)) if text.len() <= ERROR_TEXT_BYTES_MAX);
@@ -62,8 +63,7 @@ fn long_errors(driller: &mut Driller<'_>) -> Result<(), Stop> {
 fn rare_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
     let next = Version(driller.apply([put("k", "v")])?.0 + 1);
     let (empty, other) = (driller.watch(empty_range(), next), driller.watch(prefix("other"), next));
-    let own = driller.bucket.clone();
-    driller.bucket = driller.names_in(driller.group()).next().unwrap_or(own);
+    driller.bucket = driller.name_in(driller.group(), 0);
     let (bucket, range) = (driller.bucket.clone(), prefix("k"));
     let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
     driller.fails("a watch needs its bucket", driller.read(ReadOp::Changes(Box::new(read))), "bucket_not_found")?;

@@ -31,13 +31,9 @@ pub(super) fn two_losses(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.world.hang_disk(survivor, driller.world.now_ms() + HANGS_MS);
     driller.send([driller.batch([put("unknown", "v")])]);
     driller.world.run_for(HANGS_MS / 4)?;
-    driller.tell_raft(former, survivor, MessageType::MsgHeartbeat, Message { term, ..Message::default() });
-    driller.tell_raft(
-        former,
-        survivor,
-        MessageType::MsgRequestPreVote,
-        Message { term: term + 1, ..Message::default() },
-    );
+    for (kind, term) in [(MessageType::MsgHeartbeat, term), (MessageType::MsgRequestPreVote, term + 1)] {
+        driller.tell_raft(former, survivor, kind, Message { term, ..Message::default() });
+    }
     driller.world.run_for(HANGS_MS)?;
 
     for &host in &lost[..2] {

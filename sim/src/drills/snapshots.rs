@@ -45,7 +45,7 @@ pub(super) fn two_snapshots(driller: &mut Driller<'_>) -> Result<(), Stop> {
 }
 
 fn fill_two_groups(driller: &mut Driller<'_>, leader: usize) -> Result<(), Stop> {
-    let buckets: Vec<_> = GROUPS.into_iter().flat_map(|group| driller.names_in(group).take(1)).collect();
+    let buckets = GROUPS.map(|group| driller.name_in(group, 0));
     for bucket in &buckets {
         driller.bucket = bucket.clone();
         fill(driller, BESIDE_BYTES * 3 / 2)?;
@@ -69,8 +69,7 @@ pub(super) fn slow_healing(driller: &mut Driller<'_>) -> Result<(), Stop> {
     let (keeper, _) = driller.leader_and_follower()?;
     let mut losers = driller.world.member_hosts();
     losers.retain(|&host| host != keeper);
-    let buckets: Vec<_> =
-        (1..=driller.plan.groups).flat_map(|group| driller.names_in(GroupId(group)).take(1)).collect();
+    let buckets: Vec<_> = (1..=driller.plan.groups).map(|group| driller.name_in(GroupId(group), 0)).collect();
     for bucket in &buckets {
         driller.bucket = bucket.clone();
         fill(driller, STATE_BYTES)?;
@@ -119,7 +118,8 @@ pub(super) fn hanging_installation(driller: &mut Driller<'_>) -> Result<(), Stop
     driller.wait_until("a wrong state is found", |world| world.shared.borrow().healing.contains(&(group, id)))?;
 
     driller.host = follower;
-    let mut reads = driller.send([driller.local_read(ReadOp::Get { bucket: driller.bucket.clone(), key: key("k") })]);
+    let get = ReadOp::Get { bucket: driller.bucket.clone(), key: key("k") };
+    let mut reads = driller.send([driller.local_read(get)]);
     driller.host = leader;
     reads.extend(driller.send([next_page_at(driller, id)]));
     let until_ms = driller.world.now_ms() + 2 * ARRIVES_MS;

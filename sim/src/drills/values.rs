@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::limits::{
-    BATCH_OPS_MAX, CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX,
-    VALUE_BYTES_MAX,
-};
+use drey_core::limits::{BATCH_OPS_MAX, CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX};
+use drey_core::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX, VALUE_BYTES_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
 
@@ -65,12 +63,15 @@ pub(super) fn large_values(driller: &mut Driller<'_>) -> Result<(), Stop> {
 /// The keys of a whole page have expired, but are still stored. The scan continues behind them.
 fn scan_past_expired(driller: &mut Driller<'_>) -> Result<(), Stop> {
     driller.apply([put("e", "first"), put("e.", vec![7; SCAN_PAGE_BYTES_MAX]), put("ez", "last")])?;
-    // They are removed last.
-    let timed = |name: String, value: Bytes| BatchOp::Put { key: key(name), value, ttl_ms: Some(TTL_MS) };
-    let mut batches = vec![driller.batch((0..BATCH_OPS_MAX).map(|number| timed(format!("a{number}"), Bytes::new())))];
-    batches.extend(
-        (0..2 * VALUES).map(|number| driller.batch([timed(format!("e{number}"), vec![7; VALUE_BYTES_MAX].into())])),
-    );
+    let timed = |name: String, bytes: usize| {
+        let (key, value) = (key(name), vec![7; bytes].into());
+        BatchOp::Put { key, value, ttl_ms: Some(TTL_MS) }
+    };
+    // The store removes these first, so the large values stay a little longer.
+    let small = (0..BATCH_OPS_MAX).map(|number| timed(format!("a{number}"), 0));
+    let large = (0..2 * VALUES).map(|number| timed(format!("e{number}"), VALUE_BYTES_MAX));
+    let mut batches = vec![driller.batch(small)];
+    batches.extend(large.map(|put| driller.batch([put])));
     driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
     all_served(&driller.ask_all(batches)?)?;
     driller.world.stall_store(driller.host, TTL_MS + LATE_MS + ARRIVES_MS);

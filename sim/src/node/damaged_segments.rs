@@ -1,10 +1,10 @@
-//! What a node would do if a segment of its log were damaged. Its real disk stays as it is.
+//! Damages copies of a node's log segments, and checks that a start notices it.
 
 use drey_core::log::{BLOCK_BYTES, LogScan, RecoveredLog, SegmentId};
 
 use super::{CLUSTER, Node};
 
-/// What happens to a segment.
+/// A kind of damage.
 #[derive(Clone, Copy, Debug)]
 enum Mishap {
     Deleted,

@@ -1,4 +1,4 @@
-//! What a node would do if it had to recover now. Its real disks stay as they are.
+//! Tries each kind of recovery on copies of a node's disks.
 
 use drey_core::log::RecoveredLog;
 use drey_core::placement::{SYSTEM_GROUP, shard_of};

@@ -40,7 +40,7 @@ pub(in crate::replica) struct StateHealth {
     stateless: BTreeMap<NodeId, Stateless>,
 }
 
-/// What a leader knows of a member without a state.
+/// A leader's record of a member that has lost its state.
 struct Stateless {
     may_copy: bool,
     /// When it last asked for permission, or needed a snapshot.
