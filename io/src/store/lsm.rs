@@ -12,6 +12,7 @@
 //! fjall panics on empty keys and on keys of more than 65,535 bytes, so they are refused here.
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -24,6 +25,7 @@ use fjall::{Database, Iter, Keyspace, KeyspaceCreateOptions, PersistMode, Readab
 
 use crate::store::create::make_if_absent;
 use crate::store::journal::cut_broken_tail;
+use crate::store::reclaim::{Reclaimer, oldest_version};
 use crate::store::writeback::{Hint, Writeback};
 
 /// All data of a node is in one keyspace, because each further one costs files, memory and 26 ms.
@@ -76,6 +78,8 @@ impl Default for LsmOptions {
 /// A handle of the engine. Clones are handles of the same store.
 #[derive(Clone)]
 pub struct LsmStore {
+    /// Comes first, so that its work ends before the database unlocks the directory.
+    reclaimer: Arc<Reclaimer>,
     database: Database,
     keyspace: Keyspace,
     options: LsmOptions,
@@ -142,10 +146,14 @@ fn open(directory: &Path, options: LsmOptions) -> fjall::Result<LsmStore> {
         .open()?;
     let create = || KeyspaceCreateOptions::default().max_memtable_size(4 * options.memtable_bytes);
     let keyspace = database.keyspace(KEYSPACE, create)?;
+    // All replicas get the same writes, and would flush and merge at the same moment. So each seals
+    // its first memtable early, by a random amount.
+    let head_start = RandomState::new().hash_one(()) % (options.memtable_bytes / 2 + 1);
     // fjall has read the content of the journal into memory.
-    let memtable_bytes = Arc::new(AtomicU64::new(database.write_buffer_size()));
+    let memtable_bytes = Arc::new(AtomicU64::new(database.write_buffer_size() + head_start));
     let writeback = Writeback::start(directory.to_owned(), keyspace.path().join(TABLES))?;
-    Ok(LsmStore { database, keyspace, options, memtable_bytes, writeback, stopped: Arc::default() })
+    let (reclaimer, stopped) = Default::default();
+    Ok(LsmStore { reclaimer, database, keyspace, options, memtable_bytes, writeback, stopped })
 }
 
 impl LsmStore {
@@ -165,7 +173,9 @@ impl LsmStore {
         };
         // If two shards get here at the same time, only one of them seals it.
         if is_full && self.memtable_bytes.compare_exchange(bytes, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+            let garbage = oldest_version(&self.keyspace);
             self.keyspace.rotate_memtable().map_err(|error| self.write_failed(error))?;
+            self.reclaimer.reclaim(garbage);
             self.writeback.hint(Hint::Table);
         }
         Ok(())

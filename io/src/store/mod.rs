@@ -7,6 +7,7 @@ mod create;
 mod engine;
 mod journal;
 mod lsm;
+mod reclaim;
 mod writeback;
 
 pub(crate) use any::{AnyStore, without_panic};
