@@ -14,6 +14,9 @@ try:
 except ImportError:
     skip("Playwright is not installed: pip install playwright")
 
+# The first one draws only the page. The others also draw a new window for each visitor, without a
+# graphics card, on the cores of the nodes.
+PROGRAMS = ["chromium-headless-shell", "chromium", "chromium-browser"]
 # Disables Chromium's background requests, which fail in a closed network.
 QUIET = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"]
 PATIENCE_MS = 20_000
@@ -29,7 +32,7 @@ expect.set_options(timeout=PATIENCE_MS)
 
 def start(cleanup):
     """Starts a browser that ends with the script."""
-    program = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
+    program = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, PROGRAMS)), None)
     if not program:
         skip("Chromium is not installed")
     playwright = cleanup.enter_context(sync_playwright())
