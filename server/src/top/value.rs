@@ -1,5 +1,6 @@
 //! Formats a value for the screen: as text, as JSON or as a hex dump.
 
+use drey_core::printable::printable;
 use ratatui_core::text::Span;
 
 use super::json;
@@ -79,8 +80,7 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
         for c in line.chars() {
             let shown = match c {
                 '\t' => "    ".to_owned(),
-                c if c.is_control() => c.escape_default().to_string(),
-                c => c.to_string(),
+                c => printable(c.encode_utf8(&mut [0; 4]), usize::MAX),
             };
             let shown_width = if c.is_ascii() { shown.len() } else { Span::raw(&shown).width() };
             if part_width + shown_width > width.max(1) && part_width > 0 {
@@ -123,5 +123,6 @@ mod tests {
     fn long_lines_are_wrapped_and_control_characters_are_escaped() {
         assert_eq!(lines(b"abcdef\ngh\x1b", ValueFormat::Text, 4), ["abcd", "ef", "gh", "\\u{1b}"]);
         assert_eq!(lines("größe".as_bytes(), ValueFormat::Text, 3), ["grö", "ße"]);
+        assert_eq!(lines("a\u{202e}b".as_bytes(), ValueFormat::Text, 80), ["a\\u{202e}b"]);
     }
 }
