@@ -296,6 +296,18 @@ def lose_the_node_of_stat(cluster, cleanup):
     check(any("at_ms" in line for line in stat.stdout), "drey stat goes on when the node is back")
 
 
+def test_latency(cluster, cleanup):
+    for columns, rows in SIZES:
+        command = [PROGRAM, "--server", cluster.nodes[0].address, "latency", "--duration", "1s"]
+        terminal = Terminal(command, columns, rows)
+        cleanup.callback(terminal.close)
+        terminal.process.wait(timeout=30)
+        terminal.read(0.2)
+        names = [line.split()[0] for line in terminal.lines() if line]
+        check(names == ["CALL", "local", "read", "write"] and ("NEEDS" in terminal.text()) == (columns > 80),
+              f"drey latency updates its table in place, in {columns} columns")
+
+
 def cpu_s(cluster):
     """Returns the total CPU time of all nodes."""
     def of(node):
@@ -351,6 +363,7 @@ def script_with(pictures):
         fill(cluster)
         top = measure_cost(cluster, cleanup)
         restore(top, cluster, cleanup)
+        test_latency(cluster, cleanup)
         load(cluster, cleanup)
         for size in SIZES:
             top = Top(cluster, size, cleanup, pictures)

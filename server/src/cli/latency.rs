@@ -34,6 +34,9 @@ const CALL_PAUSE: Duration = Duration::from_millis(10);
 /// How often the numbers on a terminal are updated.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
 
+/// The width of a row up to its last column, which explains the call.
+const NUMBERS_COLUMNS: usize = 72;
+
 /// The longest latency that is recorded, in microseconds. Longer calls count as this long.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
@@ -81,14 +84,12 @@ impl LatencyArgs {
         let began = Instant::now();
         let is_live = context.output.is_terminal() && !context.output.is_json();
         let mut measured = Vec::new();
-        for _ in CALLS {
+        for _ in 0..self.allowed_calls(context).await? {
             let histogram = Histogram::<u64>::new_with_max(LATENCY_US_MAX, 3);
             let histogram = histogram
                 .map_err(|error| Failure::local("cannot measure", &std::io::Error::other(error.to_string())))?;
             measured.push(histogram);
         }
-        // Do not measure the first call, which also connects.
-        self.call(context, Call::LocalRead).await.map_err(|error| failed(context, &error))?;
         let mut shown_at = None;
         while !is_over.load(Ordering::Relaxed) && self.duration.is_none_or(|duration| began.elapsed() < duration) {
             for ((call, ..), histogram) in CALLS.iter().zip(&mut measured) {
@@ -103,6 +104,19 @@ impl LatencyArgs {
             }
         }
         show(context, &measured, shown_at.is_some())
+    }
+
+    /// Returns how many of [`CALLS`] this client may make. It also connects, which is not measured.
+    async fn allowed_calls(&self, context: &Context) -> Result<usize, Failure> {
+        self.call(context, Call::LocalRead).await.map_err(|error| failed(context, &error))?;
+        match self.call(context, Call::Write).await {
+            Ok(()) => Ok(CALLS.len()),
+            Err(error) if error.code == Code::PermissionDenied => {
+                eprintln!("measuring only reads: you may not write to `{}`", self.bucket);
+                Ok(CALLS.len() - 1)
+            }
+            Err(error) => Err(failed(context, &error)),
+        }
     }
 
     async fn call(&self, context: &Context, call: Call) -> Result<(), Error> {
@@ -122,6 +136,7 @@ impl LatencyArgs {
 fn failed(context: &Context, error: &Error) -> Failure {
     Failure::of_call("cannot measure", error, |code| match code {
         Code::BucketNotFound => context.suggest("ls"),
+        Code::PermissionDenied => context.suggest("latency --bucket BUCKET"),
         code => context.suggest_for(code),
     })
 }
@@ -150,11 +165,16 @@ fn show(context: &mut Context, measured: &[Histogram<u64>], is_update: bool) -> 
     }
     if is_update {
         // Move the cursor up to the first line, to overwrite it.
-        write!(output.raw(), "\x1b[{}A", CALLS.len() + 1)?;
+        write!(output.raw(), "\x1b[{}A", measured.len() + 1)?;
     }
+    // The next update could not overwrite a line that wraps.
+    let columns = output.columns().unwrap_or(usize::MAX);
+    let has_room = CALLS.iter().all(|(.., needs)| NUMBERS_COLUMNS + needs.len() <= columns);
     let row = |cells: [&str; 8]| {
         let [call, count, min, p50, p90, p99, max, needs] = cells;
-        format!("{call:<12}{count:>7}{min:>10}{p50:>10}{p90:>10}{p99:>10}{max:>10}   {needs}")
+        let needs = if has_room { needs } else { "" };
+        let row = format!("{call:<12}{count:>7}{min:>10}{p50:>10}{p90:>10}{p99:>10}{max:>10}   {needs}");
+        row.chars().take(columns).collect::<String>()
     };
     output.line(&row(["CALL", "COUNT", "FASTEST", "P50", "P90", "P99", "SLOWEST", "NEEDS"]))?;
     for (line, needs) in lines {

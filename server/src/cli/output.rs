@@ -55,6 +55,12 @@ impl Output {
         self.terminal
     }
 
+    /// Returns the number of columns of the terminal, if there is one that knows it.
+    pub(super) fn columns(&self) -> Option<usize> {
+        let size = rustix::termios::tcgetwinsize(self.stdout.get_ref()).ok()?;
+        (size.ws_col > 0).then_some(size.ws_col.into())
+    }
+
     /// Prints a JSON object on a line of its own.
     pub(super) fn json(&mut self, object: &impl Serialize) -> io::Result<()> {
         serde_json::to_writer(&mut self.stdout, object)?;
