@@ -157,15 +157,19 @@ def data(user, node):
     check(True, "the user can overwrite it, and the page shows later changes")
 
     path = "v1/buckets/letters/keys/a/1"
-    for form, value, shown, saved in [
-        ("JSON", b'[1234567890123456789,1.10,"a,\\":"]', "1234567890123456789",
-         b'[\n  1234567890123456789,\n  1.10,\n  "a,\\":"\n]'),
-        ("Text", b"one\r\ntwo", "two", b"one\r\ntwo"),
+    numbers = b'[1234567890123456789,1.10,"a, \\":"]'
+    for form, value, shown, change, saved in [
+        ("JSON", numbers, "1234567890123456789", ("1.10", "2.20"), numbers.replace(b"1.10", b"2.20")),
+        ("JSON", b'{"same": true}', "same", None, b'{"same": true}'),
+        ("Text", b"one\r\ntwo", "two", None, b"one\r\ntwo"),
     ]:
         request(node, path, "PUT", value)
         user.press(form)
         expect(user.value()).to_contain_text(shown)
         user.press("Edit")
+        if change:
+            field = page.get_by_role("textbox", name=f"Value as {form}")
+            field.fill(field.input_value().replace(*change))
         user.press("Save")
         expect(user.button("Edit")).to_be_visible()
         check(request(node, path) == saved, f"an edit as {form} keeps what the user did not change")
@@ -198,6 +202,23 @@ def data(user, node):
     user.answer("Drop the bucket", typed="letters")
     expect(user.row("letters")).to_have_count(0)
     check(True, "a bucket is dropped")
+
+
+def dropped_bucket(chromium, node):
+    """Has a separate user, because the browser reports the missing bucket in the console."""
+    request(node, "v1/buckets/brief", "PUT", b"")
+    request(node, "v1/buckets/brief/keys/a%E2%80%AEb", "PUT", b"old")
+    user = User(chromium, node.address)
+    user.open("#/data/brief?key=a%E2%80%AEb")
+    expect(user.value()).to_have_text("old")
+    expect(user.page.get_by_role("treeitem")).to_have_text("a\\u202eb")
+    check(True, "a key cannot change the direction of its text")
+    request(node, "v1/buckets/brief", "DELETE")
+    expect(user.page.get_by_role("tree")).to_contain_text("brief")
+    expect(user.value()).to_have_count(0)
+    expect(user.button("Edit")).to_have_count(0)
+    user.leave()
+    check(True, "the page notices when another client drops the open bucket")
 
 
 def members(user, cluster, directory, cleanup):
@@ -264,6 +285,7 @@ def lost_nodes(user, cluster):
     third.start(None)
     user.sees("All 3 nodes are alive")
     expect(user.page.locator(".events")).to_contain_text("lost the connection to n3")
+    expect(user.page.locator(".events")).not_to_contain_text("voters")
     check(True, "the page shows when a node is lost and when it is back")
     check(not user.complaints, f"the console has no error {user.complaints}")
 
@@ -443,6 +465,7 @@ def script(options):
         first_view(chromium, first, "under load")
         keyboard_shortcuts(user)
         data(user, first)
+        dropped_bucket(chromium, first)
         members(user, cluster, directory, cleanup)
         snapshots(user, first)
         lost_nodes(user, cluster)

@@ -269,6 +269,7 @@ impl ShardEffects {
             Event::DiskSpaceChanged(space, level) => disk_space_changed(shard, *space, *level),
             Event::LogDiskRecovered(waited_ms) => tracing::warn!(shard, waited_ms, "the log's disk responds again"),
             Event::MembershipChanged(group, voters, learners) => {
+                let [voters, learners] = [voters, learners].map(|ids| ids.iter().map(|id| id.0).collect::<Vec<_>>());
                 tracing::info!(shard, group = group.0, ?voters, ?learners, "membership changed");
             }
             Event::MessageRejected(from, group, why) => {

@@ -5,7 +5,7 @@ import { may } from "../parts/caller.js";
 import { Changes } from "../parts/changes.js";
 import { h, icon, render, replace } from "../parts/dom.js";
 import { onKey } from "../parts/keyboard.js";
-import { showError } from "../parts/problem.js";
+import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
 import { showEntry } from "./entry.js";
@@ -95,7 +95,7 @@ export function showBucket(main, signal, bucket, query) {
   repeat(signal, PAUSE_MS, async () => {
     if (changes) {
       await changes.next(signal);
-      return tree.refresh().catch(() => {});
+      return tree.refresh().catch((error) => isGone(error) && showError(tree.element, error));
     }
     changes = new Changes(bucket, {});
     await showKeys({ split: state.split ?? (await commonDelimiter(bucket, signal).catch(() => DELIMITERS[0])) });

@@ -19,7 +19,7 @@ export function editor({ bucket, key, entry, format, done }) {
   const save = async (event) => {
     event?.preventDefault();
     try {
-      done(await write(bucket, key, version, form.read(text.value)));
+      done(await write(bucket, key, version, form.read(text.value, entry.value)));
     } catch (error) {
       render(
         errorBox,

@@ -6,7 +6,7 @@ import { dialog, field } from "../parts/dialog.js";
 import { copyButton, h, notice, render, replace } from "../parts/dom.js";
 import { bytes, duration, milliseconds, TTL_PATTERN } from "../parts/format.js";
 import { onKey } from "../parts/keyboard.js";
-import { showError } from "../parts/problem.js";
+import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { editor } from "./editor.js";
 import { expire, read, remove } from "./entries.js";
@@ -42,6 +42,15 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       entry.expires_ms = state.expires_ms;
     }
     showFacts();
+  };
+
+  /** Keeps the value during an outage, but not if its bucket is gone. */
+  const failed = (error) => {
+    if (isEditing || (entry !== undefined && !isGone(error))) return;
+    entry = undefined;
+    render(actions);
+    showFacts();
+    showError(content, error);
   };
 
   const showFacts = () => {
@@ -167,7 +176,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   repeat(signal, PAUSE_MS, async () => {
     if (!isFirst) await changes.next(signal);
     isFirst = false;
-    await load().catch((error) => entry === undefined && showError(content, error));
+    await load().catch(failed);
   });
 }
 

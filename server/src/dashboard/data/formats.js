@@ -26,6 +26,11 @@ function indented(json) {
   });
 }
 
+/** Removes the spaces and line breaks between the tokens of valid JSON. */
+function compact(json) {
+  return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, "$1");
+}
+
 /** Formats a hex dump: the offset, the bytes, and the printable characters. */
 function dump(bytes) {
   const lines = [];
@@ -44,7 +49,8 @@ function dump(bytes) {
 
 /**
  * `show` and `edit` convert bytes to text, or return null if the format does not fit. `read`
- * converts edited text to bytes, or throws an error that says what is wrong.
+ * converts edited text to bytes, or throws an error that says what is wrong. It also gets the bytes
+ * before the edit, if there were any.
  */
 export const FORMATS = {
   text: {
@@ -64,13 +70,15 @@ export const FORMATS = {
     edit(bytes) {
       return FORMATS.json.show(bytes);
     },
-    read(text) {
+    read(text, before) {
       try {
         JSON.parse(text);
       } catch (error) {
         throw new Error(`This is no JSON: ${error.message}`);
       }
-      return new TextEncoder().encode(text);
+      if (before && text === FORMATS.json.edit(before)) return before;
+      // A value of one line was indented only for the user.
+      return new TextEncoder().encode(before && !before.includes(10) ? compact(text) : text);
     },
   },
   hex: {

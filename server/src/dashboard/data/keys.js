@@ -3,7 +3,8 @@
 
 const utf8 = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-const CONTROL = /[\u0000-\u001f\u007f-\u009f\u2028\u2029]/g;
+/** Control characters, line separators, and the characters that change the direction of text. */
+const CONTROL = /[\u0000-\u001f\u007f-\u009f\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
 
 /** Returns the bytes of a key or value in a reply, which is text or an object with base64. */
 export function bytesOf(data) {
@@ -50,7 +51,10 @@ export function textOf(bytes) {
 /** Formats an encoded key for people. Control characters are escaped, such as `\x00`. */
 export function printable(encoded) {
   const bytes = decode(encoded);
-  const escape = (character) => `\\x${hex(character.charCodeAt(0))}`;
+  const escape = (character) => {
+    const code = character.charCodeAt(0);
+    return code > 0xff ? `\\u${hex(code)}` : `\\x${hex(code)}`;
+  };
   const text = textOf(bytes);
   if (text !== null) return text.replace(CONTROL, escape);
   return Array.from(bytes, (byte) => (byte > 32 && byte < 127 ? String.fromCharCode(byte) : `\\x${hex(byte)}`)).join(

@@ -23,7 +23,25 @@ const SENTENCES = {
   ],
   "connected to a peer": [() => "", connected],
   "audit: done": [({ action }) => action, (_, [{ identity, action }]) => `${identity}: ${action}`],
+  "audit: failed": refusal("could not"),
+  "audit: denied": refusal("may not"),
+  "membership changed": [() => "", (_, lines) => `The members of ${groups(lines)} changed`],
+  "sending snapshot": copying((nodes, what) => `${nodes} began to send a copy of ${what}`),
+  "resuming snapshot": copying((nodes, what) => `${nodes} continued to send a copy of ${what}`),
+  "sent snapshot": copying((nodes, what) => `${nodes} sent a copy of ${what}`),
+  "installed snapshot": copying((nodes, what) => `${nodes} received a copy of ${what}`),
 };
+
+function refusal(verb) {
+  return [
+    ({ identity, action }) => `${identity} ${action}`,
+    (_, [{ identity, action, why }]) => `${identity} ${verb} ${action}: ${why}`,
+  ];
+}
+
+function copying(sentence) {
+  return [() => "", (nodes, lines) => sentence(list(nodes), groups(lines))];
+}
 
 /** Both nodes of a connection log it. If one node is in most lines, it has come back. */
 function connected(nodes, lines) {

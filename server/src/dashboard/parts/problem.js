@@ -16,3 +16,8 @@ export function errorMessage(error) {
 export function showError(container, error) {
   if (error instanceof Refused) render(container, h("p", { class: "empty" }, errorMessage(error)));
 }
+
+/** Returns whether a read failed because its bucket was dropped, or may no longer be read. */
+export function isGone(error) {
+  return error instanceof Refused && [403, 404].includes(error.status);
+}
