@@ -12,7 +12,7 @@ const LINES_MAX = 2_000;
 const LEVELS = { warn: "warn", error: "bad" };
 
 /** Messages that repeat the information of another line, or that are not interesting for users. */
-const OMITTED = ["a peer disconnected", "cannot connect to a peer", "runtime selected"];
+const OMITTED = ["a peer disconnected", "cannot connect to a peer", "runtime selected", "sent snapshot"];
 
 /** For each message: how to identify the event, and the sentence for the nodes that logged it. */
 const SENTENCES = {
@@ -26,10 +26,8 @@ const SENTENCES = {
   "audit: failed": refusal("could not"),
   "audit: denied": refusal("may not"),
   "membership changed": [() => "", (_, lines) => `The members of ${groups(lines)} changed`],
-  "sending snapshot": copying((nodes, what) => `${nodes} began to send a copy of ${what}`),
-  "resuming snapshot": copying((nodes, what) => `${nodes} continued to send a copy of ${what}`),
-  "sent snapshot": copying((nodes, what) => `${nodes} sent a copy of ${what}`),
-  "installed snapshot": copying((nodes, what) => `${nodes} received a copy of ${what}`),
+  "sending snapshot": [() => "", (nodes) => `${list(nodes)} began to send data to a member that lacks it`],
+  "installed snapshot": [() => "", (nodes, lines) => `${list(nodes)} received a copy of ${groups(lines)}`],
 };
 
 function refusal(verb) {
@@ -37,10 +35,6 @@ function refusal(verb) {
     ({ identity, action }) => `${identity} ${action}`,
     (_, [{ identity, action, why }]) => `${identity} ${verb} ${action}: ${why}`,
   ];
-}
-
-function copying(sentence) {
-  return [() => "", (nodes, lines) => sentence(list(nodes), groups(lines))];
 }
 
 /** Both nodes of a connection log it. If one node is in most lines, it has come back. */
