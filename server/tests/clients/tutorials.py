@@ -53,6 +53,12 @@ drey() {
     sleep 0.05
   done
 }
+# A new member serves before it votes. A reader types too slowly to notice.
+wait_for_votes() {
+  until drey cluster --output json | jq -e 'all(.members[]; .role == "voter")' >/dev/null; do
+    sleep 0.05
+  done
+}
 pid_of() { cat "$nodes/$1"; }
 stop_nodes() {
   for name in "$nodes"/n*; do
