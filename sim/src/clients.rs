@@ -166,8 +166,8 @@ pub struct Clients {
     pub members: Option<Arc<Members>>,
     /// Whether the last removal of a member was refused.
     pub removal_refused: bool,
-    /// The incarnation of the node whose join request was refused last.
-    pub refused_incarnation: Option<Incarnation>,
+    /// The incarnations of the nodes whose join requests were refused.
+    pub refused_incarnations: Vec<Incarnation>,
     /// When many sessions are opened, the latest time first.
     floods_ms: Vec<u64>,
     /// The requests of a drill that the next tick sends, with their hosts.
@@ -215,7 +215,7 @@ impl Clients {
             incarnations: BTreeMap::new(),
             members: None,
             removal_refused: false,
-            refused_incarnation: None,
+            refused_incarnations: Vec::new(),
             floods_ms: floods_ms(plan),
             drill_requests: Vec::new(),
             requests: 0,

@@ -151,7 +151,7 @@ impl Clients {
             (Some(Task::System(write)), Err(Error::Refused(_) | Error::InvalidArgument(_))) => {
                 self.removal_refused |= matches!(write, SystemWrite::Leave { .. });
                 if let SystemWrite::Join { incarnation: Some(incarnation), .. } = write {
-                    self.refused_incarnation = Some(incarnation);
+                    self.refused_incarnations.push(incarnation);
                 }
             }
             (task, _) => self.retry(task, shared.now_ms),

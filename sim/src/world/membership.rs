@@ -269,7 +269,7 @@ impl World {
     fn continue_join(&mut self, now_ms: u64, host: usize, incarnation: Incarnation) {
         let (members, refused) = {
             let clients = self.clients.borrow();
-            (clients.members.clone(), clients.refused_incarnation == Some(incarnation))
+            (clients.members.clone(), clients.refused_incarnations.contains(&incarnation))
         };
         let joined = members.as_ref().and_then(|members| {
             let id = members.iter().find(|member| member.incarnation == Some(incarnation))?.id;
