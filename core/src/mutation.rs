@@ -146,6 +146,7 @@ mutations! {
     WritesProlongHearsay = 117, "each write starts the wait again after which a peer's false members are dropped";
     WaitingMemberCounts = 118, "a member whose snapshot has not begun counts as one that takes entries";
     StatelessMemberLeads = 119, "the leadership is offered to a member that has lost its state";
+    PersistCoversLaterEntries = 120, "entries count as durable that were applied while a persist was in progress";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -1,5 +1,5 @@
 //! The store of a node, which all its shards share: core's memory store, which can lose the batches
-//! since it was last persisted, and can report an error.
+//! since it was last persisted, and can report an error. Some persists continue in the background.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -12,6 +12,9 @@ use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSe
 
 use crate::faults::{Fault, Faults};
 use crate::rng::Rng;
+
+/// The most checks that find a persist in progress.
+const CHECKS_MAX: u64 = 3;
 
 thread_local! {
     /// The number of calls that succeed before one fails, within [`failing_after`].
@@ -47,6 +50,16 @@ fn count_call() -> Result<(), StoreError> {
 pub struct SharedStore {
     store: Arc<Mutex<MemoryStore>>,
     batches: Arc<AtomicU64>,
+    persist: Option<BackgroundPersist>,
+}
+
+/// A persist that one handle has begun.
+#[derive(Clone, Copy)]
+struct BackgroundPersist {
+    /// The number of batches when it began. It covers only these.
+    batches: u64,
+    /// How many more checks find it in progress.
+    checks_left: u64,
 }
 
 impl Default for SharedStore {
@@ -57,7 +70,7 @@ impl Default for SharedStore {
 
 impl SharedStore {
     fn of(store: MemoryStore) -> SharedStore {
-        SharedStore { store: Arc::new(Mutex::new(store)), batches: Arc::default() }
+        SharedStore { store: Arc::new(Mutex::new(store)), batches: Arc::default(), persist: None }
     }
 
     fn lock(&self) -> MutexGuard<'_, MemoryStore> {
@@ -155,6 +168,24 @@ impl Store for SharedStore {
 
     fn persist(&mut self) -> Result<(), StoreError> {
         count_call()?;
+        self.persist = None;
         self.lock().persist()
+    }
+
+    fn begin_persist(&mut self) -> Result<(), StoreError> {
+        count_call()?;
+        let batches = self.batches();
+        self.persist = Some(BackgroundPersist { batches, checks_left: batches % (CHECKS_MAX + 1) });
+        Ok(())
+    }
+
+    fn is_persisting(&mut self) -> Result<bool, StoreError> {
+        count_call()?;
+        let Some(persist) = self.persist.take() else { return Ok(false) };
+        match persist.checks_left.checked_sub(1) {
+            Some(checks_left) => self.persist = Some(BackgroundPersist { checks_left, ..persist }),
+            None => self.lock().persist_all_but((self.batches() - persist.batches) as usize),
+        }
+        Ok(self.persist.is_some())
     }
 }

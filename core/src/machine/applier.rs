@@ -22,7 +22,7 @@ use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{Entry, Reply};
-use crate::store::{Read, StoreError, WriteSet};
+use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
 use crate::types::{LogIndex, Version};
 
 /// Why a write is not applied.
@@ -179,30 +179,8 @@ impl<'a> Applier<'a> {
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let range = (Bound::Included(start), Bound::Excluded(end));
-        let mut changes = self.writes.changes.range::<[u8], _>(range).peekable();
-        let mut ended = false;
-        self.reader.scan(start, end, false, &mut |stored, value| {
-            while let Some((key, change)) = changes.next_if(|(key, _)| **key <= stored) {
-                let replaces = *key == stored;
-                if let Some(value) = change
-                    && visit(key.clone(), value.clone()).is_break()
-                {
-                    ended = true;
-                    return ControlFlow::Break(());
-                }
-                if replaces {
-                    return ControlFlow::Continue(());
-                }
-            }
-            let visited = visit(stored, value);
-            ended = visited.is_break();
-            visited
-        })?;
-        if !ended {
-            let mut added = changes.filter_map(|(key, change)| Some((key.clone(), change.clone()?)));
-            let _ = added.try_for_each(|(key, value)| visit(key, value));
-        }
-        Ok(())
+        let changes = self.writes.changes.range::<[u8], _>(range).map(|(key, change)| (&key[..], change));
+        scan_with_changes(self.reader, changes, (start, end), false, visit)
     }
 
     /// Changes a user's key. `version` is that of the write, and becomes the group's.

@@ -37,6 +37,7 @@ impl Shard {
                 }
             }
             StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
+            StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
             StorageDone::Purged { group, more, bounds } => {
                 self.with_replica(now, group, out, |replica, _| replica.purged(more, bounds));
             }

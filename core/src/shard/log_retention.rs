@@ -5,6 +5,9 @@
 //! the store has. The other entries, and the state of each group, are written again at the end of
 //! the log. [`log::retention`](crate::log::retention) has the rules.
 //!
+//! One persist usually covers several segments. These are cleared without another one, so that the
+//! store writes fewer and larger files.
+//!
 //! The log keeps the entries that are not committed or not applied, however many they are. Within a
 //! limit, it also keeps those that a member needs after the snapshot that it is receiving.
 //! Otherwise, that member might need one snapshot after the other.
@@ -12,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::LogLimits;
-use crate::log::retention::{Span, plan};
+use crate::log::retention::{Plan, Span, plan};
 use crate::log::{LogWriter, Record};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
@@ -21,8 +24,10 @@ use crate::shard::Shard;
 use crate::storage::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
 
-/// The time until the next try if most of the log is still needed.
-const TRY_AGAIN_MS: u64 = 200;
+/// The time until the next try if most of the log is still needed. A try may persist the store.
+const TRY_AGAIN_MS: u64 = 500;
+/// The time between two checks of a persist that continues in the background.
+const CHECK_AGAIN_MS: u64 = 20;
 
 /// The progress in clearing the oldest segment.
 #[derive(Default)]
@@ -30,17 +35,21 @@ pub(super) struct Retention {
     step: Step,
     /// The earliest time of the next try.
     next_try_ms: u64,
+    /// The store has synced everything up to these entries.
+    durable: BTreeMap<GroupId, LogIndex>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 enum Step {
     /// No segment is being cleared.
     #[default]
     Idle,
-    /// The store syncs its data.
-    Persisting,
-    /// The store has synced everything up to these entries.
-    Persisted(BTreeMap<GroupId, LogIndex>),
+    /// The storage thread has a job to persist.
+    Asking,
+    /// The store persists in the background.
+    Waiting,
+    /// A persist has just ended.
+    Persisted,
 }
 
 impl Shard {
@@ -61,19 +70,18 @@ impl Shard {
 impl Retention {
     /// Notes that the store has synced everything up to these entries.
     pub fn persisted(&mut self, applied: BTreeMap<GroupId, LogIndex>) {
-        if matches!(self.step, Step::Persisting) {
-            self.step = Step::Persisted(applied);
-        }
+        (self.step, self.durable) = (Step::Persisted, applied);
     }
 
-    /// Notes that a snapshot up to this index has replaced a group's state. The former state may
-    /// have had later entries.
+    /// Notes that the store needs more time.
+    pub fn still_persisting(&mut self, now_ms: u64) {
+        (self.step, self.next_try_ms) = (Step::Waiting, now_ms + CHECK_AGAIN_MS);
+    }
+
+    /// Notes that a snapshot up to this index has replaced a group's state, durably. The former
+    /// state may have had later entries.
     pub fn state_replaced(&mut self, group: GroupId, index: LogIndex) {
-        if let Step::Persisted(applied) = &mut self.step
-            && let Some(applied) = applied.get_mut(&group)
-        {
-            *applied = index.min(*applied);
-        }
+        self.durable.insert(group, index);
     }
 
     /// Takes the next step, if it is possible.
@@ -85,29 +93,43 @@ impl Retention {
         replicas: &mut BTreeMap<GroupId, Replica>,
         out: &mut Vec<Output>,
     ) {
-        match &self.step {
+        let is_due = match self.step {
             // The entries that were written again for the last segment must be on disk first.
             // Otherwise, new entries would wait behind the copies of several segments.
-            Step::Idle
-                if log.live_segments() > limits.segments_kept
+            Step::Idle => {
+                log.live_segments() > limits.segments_kept
                     && (log.releasing_segments() == 0 || is_on(Mutation::CarriedFasterThanWritten))
-                    && now_ms >= self.next_try_ms =>
-            {
-                out.push(Output::Storage(StorageJob::Persist));
-                self.step = Step::Persisting;
+                    && now_ms >= self.next_try_ms
             }
-            Step::Persisted(durable) => {
-                let durable = &without_entries_for_others(durable, limits.catch_up_bytes_max, replicas);
-                match log.live_segments() > limits.segments_kept + segments_for(needed_bytes(durable, replicas), limits)
-                {
-                    true => clear_oldest(durable, log, replicas, out),
-                    false => self.next_try_ms = now_ms + TRY_AGAIN_MS,
-                }
-                self.step = Step::Idle;
-            }
-            _ => {}
+            Step::Asking => false,
+            Step::Waiting => now_ms >= self.next_try_ms,
+            Step::Persisted => true,
+        };
+        let Some(oldest) = is_due.then(|| log.oldest()).flatten() else { return };
+        let free = without_entries_for_others(&self.durable, limits.catch_up_bytes_max, replicas);
+        let plans = plan(&oldest, &spans(&free, replicas));
+        // If the segment only stays for other members, a persist would not release it.
+        let needs_persist = !is_covered(&plan(&oldest, &spans(&self.durable, replicas)))
+            || needed_bytes(&self.durable, replicas) >= limits.segments_kept as u64 * limits.segment_bytes;
+        let segments_max = limits.segments_kept + segments_for(needed_bytes(&free, replicas), limits);
+        match std::mem::take(&mut self.step) {
+            Step::Waiting => self.ask(out),
+            _ if is_covered(&plans) => clear_oldest(plans, log, replicas, out),
+            Step::Idle if needs_persist => self.ask(out),
+            _ if log.live_segments() > segments_max => clear_oldest(plans, log, replicas, out),
+            _ => self.next_try_ms = now_ms + TRY_AGAIN_MS,
         }
     }
+
+    fn ask(&mut self, out: &mut Vec<Output>) {
+        out.push(Output::Storage(StorageJob::Persist));
+        self.step = Step::Asking;
+    }
+}
+
+/// Returns whether no entry of the segment has to be written again.
+fn is_covered(plans: &[Plan]) -> bool {
+    plans.iter().all(|plan| plan.carry.last().is_none())
 }
 
 /// Returns the index up to which each group's log may be dropped: the store has these entries, and
@@ -151,20 +173,24 @@ fn segments_for(needed_bytes: u64, limits: &LogLimits) -> usize {
     (2 * needed_bytes / limits.segment_bytes) as usize
 }
 
-/// Drops or rewrites the entries in the oldest segment, and releases the segment.
-fn clear_oldest(
-    durable: &BTreeMap<GroupId, LogIndex>,
-    log: &mut LogWriter,
-    replicas: &mut BTreeMap<GroupId, Replica>,
-    out: &mut Vec<Output>,
-) {
-    let Some(oldest) = log.oldest() else { return };
+/// Returns the range of each replica's entries.
+fn spans(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Replica>) -> BTreeMap<GroupId, Span> {
     let span = |(&group, replica): (&GroupId, &Replica)| {
         let durable = durable.get(&group).copied().unwrap_or_default();
         let (truncated, last) = (replica.raft.truncated().0, replica.raft.last_index());
         (group, Span { truncated, last, durable })
     };
-    for plan in plan(&oldest, &replicas.iter().map(span).collect()) {
+    replicas.iter().map(span).collect()
+}
+
+/// Drops or rewrites the entries in the oldest segment, and releases the segment.
+fn clear_oldest(
+    plans: Vec<Plan>,
+    log: &mut LogWriter,
+    replicas: &mut BTreeMap<GroupId, Replica>,
+    out: &mut Vec<Output>,
+) {
+    for plan in plans {
         let Some(replica) = replicas.get_mut(&plan.group) else { continue };
         if let Some(index) = plan.truncate {
             replica.raft.truncate(index);

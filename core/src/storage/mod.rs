@@ -121,7 +121,8 @@ pub enum StorageJob {
         /// An estimate of the group's clock, used only to compute the remaining times to live.
         clock_ms: u64,
     },
-    /// Makes the changes of all earlier jobs durable.
+    /// Makes the changes of all earlier jobs durable. After [`StorageDone::Persisting`], this job
+    /// only checks whether that persist has ended.
     Persist,
     /// Removes unreachable keys: those of dropped buckets, replaced generations and unfinished
     /// snapshots. Also continues to count the sizes of buckets with a bound.
@@ -233,6 +234,8 @@ pub enum StorageDone {
         /// The durably applied index of each group of this shard, in the order of groups.
         applied: Vec<(GroupId, LogIndex)>,
     },
+    /// The result of `Persist` while the store continues in the background.
+    Persisting,
     /// The result of `Purge`.
     Purged {
         /// The group.

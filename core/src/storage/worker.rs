@@ -51,6 +51,8 @@ pub struct StorageWorker<S: Store> {
     pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
     bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
+    /// The applied indexes when the persist began that is in progress.
+    persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
     /// store an applied index without the data before it.
     is_broken: bool,
@@ -70,6 +72,7 @@ impl<S: Store> StorageWorker<S> {
             staging: BTreeMap::new(),
             divergent_searches: BTreeMap::new(),
             bounds: BTreeMap::new(),
+            persisting: None,
             is_broken: false,
         }
     }
@@ -82,10 +85,32 @@ impl<S: Store> StorageWorker<S> {
 
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
     pub fn run(&mut self, job: StorageJob) -> StorageDone {
+        self.guarded(|worker| worker.dispatch(job)).unwrap_or_else(StorageDone::Failed)
+    }
+
+    /// Like the job [`StorageJob::Persist`], but waits until all changes so far are durable.
+    pub fn persist_and_wait(&mut self) -> StorageDone {
+        let persisted = self.guarded(StorageWorker::persist_now);
+        persisted.map_or_else(StorageDone::Failed, |()| StorageDone::Persisted { applied: self.applied() })
+    }
+
+    /// Calls [`Store::maintain`].
+    pub fn maintain(&mut self) -> Result<(), StoreError> {
+        self.guarded(|worker| worker.store.maintain())
+    }
+
+    /// Does work unless earlier work has failed or panicked.
+    fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if std::mem::replace(&mut self.is_broken, true) && !is_on(Mutation::JobsFollowFailure) {
-            return StorageDone::Failed(StoreError::Failed("an earlier job has failed".to_owned()));
+            return Err(StoreError::Failed("an earlier job has failed".to_owned()));
         }
-        let done = match job {
+        let done = work(self);
+        self.is_broken = done.is_err();
+        done
+    }
+
+    fn dispatch(&mut self, job: StorageJob) -> Result<StorageDone, StoreError> {
+        match job {
             StorageJob::Apply { group, entries } => self.apply(group, &entries),
             StorageJob::Read { group, reads, now_ms, clock_ms } => self.read(group, reads, now_ms, clock_ms),
             StorageJob::Persist => self.persist(),
@@ -104,9 +129,7 @@ impl<S: Store> StorageWorker<S> {
             StorageJob::SnapshotForget { group } => self.snapshot_forget(group),
             StorageJob::KeepDivergentData { group, tail, writes } => self.keep_divergent_data(group, tail, writes),
             StorageJob::SnapshotInstall { group, meta } => self.snapshot_install(group, meta),
-        };
-        self.is_broken = done.is_err();
-        done.unwrap_or_else(StorageDone::Failed)
+        }
     }
 
     /// Finds the snapshots that were being received before a restart. From now on, the purge leaves
@@ -140,7 +163,7 @@ impl<S: Store> StorageWorker<S> {
         let mut writes = self.machine_mut(group)?.wipe(generation);
         writes.changes.insert(keys::staged(group), None);
         self.store.write(writes)?;
-        self.store.persist()
+        self.persist_now()
     }
 
     /// Returns the positions of this shard's groups, which a member needs if it loses its store.
@@ -303,16 +326,35 @@ impl<S: Store> StorageWorker<S> {
     }
 
     fn persist(&mut self) -> Result<StorageDone, StoreError> {
-        // The log of a lost state must not be truncated, since another member may need it.
-        let durable_index = |machine: &Machine| match machine.is_lost() {
-            true => LogIndex(0),
-            false => machine.applied(),
+        let applied = match self.persisting.take() {
+            Some(applied) if !is_on(Mutation::PersistCoversLaterEntries) => applied,
+            Some(_) => self.applied(),
+            None => {
+                if !is_on(Mutation::TruncatedBeforeDurable) {
+                    self.store.begin_persist()?;
+                }
+                self.applied()
+            }
         };
-        let applied = self.machines.values().map(|machine| (machine.group(), durable_index(machine))).collect();
-        if !is_on(Mutation::TruncatedBeforeDurable) {
-            self.store.persist()?;
+        if self.store.is_persisting()? {
+            self.persisting = Some(applied);
+            return Ok(StorageDone::Persisting);
         }
         Ok(StorageDone::Persisted { applied })
+    }
+
+    /// Persists the store and waits. The indexes of a persist in progress are forgotten, because
+    /// they may belong to a state that was replaced.
+    fn persist_now(&mut self) -> Result<(), StoreError> {
+        self.persisting = None;
+        self.store.persist()
+    }
+
+    /// Returns the indexes up to which the logs may be truncated after a persist.
+    fn applied(&self) -> Vec<(GroupId, LogIndex)> {
+        // The log of a lost state must not be truncated, since another member may need it.
+        let index = |machine: &Machine| if machine.is_lost() { LogIndex(0) } else { machine.applied() };
+        self.machines.values().map(|machine| (machine.group(), index(machine))).collect()
     }
 
     fn purge(&mut self, group: GroupId, limit: usize) -> Result<StorageDone, StoreError> {
@@ -426,7 +468,7 @@ impl<S: Store> StorageWorker<S> {
         let mut writes = self.machine_mut(group)?.replace(staged, buckets);
         writes.changes.insert(keys::staged(group), None);
         self.store.write(writes)?;
-        self.store.persist()?;
+        self.persist_now()?;
         let StorageWorker { machines, store, .. } = self;
         let Some(machine) = machines.get_mut(&group) else {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));

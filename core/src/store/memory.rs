@@ -44,6 +44,13 @@ impl MemoryStore {
         self.undo.as_ref().expect("the store was made with crashes").len()
     }
 
+    /// Persists all batches except the `latest` ones.
+    pub fn persist_all_but(&mut self, latest: usize) {
+        if let Some(undo) = &mut self.undo {
+            undo.drain(..undo.len().saturating_sub(latest));
+        }
+    }
+
     /// Crashes. Of the batches since the last persist, the first `keep` survive, and are persisted.
     ///
     /// # Panics
@@ -128,9 +135,7 @@ impl Store for MemoryStore {
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {
-        if let Some(undo) = &mut self.undo {
-            undo.clear();
-        }
+        self.persist_all_but(0);
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
 //! The interface of a storage engine: ordered keys and values, atomic batches without a sync, a
 //! sync of all earlier batches, and views.
 //!
-//! One store serves all replicas of a node, in the layout that `machine::keys` describes. After a
-//! crash, a store must have the state after one of its batches: the last one before the last
-//! [`Store::persist`], or a later one.
+//! One store serves all replicas of a node, in the layout that `machine::keys` describes. Each shard
+//! has its own handle, and its own keys. After a crash, these keys must have the state after one of
+//! the handle's batches: the last one before its last [`Store::persist`], or a later one.
 
 use std::ops::ControlFlow;
 
@@ -13,8 +13,10 @@ use thiserror::Error;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 mod memory;
+mod overlay;
 
 pub use memory::{MemoryStore, MemoryView};
+pub use overlay::scan_with_changes;
 
 /// A failure of the storage engine. It is never retried: the shard stops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
@@ -77,4 +79,20 @@ pub trait Store: Read + Send + 'static {
 
     /// Makes all earlier batches durable. A failure is final.
     fn persist(&mut self) -> Result<(), StoreError>;
+
+    /// Begins to make all earlier batches durable. An engine may continue in the background: they
+    /// are durable once [`Store::is_persisting`] returns false.
+    fn begin_persist(&mut self) -> Result<(), StoreError> {
+        self.persist()
+    }
+
+    /// Returns whether the last [`Store::begin_persist`] is still in progress.
+    fn is_persisting(&mut self) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
+    /// Lets the engine do work that is due by time. Its owner calls this every few seconds.
+    fn maintain(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }

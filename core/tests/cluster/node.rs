@@ -320,7 +320,10 @@ impl Node {
                 // Here, time passes in whole ticks, and each tick has a turn.
                 Output::Wake(_) => {}
                 Output::Reply(RequestId(id), _) if id >= SUBMITTED => {}
-                Output::Storage(job) => running.shards[number as usize].jobs.push_back(job),
+                Output::Storage(job) => {
+                    seen.extend(matches!(job, StorageJob::Persist).then(|| Seen::Note("persists its store".into())));
+                    running.shards[number as usize].jobs.push_back(job);
+                }
                 other => seen.push(Seen::Output(Box::new(other))),
             }
         }

@@ -228,6 +228,7 @@ pub fn input(host: usize, input: &Input) -> Option<Event> {
 fn storage_done(host: usize, done: &StorageDone) -> Option<Event> {
     let (topic, group, text) = match done {
         StorageDone::Applied { group, index, .. } => (Topic::Apply, Some(*group), format!("applied {index}")),
+        StorageDone::Persisting => (Topic::Store, None, "still persisting".to_owned()),
         StorageDone::Persisted { .. } => (Topic::Store, None, "persisted".to_owned()),
         StorageDone::SnapshotOpened { group, meta, .. } => {
             (Topic::Store, Some(*group), format!("snapshot of {}", meta.index))

@@ -3,6 +3,7 @@
 mod crashes;
 mod divergent_data;
 mod lost_states;
+mod persists;
 mod scans;
 mod scrubs;
 mod snapshots;
