@@ -177,7 +177,7 @@ impl NodeFiles {
         };
         let now = Tick { mono_ms: 0, wall_ms: 0 };
         let started = without_panic(|| match store {
-            AnyStore::Lsm(store) => start_shard(config, 0, now, log, store.clone()).map(drop),
+            AnyStore::Lsm(store) => start_shard(config, 0, now, log, store.handle()).map(drop),
             AnyStore::Btree(store) => start_shard(config, 0, now, log, store.clone()).map(drop),
             AnyStore::Memory => start_shard(config, 0, now, log, MemoryStore::new()).map(drop),
         });

@@ -3,9 +3,10 @@
 //! The jobs run in order. All jobs that are completed while the executor is busy are reported in
 //! one message, because waking the executor costs more than a small job.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage::{StorageDone, StorageJob, StorageWorker};
@@ -19,6 +20,8 @@ use crate::store::without_panic;
 
 /// The maximum number of completed jobs in one message.
 const DONE_AT_ONCE_MAX: usize = 64;
+/// How often the store can do work that is due by time.
+const MAINTAIN_EVERY: Duration = Duration::from_secs(5);
 
 /// Starts the thread. When the sender of `jobs` is dropped, the thread syncs the store and ends.
 pub(crate) fn start<S: Store>(
@@ -30,24 +33,30 @@ pub(crate) fn start<S: Store>(
     positions: Option<Arc<PositionsFile>>,
 ) -> std::io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(move || {
-        while let Ok(first) = jobs.recv() {
-            let mut run = |job| {
-                let done = timed(&mut worker, job, &metrics);
-                keep_positions(positions.as_deref(), &worker, done)
-            };
-            let mut finished = vec![run(first)];
-            while finished.len() < DONE_AT_ONCE_MAX
-                && let Ok(next) = jobs.try_recv()
-            {
-                finished.push(run(next));
+        let mut maintain_at = Instant::now() + MAINTAIN_EVERY;
+        loop {
+            let mut finished = Vec::new();
+            match maintain_at.checked_duration_since(Instant::now()).map(|left| jobs.recv_timeout(left)) {
+                Some(Ok(first)) => {
+                    let run = |job| {
+                        let done = timed(&mut worker, job, &metrics);
+                        keep_positions(positions.as_deref(), &worker, done)
+                    };
+                    finished.extend(std::iter::once(first).chain(jobs.try_iter()).take(DONE_AT_ONCE_MAX).map(run));
+                }
+                Some(Err(RecvTimeoutError::Disconnected)) => break,
+                Some(Err(RecvTimeoutError::Timeout)) | None => {
+                    maintain_at = Instant::now() + MAINTAIN_EVERY;
+                    finished.extend(without_panic(|| worker.maintain()).flatten().err().map(StorageDone::Failed));
+                }
             }
-            if done.send_blocking(Mail::Stored(finished)).is_err() {
+            if !finished.is_empty() && done.send_blocking(Mail::Stored(finished)).is_err() {
                 break;
             }
         }
         // The next start is faster with a synced store, because it applies fewer entries of the
         // log.
-        let persisted = run(&mut worker, StorageJob::Persist);
+        let persisted = without_panic(|| worker.persist_and_wait()).unwrap_or_else(StorageDone::Failed);
         if let StorageDone::Failed(error) = keep_positions(positions.as_deref(), &worker, persisted) {
             tracing::warn!(%error, "cannot sync the store at shutdown");
         }

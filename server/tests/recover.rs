@@ -14,6 +14,7 @@ use drey_client::Client;
 
 const KEYS: usize = 6_000;
 const VALUE_BYTES: usize = 4 << 10;
+const PUTS_AT_ONCE: usize = 64;
 
 /// Runs `drey recover`, and returns its output and the keys that it saved.
 fn recover(data: &Path) -> (Output, BTreeSet<String>) {
@@ -52,11 +53,13 @@ fn killed(engine: &str) -> (Cluster, PathBuf) {
             async move { bucket.put(format!("key-{at:05}"), vec![b'v'; VALUE_BYTES]).await.unwrap() }
         });
         let mut puts = puts.collect::<Vec<_>>().into_iter();
-        loop {
-            let some: Vec<_> = puts.by_ref().take(64).map(tokio::spawn).collect();
-            if some.is_empty() {
-                break;
+        for round in 0..KEYS.div_ceil(PUTS_AT_ONCE) {
+            if round == KEYS / PUTS_AT_ONCE * 3 / 4 {
+                // A node that stops persists its store.
+                cluster.stop(0);
+                cluster.start_node(0);
             }
+            let some: Vec<_> = puts.by_ref().take(PUTS_AT_ONCE).map(tokio::spawn).collect();
             for put in some {
                 put.await.unwrap();
             }

@@ -100,6 +100,12 @@ fn set_aside(data: &Path) -> BTreeSet<String> {
     kept.map(|entry| format!("{}/{}", entry["bucket"].as_str().unwrap(), entry["key"].as_str().unwrap())).collect()
 }
 
+/// Returns how many keys a node has set aside, according to its log.
+fn kept_keys(log: &str) -> usize {
+    let lines = log.lines().filter(|line| line.contains("kept the keys that the leader does not have"));
+    lines.filter_map(|line| line.split(' ').find_map(|word| word.strip_prefix("keys=")?.parse::<usize>().ok())).sum()
+}
+
 #[test]
 fn a_node_does_not_serve_entries_that_the_others_have_lost() {
     run(async {
@@ -148,7 +154,7 @@ fn a_node_does_not_serve_entries_that_the_others_have_lost() {
 
         // The first node keeps the lost entries for the operator.
         let deadline = Instant::now() + TIMEOUT;
-        while cluster.log(0).matches("kept the keys that the leader does not have").count() < BUCKETS.len() {
+        while kept_keys(&cluster.log(0)) < BUCKETS.len() * KEYS {
             assert!(Instant::now() < deadline, "not all groups were replaced\n{}", cluster.log(0));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -32,7 +32,7 @@ use crate::positions::PositionsFile;
 use crate::runtime::{self, ExecutorContext};
 use crate::shard_handle::ShardHandle;
 use crate::shared::Shared;
-use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
+use crate::store::{AnyStore, LsmOptions, without_panic};
 use crate::{shard_loop, storage_thread};
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
@@ -61,7 +61,7 @@ pub(super) fn prepare(
     let mut shards = Vec::new();
     let mut storage_threads = Vec::new();
     let store = match &shared.directories {
-        Some(directories) => open_store(shared.identity.engine, &directories.store(), store_cache)?,
+        Some(directories) => open_store(shared, &directories.store(), store_cache)?,
         None => AnyStore::Memory,
     };
     let positions = match (&shared.directories, &store) {
@@ -78,7 +78,7 @@ pub(super) fn prepare(
         let metrics = Arc::clone(&shared.metrics[shard.0 as usize]);
         let (shard, thread) = match &store {
             AnyStore::Lsm(store) => {
-                start_storage(core_config, &log, store.clone(), jobs, own, (metrics, positions.clone()))?
+                start_storage(core_config, &log, store.handle(), jobs, own, (metrics, positions.clone()))?
             }
             AnyStore::Btree(store) => {
                 start_storage(core_config, &log, store.clone(), jobs, own, (metrics, positions.clone()))?
@@ -126,10 +126,10 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
     }
 }
 
-fn open_store(engine: Engine, path: &Path, open_files: usize) -> Result<AnyStore, StartError> {
+fn open_store(shared: &Shared, path: &Path, open_files: usize) -> Result<AnyStore, StartError> {
     let path_text = || path.display().to_string();
-    let lsm = LsmOptions { open_files, ..LsmOptions::default() };
-    without_panic(|| AnyStore::open_with(engine, path, lsm)).flatten().map_err(|error| match error {
+    let lsm = LsmOptions { open_files, ..LsmOptions::for_handles(shared.shards) };
+    without_panic(|| AnyStore::open_with(shared.identity.engine, path, lsm)).flatten().map_err(|error| match error {
         StoreError::Failed(reason) => StartError::Store { path: path_text(), reason },
         error @ StoreError::Unreadable(_) => StartError::Store { path: path_text(), reason: error.to_string() },
         StoreError::Damaged(reason) => StartError::DamagedStore { path: path_text(), reason },

@@ -11,12 +11,12 @@ use drey_core::store::{Read, Store};
 use tempfile::TempDir;
 
 use super::batches::{batch, expected};
-use super::{Engine, pairs};
+use super::{Btree, Engine, pairs};
 
 const BLOCK: usize = 4096;
 
 /// Returns the number of the last batch. Panics if the state is not that after a complete batch.
-fn last_batch<E: Engine>(directory: &Path) -> u64 {
+pub(super) fn last_batch<E: Engine>(directory: &Path) -> u64 {
     let store = E::open(directory).unwrap();
     let found = pairs(&store);
     let last = found.get(&b"count"[..]).map_or(0, |count| String::from_utf8_lossy(count).parse().unwrap());
@@ -24,7 +24,7 @@ fn last_batch<E: Engine>(directory: &Path) -> u64 {
     last
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     for (name, bytes) in files(from) {
         let target = to.join(name);
         fs::create_dir_all(target.parent().unwrap()).unwrap();
@@ -68,14 +68,13 @@ fn died<E: Engine>(open: fn(&Path) -> E::Handle, persisted: u64, all: u64) -> (T
 pub(super) fn a_killed_process_loses_nothing_persisted<E: Engine>() {
     let (synced, unsynced) = died::<E>(|directory| E::open(directory).unwrap(), 40, 60);
     assert_eq!(last_batch::<E>(synced.path()), 40);
-    let last = if E::KEEPS_UNSYNCED { 60 } else { 40 };
-    assert_eq!(last_batch::<E>(unsynced.path()), last);
+    assert_eq!(last_batch::<E>(unsynced.path()), 40);
     // The store can still be written.
     let mut store = E::open(unsynced.path()).unwrap();
-    store.write(batch(last + 1)).unwrap();
+    store.write(batch(41)).unwrap();
     store.persist().unwrap();
     drop(store);
-    assert_eq!(last_batch::<E>(unsynced.path()), last + 1);
+    assert_eq!(last_batch::<E>(unsynced.path()), 41);
 }
 
 /// The environment variable of the child process: the directory into which it writes until it is
@@ -128,8 +127,16 @@ pub(super) fn a_process_killed_amid_its_work_loses_nothing_persisted<E: Engine>(
     }
 }
 
-pub(super) fn a_power_cut_loses_no_persisted_batch_whatever_blocks_were_written<E: Engine>() {
-    let (synced, unsynced) = died::<E>(E::open_until_cut, 20, 40);
+/// The engine `lsm` writes nothing to a file that it has synced.
+#[test]
+fn a_power_cut_returns_a_btree_to_its_last_persist_whatever_blocks_were_written() {
+    let (synced, unsynced) = died::<Btree>(Btree::open_busy, 20, 40);
+    assert_eq!(after_power_cuts::<Btree>(&synced, &unsynced), [20].into());
+}
+
+/// Writes random parts of the unsynced blocks over the synced files. Returns the last batches of
+/// the states that result.
+pub(super) fn after_power_cuts<E: Engine>(synced: &TempDir, unsynced: &TempDir) -> BTreeSet<u64> {
     let (before, after) = (files(synced.path()), files(unsynced.path()));
     let mut blocks = Vec::new();
     for (name, bytes) in &after {
@@ -161,13 +168,7 @@ pub(super) fn a_power_cut_loses_no_persisted_batch_whatever_blocks_were_written<
                 file.write_all_at(block, *at).unwrap();
             }
         }
-        let last = last_batch::<E>(directory.path());
-        assert!((20..=40).contains(&last), "{last}");
-        seen.insert(last);
+        seen.insert(last_batch::<E>(directory.path()));
     }
-    if E::KEEPS_UNSYNCED {
-        assert!(seen.len() > 5, "the cuts were different: {seen:?}");
-    } else {
-        assert_eq!(seen, [20].into());
-    }
+    seen
 }

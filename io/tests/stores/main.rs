@@ -5,6 +5,7 @@
 
 mod batches;
 mod crashes;
+mod journals;
 mod lsm;
 mod suite;
 
@@ -19,15 +20,13 @@ use drey_io::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
 /// An engine under test.
 trait Engine {
     /// Its handle.
-    type Handle: Store + Clone + Sync;
-    /// After a power cut, some of the unsynced batches may remain. False if none remains.
-    const KEEPS_UNSYNCED: bool;
+    type Handle: Store;
     /// Opens a store with the settings of a node.
     fn open(directory: &Path) -> Result<Self::Handle, StoreError>;
     /// Opens a store with so little memory that it constantly writes files.
     fn open_busy(directory: &Path) -> Self::Handle;
-    /// Opens a store for a simulated power cut: it only writes to existing files.
-    fn open_until_cut(directory: &Path) -> Self::Handle;
+    /// Returns another handle of a store.
+    fn handle(store: &Self::Handle) -> Self::Handle;
     /// The names and contents of the files that remain if the creation of the store is interrupted
     /// early.
     const HALF_MADE: &[(&str, &[u8])];
@@ -37,7 +36,6 @@ struct Lsm;
 
 impl Engine for Lsm {
     type Handle = LsmStore;
-    const KEEPS_UNSYNCED: bool = true;
     const HALF_MADE: &[(&str, &[u8])] = &[("keyspaces/x", b""), ("lock", b""), ("0.jnl", &[0; 100])];
 
     fn open(directory: &Path) -> Result<LsmStore, StoreError> {
@@ -45,15 +43,12 @@ impl Engine for Lsm {
     }
 
     fn open_busy(directory: &Path) -> LsmStore {
-        LsmStore::open(
-            directory,
-            LsmOptions { memtable_bytes: 100 << 10, cache_bytes: 1 << 20, ..LsmOptions::default() },
-        )
-        .unwrap()
+        LsmStore::open(directory, LsmOptions { buffer_bytes: 100 << 10, cache_bytes: 1 << 20, ..LsmOptions::default() })
+            .unwrap()
     }
 
-    fn open_until_cut(directory: &Path) -> LsmStore {
-        Lsm::open(directory).unwrap()
+    fn handle(store: &LsmStore) -> LsmStore {
+        store.handle()
     }
 }
 
@@ -61,7 +56,6 @@ struct Btree;
 
 impl Engine for Btree {
     type Handle = BtreeStore;
-    const KEEPS_UNSYNCED: bool = false;
     const HALF_MADE: &[(&str, &[u8])] = &[("btree.redb", &[0; 100])];
 
     fn open(directory: &Path) -> Result<BtreeStore, StoreError> {
@@ -72,8 +66,8 @@ impl Engine for Btree {
         BtreeStore::open(directory, BtreeOptions { cache_bytes: 100 << 10 }).unwrap()
     }
 
-    fn open_until_cut(directory: &Path) -> BtreeStore {
-        Btree::open_busy(directory)
+    fn handle(store: &BtreeStore) -> BtreeStore {
+        store.clone()
     }
 }
 

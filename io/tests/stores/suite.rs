@@ -22,8 +22,8 @@ macro_rules! suite {
             }
 
             #[test]
-            fn clones_are_handles_of_one_store() {
-                super::clones_are_handles_of_one_store::<$engine>();
+            fn handles_share_one_store() {
+                super::handles_share_one_store::<$engine>();
             }
 
             #[test]
@@ -45,11 +45,6 @@ macro_rules! suite {
             fn a_process_killed_amid_its_work_loses_nothing_persisted() {
                 let name = concat!(stringify!($name), "::a_process_killed_amid_its_work_loses_nothing_persisted");
                 super::crashes::a_process_killed_amid_its_work_loses_nothing_persisted::<$engine>(name);
-            }
-
-            #[test]
-            fn a_power_cut_loses_no_persisted_batch_whatever_blocks_were_written() {
-                super::crashes::a_power_cut_loses_no_persisted_batch_whatever_blocks_were_written::<$engine>();
             }
         }
     };
@@ -76,12 +71,12 @@ fn keeps_the_contract_with_little_memory<E: Engine>() {
     });
 }
 
-fn clones_are_handles_of_one_store<E: Engine>() {
+fn handles_share_one_store<E: Engine>() {
     let directory = TempDir::new().unwrap();
     let store = E::open(directory.path()).unwrap();
     std::thread::scope(|scope| {
         for thread in 0..4 {
-            let mut store = store.clone();
+            let mut store = E::handle(&store);
             scope.spawn(move || {
                 for at in 0..200 {
                     store.write(one(&format!("{thread}/{at:03}"), "v")).unwrap();

@@ -1,5 +1,6 @@
 //! Checks fjall's journals before fjall opens them, because fjall treats any damage as the end of a
-//! journal.
+//! journal. Only earlier versions of drey write to them. A start moves their data into tables, and
+//! keeps one empty journal.
 //!
 //! The end of the newest journal may never have been synced. Blocks reach a disk in any order. So
 //! after a power cut, a batch can have a hole and still be followed by complete batches. fjall
@@ -27,7 +28,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
 /// The end of a journal's name, after its number.
-pub(super) const SUFFIX: &str = ".jnl";
+const SUFFIX: &str = ".jnl";
 
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -83,6 +84,26 @@ pub(crate) fn cut_behind_damage(directory: &Path) -> io::Result<u64> {
         }
     }
     Ok(lost)
+}
+
+/// Returns whether no journal has a batch. [`cut_broken_tail`] must have checked them.
+pub(super) fn are_empty(directory: &Path) -> io::Result<bool> {
+    let [(_, journal)] = &journals(directory)?[..] else { return Ok(false) };
+    let mut tag = [0];
+    Ok(File::open(journal)?.read(&mut tag)? == 0 || tag != [START])
+}
+
+/// Removes all batches, which must be in tables. The oldest go first, so a crash leaves no gap.
+/// Does nothing if another process has the store open.
+pub(super) fn clear(directory: &Path) -> io::Result<()> {
+    let Some(_lock) = locked(directory)? else { return Ok(()) };
+    let journals = journals(directory)?;
+    let Some(((_, newest), older)) = journals.split_last() else { return Ok(()) };
+    for (_, journal) in older {
+        fs::remove_file(journal)?;
+        File::open(directory)?.sync_all()?;
+    }
+    File::create(newest)?.sync_all()
 }
 
 /// Takes fjall's lock. Returns `None` if another process has the store open.

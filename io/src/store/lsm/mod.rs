@@ -1,68 +1,53 @@
 //! The default engine `lsm`: an LSM tree on disk, by fjall.
 //!
-//! One database with one keyspace serves all shards of a node. Each shard's storage thread has a
-//! clone of the handle. Everything above the truncation point of the Raft log is also in the log,
-//! so only [`Store::persist`] syncs the store. Everything below that point is only in the store. So
-//! the log is only truncated up to what a persist has covered.
+//! All shards of a node share the tree, and each has its own handle. A handle collects its writes
+//! in a buffer. A flush turns the buffer into tables of the tree, all at once. fjall's journal and
+//! memtable are not used, because the Raft log has all data that is in no table yet.
 //!
-//! Keys and values are copied when they are written and read. fjall's own byte strings (without its
-//! feature `bytes_1`) store short keys inline. A put then needs less memory than with shared bytes,
-//! and no more time.
-//!
-//! fjall panics on empty keys and on keys of more than 65,535 bytes, so they are refused here.
+//! | file | content |
+//! | --- | --- |
+//! | [`buffer`] | the changes in memory |
+//! | [`tree`] | the tables on disk, and views of them |
+//! | [`open`] | opens fjall's files, after checking them |
+//! | [`journal`] | checks and clears the journals that earlier versions wrote |
+//! | [`background`] | the threads that flush buffers and merge tables |
+//! | [`pace`] | keeps these threads from delaying requests |
 
-use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
-use std::io::{self, ErrorKind};
+mod background;
+mod buffer;
+mod error;
+mod journal;
+mod open;
+mod pace;
+mod tree;
+
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::store::{Read, Store, StoreError, WriteSet};
-use fjall::{Database, Iter, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 
-use crate::store::create::make_if_absent;
-use crate::store::journal::cut_broken_tail;
-use crate::store::reclaim::{Reclaimer, oldest_version};
-use crate::store::writeback::{Hint, Writeback};
+use background::{Background, Flush};
+use buffer::{Buffer, Layered};
+pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
+use tree::{Tree, TreeView};
 
-/// All data of a node is in one keyspace, because each further one costs files, memory and 26 ms.
-const KEYSPACE: &str = "drey";
-/// The directory in which fjall keeps a directory for each keyspace.
-const KEYSPACES: &str = "keyspaces";
-/// The number of keyspaces: fjall's own, and this one.
-const KEYSPACE_COUNT: usize = 2;
-/// A file in the directory of each keyspace. fjall treats a keyspace without it as unfinished, and
-/// deletes it.
-const KEYSPACE_MARKER: &str = "current";
-/// The directory of a keyspace's tables.
-const TABLES: &str = "tables";
-/// The maximum length of a key in fjall.
-const ENGINE_KEY_BYTES_MAX: usize = u16::MAX as usize;
-/// fjall starts a new journal at 64 MB. With this limit, it keeps at most two before it flushes
-/// memtables to delete the older one.
-const JOURNAL_BYTES_MAX: u64 = 128 << 20;
-/// With two threads, fjall passes compactions between them in a busy loop while one is in progress.
-const WORKER_THREADS: usize = 1;
-
-/// How much the journal grows before it is sent to the disk.
-const WRITEBACK_BYTES: u64 = 512 << 10;
-
-/// About the size that fjall counts for a record in addition to its key and value.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
-
-/// The number of full memtables that may wait to be written. With one more, fjall blocks all
-/// writers.
-const MEMTABLES_WAITING: usize = 3;
+/// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
+const KEY_BYTES_MAX: usize = u16::MAX as usize;
+/// The buffer of each of many handles. Smaller ones would cause too many merges.
+const BUFFER_BYTES_MIN: usize = 16 << 20;
+/// The log needs up to a block for a batch, in addition to its changes.
+const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
 
 /// The limits of the engine's memory and open files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LsmOptions {
-    /// The size of a memtable before it becomes a table, in bytes of keys and values. Up to four
-    /// more may wait to be written. Fixed when the store is created.
-    pub memtable_bytes: u64,
+    /// The memory of a handle's buffer at which it is flushed. Meanwhile, a second one is filled.
+    pub buffer_bytes: usize,
+    /// The age at which a buffer is flushed, so that the log is not the only copy for long.
+    pub buffer_age: Duration,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
     /// The maximum number of tables that stay open between two reads.
@@ -71,23 +56,38 @@ pub struct LsmOptions {
 
 impl Default for LsmOptions {
     fn default() -> LsmOptions {
-        LsmOptions { memtable_bytes: 16 << 20, cache_bytes: 32 << 20, open_files: 900 }
+        LsmOptions {
+            buffer_bytes: 32 << 20,
+            buffer_age: Duration::from_secs(30),
+            cache_bytes: 32 << 20,
+            open_files: 900,
+        }
     }
 }
 
-/// A handle of the engine. Clones are handles of the same store.
-#[derive(Clone)]
+impl LsmOptions {
+    /// Returns the defaults for a store whose handles share the memory for buffers.
+    pub fn for_handles(handles: u32) -> LsmOptions {
+        let options = LsmOptions::default();
+        LsmOptions { buffer_bytes: (options.buffer_bytes / handles.max(1) as usize).max(BUFFER_BYTES_MIN), ..options }
+    }
+}
+
+/// A handle of the engine. Dropping it loses the writes since its last persist, as a crash does.
 pub struct LsmStore {
-    /// Comes first, so that its work ends before the database unlocks the directory.
-    reclaimer: Arc<Reclaimer>,
-    database: Database,
-    keyspace: Keyspace,
+    background: Arc<Background>,
+    tree: Arc<Tree>,
     options: LsmOptions,
-    /// The approximate size of the present memtable, which all handles share.
-    memtable_bytes: Arc<AtomicU64>,
-    writeback: Writeback,
-    /// Why the engine refuses all writes.
-    stopped: Arc<OnceLock<StoreError>>,
+    /// The latest changes.
+    buffer: Buffer,
+    /// The time of the first change in the buffer.
+    buffer_since: Option<Instant>,
+    /// The size of all batches in the buffer, including the changes that were replaced.
+    written_bytes: usize,
+    /// The changes before these, until they are in the tree.
+    flush: Option<Flush>,
+    /// The number of flushes that must end before the last persist is complete.
+    flushes_awaited: u8,
 }
 
 impl LsmStore {
@@ -97,139 +97,73 @@ impl LsmStore {
     /// After an error, the files cannot be used: the state must come from the log or from other
     /// members.
     pub fn open(directory: &Path, options: LsmOptions) -> Result<LsmStore, StoreError> {
-        let failed = |error| failed(error).at(directory.display());
-        // fjall cannot open a store that it has only created in part.
-        make_if_absent(directory, |unfinished| {
-            open(unfinished, options)?.database.persist(PersistMode::SyncAll)?;
-            // fjall syncs this directory before it contains the keyspaces.
-            Ok(File::open(unfinished.join(KEYSPACES))?.sync_all()?)
-        })
-        .map_err(failed)?;
-        check_keyspaces(directory)?;
-        let lost = cut_broken_tail(directory).map_err(|error| match error.kind() {
-            // It names the file.
-            ErrorKind::InvalidData => StoreError::Damaged(error.to_string()),
-            _ => failed(error.into()),
-        })?;
-        if lost > 0 {
-            tracing::warn!(directory = %directory.display(), bytes = lost,
-                "removed an unfinished batch from the store's journal");
-        }
-        open(directory, options).map_err(failed)
+        let tree = Arc::new(open::tree(directory, options)?);
+        let background = Background::start(&tree).map_err(error::failed)?;
+        Ok(LsmStore::new(Arc::new(background), tree, options))
     }
-}
 
-/// Refuses a store with a missing or incomplete keyspace. fjall would delete an incomplete one, and
-/// replace a missing one by an empty one.
-fn check_keyspaces(directory: &Path) -> Result<(), StoreError> {
-    let failed = |error: io::Error| failed(error.into()).at(directory.display());
-    let keyspaces: Vec<_> =
-        fs::read_dir(directory.join(KEYSPACES)).map_err(failed)?.collect::<Result<_, _>>().map_err(failed)?;
-    for keyspace in &keyspaces {
-        let marker = keyspace.path().join(KEYSPACE_MARKER);
-        if !marker.try_exists().map_err(failed)? {
-            return Err(StoreError::Damaged(format!("{} is missing", marker.display())));
+    /// Returns another handle of the same store. Two handles must not write the same key. Each sees
+    /// the writes of the other at the latest when these are persisted.
+    pub fn handle(&self) -> LsmStore {
+        LsmStore::new(Arc::clone(&self.background), Arc::clone(&self.tree), self.options)
+    }
+
+    fn new(background: Arc<Background>, tree: Arc<Tree>, options: LsmOptions) -> LsmStore {
+        let buffer = Buffer::default();
+        LsmStore {
+            background,
+            tree,
+            options,
+            buffer,
+            buffer_since: None,
+            written_bytes: 0,
+            flush: None,
+            flushes_awaited: 0,
         }
     }
-    if keyspaces.len() < KEYSPACE_COUNT {
-        return Err(StoreError::Damaged(format!("{}: a keyspace is missing", directory.display())));
+
+    /// Returns the approximate memory of this handle's changes that are in no table yet.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffer.bytes() + self.flush.as_ref().map_or(0, |flush| flush.buffer().bytes())
     }
-    Ok(())
-}
 
-fn open(directory: &Path, options: LsmOptions) -> fjall::Result<LsmStore> {
-    let database = Database::builder(directory)
-        .cache_size(options.cache_bytes)
-        .max_cached_files(Some(options.open_files))
-        .max_journaling_size(JOURNAL_BYTES_MAX)
-        .worker_threads(WORKER_THREADS)
-        .open()?;
-    let create = || KeyspaceCreateOptions::default().max_memtable_size(4 * options.memtable_bytes);
-    let keyspace = database.keyspace(KEYSPACE, create)?;
-    // All replicas get the same writes, and would flush and merge at the same moment. So each seals
-    // its first memtable early, by a random amount.
-    let head_start = RandomState::new().hash_one(()) % (options.memtable_bytes / 2 + 1);
-    // fjall has read the content of the journal into memory.
-    let memtable_bytes = Arc::new(AtomicU64::new(database.write_buffer_size() + head_start));
-    let writeback = Writeback::start(directory.to_owned(), keyspace.path().join(TABLES))?;
-    let (reclaimer, stopped) = Default::default();
-    Ok(LsmStore { reclaimer, database, keyspace, options, memtable_bytes, writeback, stopped })
-}
-
-impl LsmStore {
-    /// Seals a memtable of these `bytes` if it is full, so that it is written to a table. While
-    /// others wait to be written, it may grow to twice its size first: with one more, fjall would
-    /// block this thread.
-    ///
-    /// fjall also seals memtables itself, but only at four times the size, and not safely. With
-    /// each write to a full memtable, it adds a message to the bounded queue of its worker. While
-    /// the worker merges tables, the queue fills up. The worker also adds messages to this queue,
-    /// and then waits for itself forever. After that, no memtable is written any more, and memory
-    /// and journal grow without limit.
-    fn rotate_memtable(&self, bytes: u64) -> Result<(), StoreError> {
-        let is_full = match self.keyspace.sealed_memtable_count() {
-            0..MEMTABLES_WAITING => bytes >= self.options.memtable_bytes,
-            _ => bytes >= 2 * self.options.memtable_bytes,
-        };
-        // If two shards get here at the same time, only one of them seals it.
-        if is_full && self.memtable_bytes.compare_exchange(bytes, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            let garbage = oldest_version(&self.keyspace);
-            self.keyspace.rotate_memtable().map_err(|error| self.write_failed(error))?;
-            self.reclaimer.reclaim(garbage);
-            self.writeback.hint(Hint::Table);
+    /// Begins to flush the buffer, unless it is empty. Waits for the previous flush first.
+    fn begin_flush(&mut self) -> Result<(), StoreError> {
+        self.wait_for_flush()?;
+        if self.buffer_since.take().is_some() {
+            self.written_bytes = 0;
+            self.flush = Some(self.background.flush(std::mem::take(&mut self.buffer)));
         }
         Ok(())
     }
 
-    /// Explains a failed write. After an error while it wrote or merged tables, fjall refuses all
-    /// writes, but does not return the error. Then, reading everything shows whether a file is
-    /// damaged.
-    fn write_failed(&self, error: fjall::Error) -> StoreError {
-        if !matches!(error, fjall::Error::Poisoned) {
-            return failed(error);
+    /// Waits until the flush in progress has ended, and frees its buffer.
+    fn wait_for_flush(&mut self) -> Result<(), StoreError> {
+        // After a failure, the flush stays, and fails all later ones.
+        self.flush.as_ref().map_or(Ok(()), Flush::wait)?;
+        if let Some(flush) = self.flush.take() {
+            self.background.free(flush);
+            self.flushes_awaited = self.flushes_awaited.saturating_sub(1);
         }
-        let find_damage = || match self.keyspace.iter().find_map(|pair| pair.into_inner().err()) {
-            Some(error) => failed(error),
-            None => StoreError::Failed("the engine could not write or merge its tables".to_owned()),
-        };
-        self.stopped.get_or_init(find_damage).clone()
+        Ok(())
     }
 
-    /// Returns the approximate size of the keys and values that are only in memory and in the
-    /// journal, but in no table yet.
-    pub fn unwritten_bytes(&self) -> u64 {
-        self.database.write_buffer_size()
-    }
-}
-
-/// A view of the store, which later writes do not change.
-pub struct LsmView {
-    snapshot: Snapshot,
-    keyspace: Keyspace,
-}
-
-impl Read for LsmView {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.snapshot.get(&self.keyspace, key).map_err(failed)?.map(|value| Bytes::copy_from_slice(&value)))
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        if start >= end {
-            return Ok(());
+    /// Takes the results of the background threads. Never waits.
+    fn poll(&mut self) -> Result<(), StoreError> {
+        if self.flush.as_ref().is_some_and(Flush::has_ended) {
+            self.wait_for_flush()?;
         }
-        walk(self.snapshot.range(&self.keyspace, start..end), reverse, visit)
+        self.background.failure()
+    }
+
+    fn layers(&self) -> impl Read {
+        Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()))
     }
 }
 
 impl Read for LsmStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.keyspace.get(key).map_err(failed)?.map(|value| Bytes::copy_from_slice(&value)))
+        self.layers().get(key)
     }
 
     fn scan(
@@ -239,10 +173,7 @@ impl Read for LsmStore {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        if start >= end {
-            return Ok(());
-        }
-        walk(self.keyspace.range(start..end), reverse, visit)
+        self.layers().scan(start, end, reverse, visit)
     }
 }
 
@@ -250,65 +181,116 @@ impl Store for LsmStore {
     type View = LsmView;
 
     fn view(&self) -> LsmView {
-        LsmView { snapshot: self.database.snapshot(), keyspace: self.keyspace.clone() }
+        let flushing = self.flush.as_ref().map(|flush| flush.buffer().clone());
+        LsmView { buffer: self.buffer.clone(), flushing, tree: self.tree.view() }
     }
 
     fn write(&mut self, writes: WriteSet) -> Result<(), StoreError> {
-        let mut batch = self.database.batch();
-        let mut bytes = 0;
+        self.poll()?;
+        if let Some(key) = writes.changes.keys().find(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
+            return Err(StoreError::Failed(format!("a key of {} bytes cannot be kept", key.len())));
+        }
+        self.written_bytes += BATCH_BYTES;
         for (key, change) in writes.changes {
-            bytes += (key.len() + change.as_ref().map_or(0, Bytes::len)) as u64 + RECORD_OVERHEAD_BYTES;
-            if key.is_empty() || key.len() > ENGINE_KEY_BYTES_MAX {
-                return Err(StoreError::Failed(format!("a key of {} bytes cannot be kept", key.len())));
-            }
-            match change {
-                Some(value) => batch.insert(&self.keyspace, &key[..], &value[..]),
-                None => batch.remove(&self.keyspace, &key[..]),
-            }
+            self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
+            self.buffer.insert(&key, change);
+            self.buffer_since.get_or_insert_with(Instant::now);
         }
-        batch.commit().map_err(|error| self.write_failed(error))?;
-        let before = self.memtable_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before % WRITEBACK_BYTES + bytes >= WRITEBACK_BYTES {
-            self.writeback.hint(Hint::Journal);
+        // Writes to a few keys never fill the buffer, but the log grows while a flush hangs.
+        if self.written_bytes >= 2 * self.options.buffer_bytes {
+            self.wait_for_flush()?;
         }
-        self.rotate_memtable(before + bytes)
+        if self.buffer.bytes() >= self.options.buffer_bytes { self.begin_flush() } else { Ok(()) }
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {
-        self.database.persist(PersistMode::SyncData).map_err(|error| self.write_failed(error))
+        self.begin_flush()?;
+        self.wait_for_flush()
     }
-}
 
-fn walk(
-    mut pairs: Iter,
-    reverse: bool,
-    visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-) -> Result<(), StoreError> {
-    while let Some(pair) = if reverse { pairs.next_back() } else { pairs.next() } {
-        let (key, value) = pair.into_inner().map_err(failed)?;
-        if visit(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)).is_break() {
-            return Ok(());
+    fn begin_persist(&mut self) -> Result<(), StoreError> {
+        self.flushes_awaited = u8::from(self.flush.is_some()) + u8::from(self.buffer_since.is_some());
+        self.is_persisting().map(drop)
+    }
+
+    fn is_persisting(&mut self) -> Result<bool, StoreError> {
+        self.poll()?;
+        if self.flushes_awaited > 0 && self.flush.is_none() {
+            self.begin_flush()?;
         }
+        Ok(self.flushes_awaited > 0)
     }
-    Ok(())
+
+    fn maintain(&mut self) -> Result<(), StoreError> {
+        self.poll()?;
+        // This deletes the tables of views that have closed.
+        self.background.merge();
+        let is_old = self.buffer_since.is_some_and(|since| since.elapsed() >= self.options.buffer_age);
+        if is_old && self.flush.is_none() { self.begin_flush() } else { Ok(()) }
+    }
 }
 
-fn failed(error: fjall::Error) -> StoreError {
-    use fjall::Error;
-    // An error of the system is judged by its kind. All other errors are about the data.
-    let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    let system = cause.filter_map(|cause| cause.downcast_ref::<io::Error>()).last();
-    let is_damage = match (&error, system) {
-        (Error::Io(system), _) | (_, Some(system)) => is_of_content(system.kind()),
-        (Error::Poisoned | Error::KeyspaceDeleted | Error::Locked, None) => false,
-        (_, None) => true,
-    };
-    if is_damage { StoreError::Damaged(error.to_string()) } else { StoreError::Failed(error.to_string()) }
+/// A view of the store, which later writes do not change.
+pub struct LsmView {
+    buffer: Buffer,
+    flushing: Option<Buffer>,
+    tree: TreeView,
 }
 
-/// Returns whether an error is about the content of the store: files are missing, unexpected, too
-/// short or invalid. Otherwise, the disk is full or does not respond.
-fn is_of_content(kind: ErrorKind) -> bool {
-    use ErrorKind::{AlreadyExists, InvalidData, InvalidInput, IsADirectory, NotADirectory, NotFound, UnexpectedEof};
-    matches!(kind, NotFound | AlreadyExists | UnexpectedEof | InvalidData | InvalidInput | IsADirectory | NotADirectory)
+impl LsmView {
+    fn layers(&self) -> impl Read {
+        Layered(Some(&self.buffer), Layered(self.flushing.as_ref(), self.tree.reader()))
+    }
+}
+
+impl Read for LsmView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.layers().get(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.layers().scan(start, end, reverse, visit)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_flush_that_hangs_stops_the_writes_to_a_single_key() {
+        const BATCHES_MAX: usize = 20;
+        let directory = tempfile::tempdir().unwrap();
+        let options = LsmOptions { buffer_bytes: BATCHES_MAX * BATCH_BYTES / 2, ..LsmOptions::default() };
+        let mut store = LsmStore::open(directory.path(), options).unwrap();
+        let batch = || WriteSet { changes: [("k".into(), Some("v".into()))].into() };
+        let tree = Arc::clone(&store.tree);
+        let written = AtomicUsize::new(0);
+        std::thread::scope(|scope| {
+            let _hang = tree.block_flushes();
+            store.write(batch()).unwrap();
+            store.begin_persist().unwrap();
+            assert!(store.is_persisting().unwrap());
+            scope.spawn(|| {
+                while written.fetch_add(1, Ordering::Relaxed) < 10 * BATCHES_MAX {
+                    store.write(batch()).unwrap();
+                }
+            });
+            while written.load(Ordering::Relaxed) < BATCHES_MAX {
+                std::thread::yield_now();
+            }
+            std::thread::sleep(Duration::from_millis(50));
+            assert_eq!(written.load(Ordering::Relaxed), BATCHES_MAX);
+        });
+        assert!(!store.is_persisting().unwrap());
+    }
 }

@@ -1,0 +1,203 @@
+//! The two threads of the engine. One flushes buffers, and one merges tables, so that a persist
+//! does not wait for a long merge. Both sleep while they have no work.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::thread::{self, JoinHandle};
+
+use drey_core::store::StoreError;
+
+use super::buffer::Buffer;
+use super::error::failed;
+use super::tree::Tree;
+use crate::store::without_panic;
+
+/// With this many unmerged flushes, the threads no longer offer their cores to others.
+const UNMERGED_HURRIED: usize = 10;
+/// Above this many unmerged flushes, each flush waits for merges, one for each flush too many. This
+/// slows the writers down until the merges keep up.
+const UNMERGED_MAX: usize = 16;
+
+/// A buffer on its way into the tree.
+pub(super) struct Flush {
+    buffer: Buffer,
+    outcome: Outcome,
+}
+
+/// Is set when a flush has ended.
+type Outcome = Arc<OnceLock<Result<(), StoreError>>>;
+
+impl Flush {
+    pub fn buffer(&self) -> &Buffer {
+        &self.buffer
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.outcome.get().is_some()
+    }
+
+    /// Waits until the buffer is durable.
+    pub fn wait(&self) -> Result<(), StoreError> {
+        self.outcome.wait().clone()
+    }
+}
+
+/// A job of the thread that flushes. Each handle has at most one of each kind in the queue.
+enum Job {
+    Flush(Buffer, Outcome),
+    Free(Buffer),
+}
+
+/// Owns the threads. Dropping it ends them, and waits for that.
+pub(super) struct Background {
+    shared: Arc<Shared>,
+    jobs: Option<mpsc::Sender<Job>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Background {
+    pub fn start(tree: &Arc<Tree>) -> io::Result<Background> {
+        let (sender, jobs) = mpsc::channel();
+        // The last process may have left merges undone.
+        let merges = Mutex::new(Merges { is_wanted: true, ..Merges::default() });
+        let shared = Shared { tree: Arc::clone(tree), merges, changed: Condvar::new(), failure: OnceLock::new() };
+        let mut background = Background { shared: Arc::new(shared), jobs: Some(sender), threads: Vec::new() };
+        background.spawn("drey-flush", move |shared| shared.run_flushes(jobs))?;
+        background.spawn("drey-merge", Shared::run_merges)?;
+        Ok(background)
+    }
+
+    fn spawn(&mut self, name: &str, run: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared))?);
+        Ok(())
+    }
+
+    /// Begins to flush a buffer.
+    pub fn flush(&self, buffer: Buffer) -> Flush {
+        let outcome = Outcome::default();
+        self.send(Job::Flush(buffer.clone(), Arc::clone(&outcome)));
+        Flush { buffer, outcome }
+    }
+
+    /// Frees the buffer of a flush in the background, because that takes milliseconds.
+    pub fn free(&self, flush: Flush) {
+        self.send(Job::Free(flush.buffer));
+    }
+
+    /// Lets the thread that merges look for work.
+    pub fn merge(&self) {
+        self.shared.update(|merges| merges.is_wanted = true);
+    }
+
+    /// Returns the first failure of a flush or a merge.
+    pub fn failure(&self) -> Result<(), StoreError> {
+        self.shared.failure()
+    }
+
+    fn send(&self, job: Job) {
+        // The thread survives panics, and ends only when the sender is dropped.
+        let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.jobs = None;
+        self.shared.update(|merges| merges.has_ended = true);
+        self.shared.tree.pace().stop_merges();
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+struct Shared {
+    tree: Arc<Tree>,
+    merges: Mutex<Merges>,
+    changed: Condvar,
+    failure: OnceLock<StoreError>,
+}
+
+/// The state of the thread that merges.
+#[derive(Default)]
+struct Merges {
+    /// A merge may be due.
+    is_wanted: bool,
+    is_running: bool,
+    count: usize,
+    /// The store is being closed, or has failed.
+    has_ended: bool,
+}
+
+impl Shared {
+    fn run_flushes(&self, jobs: mpsc::Receiver<Job>) {
+        for job in jobs {
+            match job {
+                Job::Flush(buffer, outcome) => {
+                    let flushed = self.work(|tree| {
+                        self.wait_for_merges(tree.unmerged_flushes().saturating_sub(UNMERGED_MAX));
+                        tree.flush(&buffer)
+                    });
+                    outcome.get_or_init(|| flushed);
+                    self.update(|merges| merges.is_wanted = true);
+                }
+                Job::Free(buffer) => {
+                    let mut steps = self.tree.pace().steps();
+                    buffer.free(|| steps.count(0));
+                }
+            }
+        }
+    }
+
+    fn run_merges(&self) {
+        loop {
+            let mut merges = self.wait_until(|merges| merges.is_wanted || merges.has_ended);
+            if merges.has_ended {
+                return;
+            }
+            (merges.is_wanted, merges.is_running) = (false, true);
+            drop(merges);
+            let merged = self.work(Tree::merge);
+            self.update(|merges| {
+                merges.is_running = false;
+                merges.count += 1;
+                merges.is_wanted |= merged == Ok(true);
+                merges.has_ended |= merged.is_err();
+            });
+        }
+    }
+
+    /// Waits until `count` more merges have ended, or none is due.
+    fn wait_for_merges(&self, count: usize) {
+        let count = self.merges().count + count;
+        let is_idle = |merges: &Merges| merges.has_ended || !(merges.is_wanted || merges.is_running);
+        drop(self.wait_until(|merges| merges.count >= count || is_idle(merges)));
+    }
+
+    /// Changes the tree, unless an earlier change has failed. A failure is final.
+    fn work<T>(&self, work: impl FnOnce(&Tree) -> fjall::Result<T>) -> Result<T, StoreError> {
+        self.failure()?;
+        let done = without_panic(|| {
+            let done = work(&self.tree).map_err(failed)?;
+            self.tree.pace().hurry(self.tree.unmerged_flushes() >= UNMERGED_HURRIED);
+            Ok(done)
+        });
+        done.flatten().map_err(|error| self.failure.get_or_init(|| error).clone())
+    }
+
+    fn failure(&self) -> Result<(), StoreError> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Merges)) {
+        change(&mut self.merges());
+        self.changed.notify_all();
+    }
+
+    fn wait_until(&self, holds: impl Fn(&Merges) -> bool) -> MutexGuard<'_, Merges> {
+        self.changed.wait_while(self.merges(), |merges| !holds(merges)).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn merges(&self) -> MutexGuard<'_, Merges> {
+        self.merges.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

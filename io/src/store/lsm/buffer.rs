@@ -1,0 +1,77 @@
+//! The changes of one handle that are in no table yet.
+//!
+//! A buffer keeps only the latest change of each key, and shares its value with the write set. Its
+//! map is a persistent B-tree, so a clone costs nothing, and later changes do not affect it.
+
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+use drey_core::store::{Read, StoreError, scan_with_changes};
+use imbl::OrdMap;
+use smallvec::SmallVec;
+
+/// Most keys lie in the nodes of the tree, so that a search follows no pointers to them.
+type Key = SmallVec<[u8; 40]>;
+
+/// About the memory that a change needs in addition to its key and value.
+const CHANGE_OVERHEAD_BYTES: usize = 120;
+
+/// Changed keys in order, each with its new value. None removes the key.
+#[derive(Clone, Default)]
+pub(super) struct Buffer {
+    changes: OrdMap<Key, Option<Bytes>>,
+    bytes: usize,
+}
+
+impl Buffer {
+    /// Adds a change, which replaces an earlier one of this key.
+    pub fn insert(&mut self, key: &[u8], change: Option<Bytes>) {
+        let bytes = |change: &Option<Bytes>| CHANGE_OVERHEAD_BYTES + key.len() + change.as_ref().map_or(0, Bytes::len);
+        self.bytes += bytes(&change);
+        self.bytes -= self.changes.insert(Key::from_slice(key), change).as_ref().map_or(0, bytes);
+    }
+
+    /// Returns the approximate memory of all changes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns all changes in the order of their keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
+        self.changes.iter().map(|(key, change)| (&key[..], change))
+    }
+
+    /// Drops the buffer, and calls `freed` after each change.
+    pub fn free(self, mut freed: impl FnMut()) {
+        self.changes.into_iter().for_each(|_| freed());
+    }
+}
+
+/// Reads a buffer, if there is one, on top of older data.
+pub(super) struct Layered<'a, R>(pub Option<&'a Buffer>, pub R);
+
+impl<R: Read> Read for Layered<'_, R> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        match self.0.and_then(|buffer| buffer.changes.get(key)) {
+            Some(change) => Ok(change.clone()),
+            None => self.1.get(key),
+        }
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let Layered(buffer, below) = self;
+        let Some(buffer) = buffer.filter(|_| start < end) else { return below.scan(start, end, reverse, visit) };
+        let changes = buffer.changes.range::<_, [u8]>((Bound::Included(start), Bound::Excluded(end)));
+        let changes = changes.map(|(key, change)| (&key[..], change));
+        match reverse {
+            true => scan_with_changes(below, changes.rev(), (start, end), reverse, visit),
+            false => scan_with_changes(below, changes, (start, end), reverse, visit),
+        }
+    }
+}
