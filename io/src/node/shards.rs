@@ -32,7 +32,7 @@ use crate::positions::PositionsFile;
 use crate::runtime::{self, ExecutorContext};
 use crate::shard_handle::ShardHandle;
 use crate::shared::Shared;
-use crate::store::{AnyStore, LsmOptions, without_panic};
+use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
 use crate::{shard_loop, storage_thread};
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
@@ -61,7 +61,11 @@ pub(super) fn prepare(
     let mut shards = Vec::new();
     let mut storage_threads = Vec::new();
     let store = match &shared.directories {
-        Some(directories) => open_store(shared, &directories.store(), store_cache)?,
+        Some(directories) => {
+            let lsm = LsmOptions::for_handles(shared.shards);
+            let lsm = LsmOptions { open_files: store_cache, reserve_bytes: config.min_free_disk, ..lsm };
+            open_store(shared.identity.engine, &directories.store(), lsm)?
+        }
         None => AnyStore::Memory,
     };
     let positions = match (&shared.directories, &store) {
@@ -126,10 +130,9 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
     }
 }
 
-fn open_store(shared: &Shared, path: &Path, open_files: usize) -> Result<AnyStore, StartError> {
+fn open_store(engine: Engine, path: &Path, lsm: LsmOptions) -> Result<AnyStore, StartError> {
     let path_text = || path.display().to_string();
-    let lsm = LsmOptions { open_files, ..LsmOptions::for_handles(shared.shards) };
-    without_panic(|| AnyStore::open_with(shared.identity.engine, path, lsm)).flatten().map_err(|error| match error {
+    without_panic(|| AnyStore::open_with(engine, path, lsm)).flatten().map_err(|error| match error {
         StoreError::Failed(reason) => StartError::Store { path: path_text(), reason },
         error @ StoreError::Unreadable(_) => StartError::Store { path: path_text(), reason: error.to_string() },
         StoreError::Damaged(reason) => StartError::DamagedStore { path: path_text(), reason },

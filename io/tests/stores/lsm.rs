@@ -140,10 +140,11 @@ fn a_background_persist_covers_all_earlier_batches() {
 }
 
 #[test]
-fn an_old_buffer_is_flushed() {
-    for (buffer_age, is_flushed) in [(Duration::from_secs(3_600), false), (Duration::ZERO, true)] {
+fn an_old_buffer_is_flushed_if_the_disk_has_space() {
+    for (age_s, reserve_bytes, is_flushed) in [(3_600, 0, false), (0, 0, true), (0, u64::MAX, false)] {
         let directory = TempDir::new().unwrap();
-        let mut store = LsmStore::open(directory.path(), LsmOptions { buffer_age, ..LsmOptions::default() }).unwrap();
+        let options = LsmOptions { buffer_age: Duration::from_secs(age_s), reserve_bytes, ..LsmOptions::default() };
+        let mut store = LsmStore::open(directory.path(), options).unwrap();
         store.write(one("k", "v")).unwrap();
         store.maintain().unwrap();
         // A flush in progress ends before the store closes.

@@ -34,6 +34,8 @@ use buffer::{Buffer, Layered};
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
 use tree::{Tree, TreeView};
 
+use crate::disk_space::free_bytes;
+
 /// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// The buffer of each of many handles. Smaller ones would cause too many merges.
@@ -48,6 +50,8 @@ pub struct LsmOptions {
     pub buffer_bytes: usize,
     /// The age at which a buffer is flushed, so that the log is not the only copy for long.
     pub buffer_age: Duration,
+    /// The disk space that such a flush must leave free. A failed flush would end reads, too.
+    pub reserve_bytes: u64,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
     /// The maximum number of tables that stay open between two reads.
@@ -59,6 +63,7 @@ impl Default for LsmOptions {
         LsmOptions {
             buffer_bytes: 32 << 20,
             buffer_age: Duration::from_secs(30),
+            reserve_bytes: 0,
             cache_bytes: 32 << 20,
             open_files: 900,
         }
@@ -226,7 +231,9 @@ impl Store for LsmStore {
         // This deletes the tables of views that have closed.
         self.background.merge();
         let is_old = self.buffer_since.is_some_and(|since| since.elapsed() >= self.options.buffer_age);
-        if is_old && self.flush.is_none() { self.begin_flush() } else { Ok(()) }
+        let needed = self.options.reserve_bytes.saturating_add(self.buffer.bytes() as u64);
+        let has_space = || free_bytes(self.tree.path()).is_none_or(|free| free > needed);
+        if is_old && self.flush.is_none() && has_space() { self.begin_flush() } else { Ok(()) }
     }
 }
 

@@ -4,6 +4,7 @@
 //! sequence number. An old version keeps its files until no view needs it.
 
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -37,6 +38,10 @@ pub(super) struct Tree {
 impl Tree {
     pub fn new(database: Database, keyspace: Keyspace, pace: Arc<Pace>) -> Tree {
         Tree { keyspace, database, pace, views: Mutex::default() }
+    }
+
+    pub fn path(&self) -> &Path {
+        self.keyspace.path()
     }
 
     pub fn pace(&self) -> &Arc<Pace> {
@@ -113,7 +118,7 @@ impl Tree {
         let mut versions = self.keyspace.tree.get_version_history_lock();
         // The last reference deletes the files. That is slow, and all reads need the lock.
         let _oldest = versions.get_version_for_snapshot(0);
-        let freed = versions.maintenance(self.keyspace.path(), needed);
+        let freed = versions.maintenance(self.path(), needed);
         drop(versions);
         Ok(freed?)
     }
