@@ -1,8 +1,8 @@
 //! The interface of a storage engine: ordered keys and values, atomic batches without a sync, a
 //! sync of all earlier batches, and views.
 //!
-//! One store serves all replicas of a node, in the layout that `machine::keys` describes. Each shard
-//! has its own handle, and its own keys. After a crash, these keys must have the state after one of
+//! One store serves all replicas of a node, in the layout that `machine::keys` describes. Each
+//! shard has its own handle and keys. After a crash, these keys must have the state after one of
 //! the handle's batches: the last one before its last [`Store::persist`], or a later one.
 
 use std::ops::ControlFlow;

@@ -89,7 +89,7 @@ pub struct LsmStore {
     buffer_since: Option<Instant>,
     /// The size of all batches in the buffer, including the changes that were replaced.
     written_bytes: usize,
-    /// The changes before these, until they are in the tree.
+    /// The previous buffer, until it is in the tree.
     flush: Option<Flush>,
     /// The number of flushes that must end before the last persist is complete.
     flushes_awaited: u8,
