@@ -51,7 +51,7 @@ pub struct StorageWorker<S: Store> {
     pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
     bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
-    /// The applied indexes when the persist began that is in progress.
+    /// The applied indexes at the beginning of the persist in progress.
     persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
     /// store an applied index without the data before it.

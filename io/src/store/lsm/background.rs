@@ -24,7 +24,7 @@ pub(super) struct Flush {
     outcome: Outcome,
 }
 
-/// Is set when a flush has ended.
+/// The result of a flush, which is set when it ends.
 type Outcome = Arc<OnceLock<Result<(), StoreError>>>;
 
 impl Flush {

@@ -26,7 +26,8 @@ pub(super) struct Buffer {
 impl Buffer {
     /// Adds a change, which replaces an earlier one of this key.
     pub fn insert(&mut self, key: &[u8], change: Option<Bytes>) {
-        let bytes = |change: &Option<Bytes>| CHANGE_OVERHEAD_BYTES + key.len() + change.as_ref().map_or(0, Bytes::len);
+        let key_bytes = CHANGE_OVERHEAD_BYTES + key.len();
+        let bytes = |change: &Option<Bytes>| key_bytes + change.as_ref().map_or(0, Bytes::len);
         self.bytes += bytes(&change);
         self.bytes -= self.changes.insert(Key::from_slice(key), change).as_ref().map_or(0, bytes);
     }

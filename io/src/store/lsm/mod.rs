@@ -295,6 +295,8 @@ mod tests {
             while written.load(Ordering::Relaxed) < BATCHES_MAX {
                 std::thread::yield_now();
             }
+            // A writer that is not stopped gets further in this time. A busy machine can only hide
+            // that; it cannot fail the test.
             std::thread::sleep(Duration::from_millis(50));
             assert_eq!(written.load(Ordering::Relaxed), BATCHES_MAX);
         });

@@ -1,8 +1,9 @@
 //! Divides flushes and merges into small steps, so that requests do not wait long for them.
 //!
-//! After each step, the thread offers its core to other threads. It also starts to send its table
-//! to the disk. fjall syncs a table only at its end, and the small syncs of the log would wait
-//! behind all of it. This neither waits for the disk nor sees its errors: fjall's sync does both.
+//! After each step, the thread offers its core to other threads. After several steps, it starts to
+//! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
+//! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
+//! fjall's sync does both.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -23,7 +24,7 @@ const WRITEBACK_BYTES: usize = 1 << 20;
 /// The number of newest tables that are sent. fjall does not tell which of them a thread writes.
 const TABLES_WRITTEN_BACK: u64 = 4;
 
-/// What all flushes and merges of a tree share.
+/// The state that all flushes and merges of a tree share.
 #[derive(Default)]
 pub(super) struct Pace {
     /// The directory of the tables, and the number of the next one.
