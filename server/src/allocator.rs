@@ -2,19 +2,33 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::{c_int, c_long};
 use std::thread;
 use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// Values move through the store: one thread allocates them, another frees them. The system's
 /// allocator does not return such memory to the operating system, mimalloc does.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How often freed memory is returned.
+/// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// A busy node does so only after this many intervals, because it would need the memory again.
+const BUSY_INTERVALS: u32 = 30;
+/// A node is idle if it uses less processor time than this in an interval.
+const IDLE_CPU_TIME: Duration = Duration::from_millis(200);
+
+/// mimalloc's option `purge_delay`: after this many milliseconds, any thread returns freed memory.
+const PURGE_DELAY: c_int = 15;
+/// A delay so long that the thread of this module always comes first.
+const PURGE_DELAY_MS: c_long = 600_000;
 
 unsafe extern "C" {
+    fn mi_thread_init();
     fn mi_collect(force: bool);
+    fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// Disables transparent huge pages for this process and its children. With pages of 2 MiB, the
@@ -25,17 +39,30 @@ pub fn use_small_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Starts a thread that returns freed memory regularly. mimalloc itself does so only while threads
-/// allocate, so an idle node would keep the memory of its last burst of calls.
+/// Starts a thread that returns freed memory regularly. mimalloc itself does so in a thread that
+/// allocates. That stops a shard for milliseconds, and never happens in an idle node.
 pub fn return_freed_memory() {
     let collect = || {
+        // SAFETY: any thread may call it at any time. Without it, collecting does nothing in a
+        // thread that has never allocated.
+        unsafe { mi_thread_init() };
+        // SAFETY: the option exists, and other threads read either its old or its new value.
+        unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
         loop {
-            thread::sleep(INTERVAL);
+            (0..BUSY_INTERVALS).find(|_| cpu_time_in(INTERVAL) < IDLE_CPU_TIME);
             // SAFETY: any thread may call it at any time. It collects this thread's own heap and
             // memory that no thread uses.
-            unsafe { mi_collect(false) };
+            unsafe { mi_collect(true) };
         }
     };
     // If the thread cannot start, the node works, but uses more memory.
     drop(thread::Builder::new().name("drey-memory".to_owned()).spawn(collect));
+}
+
+/// Sleeps, and returns the processor time that the process has used meanwhile.
+fn cpu_time_in(interval: Duration) -> Duration {
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+    let before = cpu_time();
+    thread::sleep(interval);
+    cpu_time().saturating_sub(before)
 }
