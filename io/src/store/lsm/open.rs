@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use drey_core::store::StoreError;
+use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use super::error::failed;
@@ -93,6 +94,14 @@ fn database(directory: &Path, options: LsmOptions, pace: &Arc<Pace>) -> fjall::R
         // drey's own threads flush and merge.
         .worker_threads_unchecked(0)
         .open()?;
-    let keyspace = database.keyspace(KEYSPACE, KeyspaceCreateOptions::default)?;
+    let keyspace = database.keyspace(KEYSPACE, keyspace_options)?;
     Ok((database, keyspace))
+}
+
+/// Returns the options of a new keyspace. An existing one keeps its own.
+fn keyspace_options() -> KeyspaceCreateOptions {
+    // Without partitions, a get in a large store reads the whole filter and index of each table.
+    KeyspaceCreateOptions::default()
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
 }
