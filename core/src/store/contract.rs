@@ -140,6 +140,9 @@ fn random_batches_match_a_map(mut store: impl Store, seed: u64) {
                 None => model.remove(key),
             };
         }
+        // An engine with a cache keeps the old values.
+        let changed: Vec<_> = batch.changes.keys().cloned().collect();
+        changed.iter().for_each(|key| drop(store.get(key).expect("get")));
         store.write(batch).expect("write");
         match random.below(8) {
             0 => store.persist().expect("persist"),
@@ -148,6 +151,11 @@ fn random_batches_match_a_map(mut store: impl Store, seed: u64) {
             _ => {}
         }
         compare(&store, &model, &mut random, seed, round);
+        for key in &changed {
+            let is_right = |known: Option<Bytes>| known.as_ref() == model.get(key);
+            assert!(store.peek(key).is_none_or(is_right), "seed {seed}, round {round}");
+            assert!(is_right(store.get(key).expect("get")), "seed {seed}, round {round}");
+        }
         for (view, model) in &views {
             compare(view, model, &mut random, seed, round);
         }

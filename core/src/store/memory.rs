@@ -134,6 +134,14 @@ impl Store for MemoryStore {
         Ok(())
     }
 
+    fn writes_at_once(&self) -> bool {
+        true
+    }
+
+    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Some(self.map.get(key).cloned())
+    }
+
     fn persist(&mut self) -> Result<(), StoreError> {
         self.persist_all_but(0);
         Ok(())

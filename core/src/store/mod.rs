@@ -77,6 +77,16 @@ pub trait Store: Read + Send + 'static {
     /// Applies a batch atomically. It is not durable until [`Store::persist`].
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError>;
 
+    /// Returns whether a small batch can be written now without waiting for the disk.
+    fn writes_at_once(&self) -> bool {
+        false
+    }
+
+    /// Returns the result of [`Read::get`], if the engine knows it without the disk.
+    fn peek(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
+
     /// Makes all earlier batches durable. A failure is final.
     fn persist(&mut self) -> Result<(), StoreError>;
 

@@ -27,6 +27,20 @@ fn keeps_the_contract_while_it_flushes_and_compacts() {
 }
 
 #[test]
+fn a_value_is_in_memory_after_it_was_written_or_read() {
+    let directory = TempDir::new().unwrap();
+    let mut store = Lsm::open(directory.path()).unwrap();
+    for value in ["old", "new"] {
+        store.write(one("k", value)).unwrap();
+        assert_eq!(store.peek(b"k"), Some(Some(value.into())));
+        store.persist().unwrap();
+        assert_eq!(store.peek(b"k"), None);
+        assert_eq!(store.get(b"k").unwrap(), Some(value.into()));
+        assert_eq!(store.peek(b"k"), Some(Some(value.into())));
+    }
+}
+
+#[test]
 fn a_key_that_the_engine_cannot_take_is_an_error() {
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open(directory.path()).unwrap();

@@ -9,42 +9,17 @@ use drey_core::store::StoreError;
 
 use super::buffer::Buffer;
 use super::error::failed;
+use super::flush::{Flush, Progress};
 use super::tree::Tree;
 use crate::store::without_panic;
 
-/// With this many unmerged flushes, the threads no longer offer their cores to others.
-const UNMERGED_HURRIED: usize = 10;
 /// Above this many unmerged flushes, each flush waits for merges, one for each flush too many. This
 /// slows the writers down until the merges keep up.
 const UNMERGED_MAX: usize = 16;
 
-/// A buffer on its way into the tree.
-pub(super) struct Flush {
-    buffer: Buffer,
-    outcome: Outcome,
-}
-
-/// The result of a flush, which is set when it ends.
-type Outcome = Arc<OnceLock<Result<(), StoreError>>>;
-
-impl Flush {
-    pub fn buffer(&self) -> &Buffer {
-        &self.buffer
-    }
-
-    pub fn has_ended(&self) -> bool {
-        self.outcome.get().is_some()
-    }
-
-    /// Waits until the buffer is durable.
-    pub fn wait(&self) -> Result<(), StoreError> {
-        self.outcome.wait().clone()
-    }
-}
-
 /// A job of the thread that flushes. Each handle has at most one of each kind in the queue.
 enum Job {
-    Flush(Buffer, Outcome),
+    Flush(Buffer, Arc<Progress>),
     Free(Buffer),
 }
 
@@ -59,6 +34,7 @@ impl Background {
     pub fn start(tree: &Arc<Tree>) -> io::Result<Background> {
         let (sender, jobs) = mpsc::channel();
         // The last process may have left merges undone.
+        tree.budget().note_unmerged(tree.unmerged_flushes());
         let merges = Mutex::new(Merges { is_wanted: true, ..Merges::default() });
         let shared = Shared { tree: Arc::clone(tree), merges, changed: Condvar::new(), failure: OnceLock::new() };
         let mut background = Background { shared: Arc::new(shared), jobs: Some(sender), threads: Vec::new() };
@@ -75,14 +51,14 @@ impl Background {
 
     /// Begins to flush a buffer.
     pub fn flush(&self, buffer: Buffer) -> Flush {
-        let outcome = Outcome::default();
-        self.send(Job::Flush(buffer.clone(), Arc::clone(&outcome)));
-        Flush { buffer, outcome }
+        let progress = Arc::default();
+        self.send(Job::Flush(buffer.clone(), Arc::clone(&progress)));
+        Flush::new(buffer, progress)
     }
 
     /// Frees the buffer of a flush in the background, because that takes milliseconds.
     pub fn free(&self, flush: Flush) {
-        self.send(Job::Free(flush.buffer));
+        self.send(Job::Free(flush.into_buffer()));
     }
 
     /// Lets the thread that merges look for work.
@@ -106,6 +82,7 @@ impl Drop for Background {
         self.jobs = None;
         self.shared.update(|merges| merges.has_ended = true);
         self.shared.tree.pace().stop_merges();
+        let _hurry = self.shared.tree.budget().hurry();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
@@ -132,12 +109,12 @@ impl Shared {
     fn run_flushes(&self, jobs: mpsc::Receiver<Job>) {
         for job in jobs {
             match job {
-                Job::Flush(buffer, outcome) => {
+                Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
                         self.wait_for_merges(tree.unmerged_flushes().saturating_sub(UNMERGED_MAX));
                         tree.flush(&buffer)
                     });
-                    outcome.get_or_init(|| flushed);
+                    progress.end(flushed);
                     self.update(|merges| merges.is_wanted = true);
                 }
                 Job::Free(buffer) => {
@@ -178,7 +155,7 @@ impl Shared {
         self.failure()?;
         let done = without_panic(|| {
             let done = work(&self.tree).map_err(failed)?;
-            self.tree.pace().hurry(self.tree.unmerged_flushes() >= UNMERGED_HURRIED);
+            self.tree.budget().note_unmerged(self.tree.unmerged_flushes());
             Ok(done)
         });
         done.flatten().map_err(|error| self.failure.get_or_init(|| error).clone())

@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use smallvec::SmallVec;
 
 /// Most keys lie in the nodes of the tree, so that a search follows no pointers to them.
-type Key = SmallVec<[u8; 40]>;
+pub(super) type Key = SmallVec<[u8; 40]>;
 
 /// About the memory that a change needs in addition to its key and value.
 const CHANGE_OVERHEAD_BYTES: usize = 120;
@@ -30,6 +30,11 @@ impl Buffer {
         let bytes = |change: &Option<Bytes>| key_bytes + change.as_ref().map_or(0, Bytes::len);
         self.bytes += bytes(&change);
         self.bytes -= self.changes.insert(Key::from_slice(key), change).as_ref().map_or(0, bytes);
+    }
+
+    /// Returns the change of a key, if there is one.
+    pub fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.changes.get(key).cloned()
     }
 
     /// Returns the approximate memory of all changes.
@@ -53,10 +58,7 @@ pub(super) struct Layered<'a, R>(pub Option<&'a Buffer>, pub R);
 
 impl<R: Read> Read for Layered<'_, R> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.0.and_then(|buffer| buffer.changes.get(key)) {
-            Some(change) => Ok(change.clone()),
-            None => self.1.get(key),
-        }
+        self.0.and_then(|buffer| buffer.get(key)).map_or_else(|| self.1.get(key), Ok)
     }
 
     fn scan(

@@ -7,18 +7,27 @@
 //! | file | content |
 //! | --- | --- |
 //! | [`buffer`] | the changes in memory |
+//! | [`cache`] | the values that were read |
 //! | [`tree`] | the tables on disk, and views of them |
 //! | [`open`] | opens fjall's files, after checking them |
 //! | [`journal`] | checks and clears the journals that earlier versions wrote |
 //! | [`background`] | the threads that flush buffers and merge tables |
-//! | [`pace`] | keeps these threads from delaying requests |
+//! | [`flush`] | a flush in progress |
+//! | [`pace`] | divides their work into small steps |
+//! | [`budget`] | the pauses between the steps |
 
 mod background;
+mod budget;
 mod buffer;
+mod cache;
 mod error;
+mod flush;
 mod journal;
 mod open;
 mod pace;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod tree;
 
 use std::ops::ControlFlow;
@@ -29,8 +38,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::store::{Read, Store, StoreError, WriteSet};
 
-use background::{Background, Flush};
+use background::Background;
 use buffer::{Buffer, Layered};
+use cache::ValueCache;
+use flush::Flush;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
 use tree::{Tree, TreeView};
 
@@ -54,6 +65,8 @@ pub struct LsmOptions {
     pub reserve_bytes: u64,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
+    /// The memory for the values that a handle has read.
+    pub value_cache_bytes: usize,
     /// The maximum number of tables that stay open between two reads.
     pub open_files: usize,
 }
@@ -65,16 +78,21 @@ impl Default for LsmOptions {
             buffer_age: Duration::from_secs(30),
             reserve_bytes: 0,
             cache_bytes: 32 << 20,
+            value_cache_bytes: 32 << 20,
             open_files: 900,
         }
     }
 }
 
 impl LsmOptions {
-    /// Returns the defaults for a store whose handles share the memory for buffers.
+    /// Returns the defaults for a store whose handles share the memory for buffers and values.
     pub fn for_handles(handles: u32) -> LsmOptions {
-        let options = LsmOptions::default();
-        LsmOptions { buffer_bytes: (options.buffer_bytes / handles.max(1) as usize).max(BUFFER_BYTES_MIN), ..options }
+        let (options, handles) = (LsmOptions::default(), handles.max(1) as usize);
+        LsmOptions {
+            buffer_bytes: (options.buffer_bytes / handles).max(BUFFER_BYTES_MIN),
+            value_cache_bytes: options.value_cache_bytes / handles,
+            ..options
+        }
     }
 }
 
@@ -93,6 +111,8 @@ pub struct LsmStore {
     flush: Option<Flush>,
     /// The number of flushes that must end before the last persist is complete.
     flushes_awaited: u8,
+    /// It has no key that is in a buffer.
+    cache: ValueCache,
 }
 
 impl LsmStore {
@@ -107,8 +127,8 @@ impl LsmStore {
         Ok(LsmStore::new(Arc::new(background), tree, options))
     }
 
-    /// Returns another handle of the same store. Two handles must not write the same key. Each sees
-    /// the writes of the other at the latest when these are persisted.
+    /// Returns another handle of the same store, which sees all that is persisted by now. A handle
+    /// must not use a key that another one writes later.
     pub fn handle(&self) -> LsmStore {
         LsmStore::new(Arc::clone(&self.background), Arc::clone(&self.tree), self.options)
     }
@@ -124,6 +144,7 @@ impl LsmStore {
             written_bytes: 0,
             flush: None,
             flushes_awaited: 0,
+            cache: ValueCache::new(options.value_cache_bytes),
         }
     }
 
@@ -145,7 +166,7 @@ impl LsmStore {
     /// Waits until the flush in progress has ended, and frees its buffer.
     fn wait_for_flush(&mut self) -> Result<(), StoreError> {
         // After a failure, the flush stays, and fails all later ones.
-        self.flush.as_ref().map_or(Ok(()), Flush::wait)?;
+        self.flush.as_mut().map_or(Ok(()), |flush| flush.wait(self.tree.budget()))?;
         if let Some(flush) = self.flush.take() {
             self.background.free(flush);
             self.flushes_awaited = self.flushes_awaited.saturating_sub(1);
@@ -161,14 +182,23 @@ impl LsmStore {
         self.background.failure()
     }
 
+    /// Returns whether the buffer is halfway to a limit at which writes wait for the last flush.
+    fn is_half_full(&self) -> bool {
+        2 * self.buffer.bytes() >= self.options.buffer_bytes || self.written_bytes >= self.options.buffer_bytes
+    }
+
     fn layers(&self) -> impl Read {
+        self.tree.budget().note_use();
         Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()))
     }
 }
 
 impl Read for LsmStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.layers().get(key)
+        if let Some(known) = self.peek(key) {
+            return Ok(known);
+        }
+        Ok(self.tree.latest().get(key)?.inspect(|value| self.cache.insert(key, value.clone())))
     }
 
     fn scan(
@@ -198,14 +228,29 @@ impl Store for LsmStore {
         self.written_bytes += BATCH_BYTES;
         for (key, change) in writes.changes {
             self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
+            self.cache.remove(&key);
             self.buffer.insert(&key, change);
             self.buffer_since.get_or_insert_with(Instant::now);
+        }
+        self.tree.budget().note_use();
+        if self.is_half_full() {
+            self.flush.iter_mut().for_each(|flush| flush.hurry(self.tree.budget()));
         }
         // Writes to a few keys never fill the buffer, but the log grows while a flush hangs.
         if self.written_bytes >= 2 * self.options.buffer_bytes {
             self.wait_for_flush()?;
         }
         if self.buffer.bytes() >= self.options.buffer_bytes { self.begin_flush() } else { Ok(()) }
+    }
+
+    fn writes_at_once(&self) -> bool {
+        self.flush.is_none() || !self.is_half_full()
+    }
+
+    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.tree.budget().note_use();
+        let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
+        self.cache.get(key).map(Some).or_else(buffered)
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {
@@ -263,43 +308,5 @@ impl Read for LsmView {
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         self.layers().scan(start, end, reverse, visit)
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use super::*;
-
-    #[test]
-    fn a_flush_that_hangs_stops_the_writes_to_a_single_key() {
-        const BATCHES_MAX: usize = 20;
-        let directory = tempfile::tempdir().unwrap();
-        let options = LsmOptions { buffer_bytes: BATCHES_MAX * BATCH_BYTES / 2, ..LsmOptions::default() };
-        let mut store = LsmStore::open(directory.path(), options).unwrap();
-        let batch = || WriteSet { changes: [("k".into(), Some("v".into()))].into() };
-        let tree = Arc::clone(&store.tree);
-        let written = AtomicUsize::new(0);
-        std::thread::scope(|scope| {
-            let _hang = tree.block_flushes();
-            store.write(batch()).unwrap();
-            store.begin_persist().unwrap();
-            assert!(store.is_persisting().unwrap());
-            scope.spawn(|| {
-                while written.fetch_add(1, Ordering::Relaxed) < 10 * BATCHES_MAX {
-                    store.write(batch()).unwrap();
-                }
-            });
-            while written.load(Ordering::Relaxed) < BATCHES_MAX {
-                std::thread::yield_now();
-            }
-            // A writer that is not stopped gets further in this time. A busy machine can only hide
-            // that; it cannot fail the test.
-            std::thread::sleep(Duration::from_millis(50));
-            assert_eq!(written.load(Ordering::Relaxed), BATCHES_MAX);
-        });
-        assert!(!store.is_persisting().unwrap());
     }
 }

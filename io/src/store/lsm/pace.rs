@@ -1,6 +1,6 @@
 //! Divides flushes and merges into small steps, so that requests do not wait long for them.
 //!
-//! After each step, the thread offers its core to other threads. After several steps, it starts to
+//! After each step, the thread pauses as its [`Budget`] says. After several steps, it starts to
 //! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
 //! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
 //! fjall's sync does both.
@@ -10,13 +10,16 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use fjall::compaction::filter::{CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict};
 use fjall::{AnyTree, Keyspace};
 use lsm_tree::SequenceNumberCounter;
 
-/// The keys and values of one step. It takes about a tenth of a millisecond.
-const STEP_BYTES: usize = 32 << 10;
+use super::budget::Budget;
+
+/// The keys and values of one step. It takes about a fifth of a millisecond.
+const STEP_BYTES: usize = 64 << 10;
 /// A pair takes as long as this many further bytes.
 const PAIR_BYTES: usize = 100;
 /// The work after which the new part of a table is sent to the disk.
@@ -29,7 +32,7 @@ const TABLES_WRITTEN_BACK: u64 = 4;
 pub(super) struct Pace {
     /// The directory of the tables, and the number of the next one.
     tables: OnceLock<(PathBuf, SequenceNumberCounter)>,
-    is_hurried: AtomicBool,
+    budget: Budget,
     is_stopped: AtomicBool,
 }
 
@@ -41,9 +44,8 @@ impl Pace {
         }
     }
 
-    /// Sets whether the threads keep their cores, because the writes are getting ahead of them.
-    pub fn hurry(&self, is_hurried: bool) {
-        self.is_hurried.store(is_hurried, Ordering::Relaxed);
+    pub fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// Makes merges fail, so that the store closes quickly. The next start deletes their files.
@@ -53,7 +55,7 @@ impl Pace {
 
     /// Returns the steps of one flush or merge.
     pub fn steps(self: &Arc<Self>) -> Steps {
-        Steps { pace: Arc::clone(self), bytes: 0, unsent_bytes: 0 }
+        Steps { pace: Arc::clone(self), began: Instant::now(), bytes: 0, unsent_bytes: 0 }
     }
 
     /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a merge.
@@ -72,6 +74,8 @@ impl Pace {
 /// Counts the work of one flush or merge.
 pub(super) struct Steps {
     pace: Arc<Pace>,
+    /// The start of the present step.
+    began: Instant,
     /// The work of the present step.
     bytes: usize,
     /// The work of the steps since the last writeback.
@@ -90,9 +94,8 @@ impl Steps {
             self.unsent_bytes = 0;
             self.pace.write_back();
         }
-        if !self.pace.is_hurried.load(Ordering::Relaxed) {
-            std::thread::yield_now();
-        }
+        std::thread::sleep(self.pace.budget.pause(self.began, Instant::now()));
+        self.began = Instant::now();
     }
 }
 

@@ -13,6 +13,7 @@ use fjall::{Database, Keyspace};
 use lsm_tree::compaction::{CompactionStrategy, Leveled, PullDown};
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
+use super::budget::Budget;
 use super::buffer::Buffer;
 use super::error::failed;
 use super::pace::Pace;
@@ -46,6 +47,10 @@ impl Tree {
 
     pub fn pace(&self) -> &Arc<Pace> {
         &self.pace
+    }
+
+    pub fn budget(&self) -> &Budget {
+        self.pace.budget()
     }
 
     /// Returns a reader for which each call uses the latest version.

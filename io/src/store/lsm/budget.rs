@@ -1,0 +1,120 @@
+//! Decides how much of a core a flush or a merge may take.
+//!
+//! At full speed, they would slow all requests down for a moment. So they pause after each step
+//! while the store is in use. The pauses shrink as the work piles up, and end when a writer is
+//! about to wait for it.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// With this many unmerged flushes, there are no pauses. For each flush less, a pause is longer by
+/// the time of its step.
+const UNMERGED_HURRIED: usize = 12;
+/// A step counts as at most this long. A longer one has waited for a core or for the disk.
+const STEP_MAX: Duration = Duration::from_micros(500);
+/// The store is idle if no handle was used for this long.
+const IDLE_AFTER: Duration = Duration::from_millis(100);
+
+/// The load and the backlog of a store.
+#[derive(Default)]
+pub(super) struct Budget {
+    /// A handle was used since the last step.
+    is_used: AtomicBool,
+    /// The time at which a step last found that.
+    used_at: Mutex<Option<Instant>>,
+    unmerged_flushes: AtomicUsize,
+    /// Each [`Hurry`] has a clone.
+    hurries: Arc<()>,
+}
+
+/// There are no pauses while this exists.
+pub(super) struct Hurry {
+    _counted: Arc<()>,
+}
+
+impl Budget {
+    /// Notes a read or a write.
+    pub fn note_use(&self) {
+        // A store on each call would move the cache line between the cores of the shards.
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes the number of flushes that wait for a merge.
+    pub fn note_unmerged(&self, flushes: usize) {
+        self.unmerged_flushes.store(flushes, Ordering::Relaxed);
+    }
+
+    /// Ends the pauses until the result is dropped.
+    pub fn hurry(&self) -> Hurry {
+        Hurry { _counted: Arc::clone(&self.hurries) }
+    }
+
+    /// Returns the pause after a step that has taken from `began` until `now`.
+    pub fn pause(&self, began: Instant, now: Instant) -> Duration {
+        if self.is_idle(now) || Arc::strong_count(&self.hurries) > 1 {
+            return Duration::ZERO;
+        }
+        let room = UNMERGED_HURRIED.saturating_sub(self.unmerged_flushes.load(Ordering::Relaxed));
+        (now - began).min(STEP_MAX) * room as u32
+    }
+
+    fn is_idle(&self, now: Instant) -> bool {
+        let mut used_at = self.used_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.is_used.swap(false, Ordering::Relaxed) {
+            *used_at = Some(now);
+        }
+        used_at.is_none_or(|used_at| now - used_at >= IDLE_AFTER)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: Duration = Duration::from_micros(100);
+
+    fn pause_at(budget: &Budget, now: Instant) -> Duration {
+        budget.pause(now - STEP, now)
+    }
+
+    #[test]
+    fn only_a_store_in_use_pauses() {
+        let (budget, now) = (Budget::default(), Instant::now());
+        assert_eq!(pause_at(&budget, now), Duration::ZERO);
+        budget.note_use();
+        assert_eq!(pause_at(&budget, now), 12 * STEP);
+        assert_eq!(pause_at(&budget, now + IDLE_AFTER / 2), 12 * STEP);
+        assert_eq!(pause_at(&budget, now + IDLE_AFTER), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_pauses_shrink_as_flushes_pile_up() {
+        let (budget, now) = (Budget::default(), Instant::now());
+        budget.note_use();
+        for (unmerged, factor) in [(0, 12), (8, 4), (11, 1), (12, 0), (40, 0)] {
+            budget.note_unmerged(unmerged);
+            assert_eq!(pause_at(&budget, now), factor * STEP, "{unmerged} unmerged flushes");
+        }
+    }
+
+    #[test]
+    fn the_pauses_return_after_the_last_hurry() {
+        let (budget, now) = (Budget::default(), Instant::now());
+        budget.note_use();
+        let (first, second) = (budget.hurry(), budget.hurry());
+        drop(first);
+        assert_eq!(pause_at(&budget, now), Duration::ZERO);
+        drop(second);
+        assert_eq!(pause_at(&budget, now), 12 * STEP);
+    }
+
+    #[test]
+    fn a_slow_disk_does_not_lengthen_the_pause() {
+        let (budget, began) = (Budget::default(), Instant::now());
+        budget.note_use();
+        assert_eq!(budget.pause(began, began + Duration::from_secs(3)), 12 * STEP_MAX);
+    }
+}
