@@ -147,6 +147,7 @@ mutations! {
     WaitingMemberCounts = 118, "a member whose snapshot has not begun counts as one that takes entries";
     StatelessMemberLeads = 119, "the leadership is offered to a member that has lost its state";
     PersistCoversLaterEntries = 120, "entries count as durable that were applied while a persist was in progress";
+    RetryCountsAsBlind = 121, "a shard applies a retry itself, although it must read the first reply";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -4,13 +4,12 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::operation::{Command, Operation};
-use drey_core::storage::StorageJob;
 use drey_core::system::Members;
 use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, Input, NodeId, Output, ReadRound, Ticket};
 
@@ -22,6 +21,7 @@ use crate::peer_link::PeerLink;
 use crate::runtime;
 use crate::shard_handle::ShardHandle;
 use crate::shared::Ending;
+use crate::storage_jobs::StorageJobs;
 
 /// The pause before a log segment that could not be created is tried again, for instance on a full
 /// disk.
@@ -33,7 +33,7 @@ const SUBMIT_TIMEOUT_MS: u64 = 2_000;
 pub(crate) struct ShardEffects {
     pub handle: Rc<ShardHandle>,
     pub links: BTreeMap<NodeId, Rc<PeerLink>>,
-    pub storage: mpsc::Sender<StorageJob>,
+    pub storage: StorageJobs,
     /// `None` if the node keeps its log in memory. Core has all that a running node needs of the
     /// log, so nothing is written then.
     pub log_directory: Option<LogDirectory>,
@@ -63,10 +63,7 @@ impl Effects for ShardEffects {
                     self.handle.round_trips.sent(peer, &envelope, &self.handle.metrics);
                 }
             }
-            Output::Storage(job) => {
-                // The storage thread ends before the executor only when the node stops.
-                let _ = self.storage.send(job);
-            }
+            Output::Storage(job) => self.storage.push(job),
             Output::Members(members) => self.send_members(members),
             Output::Link(members) => self.link(&members),
             Output::Submit(command) => self.submit(command),
@@ -94,8 +91,9 @@ impl Effects for ShardEffects {
 }
 
 impl ShardEffects {
-    /// Sends the messages of the turn that has ended.
-    pub fn flush(&self) {
+    /// Starts the storage jobs of the turn that has ended, and sends its messages.
+    pub fn flush(&mut self) {
+        self.storage.flush(&self.handle.jobs_in_thread, |done| self.handle.push(Input::Storage(done)));
         self.links.values().for_each(|link| link.flush(&self.handle.node.shared));
     }
 

@@ -101,6 +101,7 @@ mod shard_handle;
 mod shard_loop;
 mod shared;
 mod status;
+mod storage_jobs;
 mod storage_thread;
 pub mod store;
 mod store_renewal;

@@ -341,9 +341,11 @@ impl Segment {
             Err(io::Error::new(io::ErrorKind::InvalidInput, "beyond the segment's end"))
         };
         let file = self.file.clone();
+        // The disk begins now, although the task may run only after further turns.
+        let written = buffer.map(|buffer| file.write_synced(offset, buffer));
         runtime::spawn_uncancelled(async move {
-            let result = match buffer {
-                Ok(buffer) => file.write_synced(offset, buffer).await,
+            let result = match written {
+                Ok(written) => written.await,
                 Err(error) => Err(error),
             };
             let result = result.map_err(failed("write", file.path()));

@@ -33,6 +33,8 @@ pub struct ShardHandle {
     pub(crate) inbox: RefCell<Inbox>,
     pub(crate) arrived: Notify,
     pub(crate) stopping: Cell<bool>,
+    /// The number of jobs that the storage thread got, and whose results are not in the inbox yet.
+    pub(crate) jobs_in_thread: Cell<usize>,
     /// The links that peers opened, each with the flag that ends it.
     pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
     pub(crate) metrics: Arc<ExecutorMetrics>,
@@ -52,6 +54,7 @@ impl ShardHandle {
             inbox: RefCell::default(),
             arrived: Notify::new(),
             stopping: Cell::new(false),
+            jobs_in_thread: Cell::new(0),
             incoming_links: RefCell::default(),
             waiting: RefCell::default(),
             next_request: Cell::new(0),

@@ -97,7 +97,11 @@ pub(crate) async fn take_mail(
                 envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
             }
             Mail::Members(members) => handle.push(Input::Members(members)),
-            Mail::Stored(finished) => finished.into_iter().for_each(|done| handle.push(Input::Storage(done))),
+            Mail::Stored(finished) => {
+                // A failure can come without a job.
+                handle.jobs_in_thread.update(|jobs| jobs.saturating_sub(finished.len()));
+                finished.into_iter().for_each(|done| handle.push(Input::Storage(done)));
+            }
             Mail::DiskSpace(space) => handle.push(Input::DiskSpace(space)),
             Mail::Settings(settings) => handle.push(Input::Settings(settings)),
             Mail::Stop => {

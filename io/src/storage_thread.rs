@@ -3,8 +3,8 @@
 //! The jobs run in order. All jobs that are completed while the executor is busy are reported in
 //! one message, because waking the executor costs more than a small job.
 
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use crate::mail::Mail;
 use crate::mailbox::Sender;
 use crate::metrics::ExecutorMetrics;
 use crate::positions::PositionsFile;
+use crate::storage_jobs::{AtOnce, StorageJobs};
 use crate::store::without_panic;
 
 /// The maximum number of completed jobs in one message.
@@ -23,75 +24,101 @@ const DONE_AT_ONCE_MAX: usize = 64;
 /// How often the store can do work that is due by time.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// Starts the thread. When the sender of `jobs` is dropped, the thread syncs the store and ends.
+/// Starts the thread. When its [`StorageJobs`] are dropped, the thread syncs the store and ends.
 pub(crate) fn start<S: Store>(
     name: &str,
-    mut worker: StorageWorker<S>,
-    jobs: mpsc::Receiver<StorageJob>,
+    worker: StorageWorker<S>,
     done: Sender<Mail>,
     metrics: Arc<ExecutorMetrics>,
     positions: Option<Arc<PositionsFile>>,
-) -> std::io::Result<JoinHandle<()>> {
-    thread::Builder::new().name(name.to_owned()).spawn(move || {
+) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
+    let storage = Arc::new(Storage { worker: Mutex::new(worker), metrics, positions });
+    let (sender, jobs) = mpsc::channel();
+    let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender);
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || storage.serve(&jobs, &done))?;
+    Ok((of_shard, thread))
+}
+
+/// The state that the thread shares with its shard.
+struct Storage<S: Store> {
+    /// The shard never waits for this lock.
+    worker: Mutex<StorageWorker<S>>,
+    metrics: Arc<ExecutorMetrics>,
+    positions: Option<Arc<PositionsFile>>,
+}
+
+impl<S: Store> Storage<S> {
+    fn serve(&self, jobs: &mpsc::Receiver<StorageJob>, done: &Sender<Mail>) {
         let mut maintain_at = Instant::now() + MAINTAIN_EVERY;
         loop {
-            let mut finished = Vec::new();
-            match maintain_at.checked_duration_since(Instant::now()).map(|left| jobs.recv_timeout(left)) {
+            let mail = match maintain_at.checked_duration_since(Instant::now()).map(|left| jobs.recv_timeout(left)) {
                 Some(Ok(first)) => {
-                    let run = |job| {
-                        let done = timed(&mut worker, job, &metrics);
-                        keep_positions(positions.as_deref(), &worker, done)
-                    };
-                    finished.extend(std::iter::once(first).chain(jobs.try_iter()).take(DONE_AT_ONCE_MAX).map(run));
+                    let jobs = std::iter::once(first).chain(jobs.try_iter()).take(DONE_AT_ONCE_MAX);
+                    Some(Mail::Stored(jobs.map(|job| self.run(job)).collect()))
                 }
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
                 Some(Err(RecvTimeoutError::Timeout)) | None => {
                     maintain_at = Instant::now() + MAINTAIN_EVERY;
-                    finished.extend(without_panic(|| worker.maintain()).flatten().err().map(StorageDone::Failed));
+                    let failure = without_panic(|| self.worker().maintain()).flatten().err();
+                    failure.map(|error| Mail::Stored(vec![StorageDone::Failed(error)]))
                 }
-            }
-            if !finished.is_empty() && done.send_blocking(Mail::Stored(finished)).is_err() {
+            };
+            if mail.is_some_and(|mail| done.send_blocking(mail).is_err()) {
                 break;
             }
         }
         // The next start is faster with a synced store, because it applies fewer entries of the
         // log.
-        let persisted = without_panic(|| worker.persist_and_wait()).unwrap_or_else(StorageDone::Failed);
-        if let StorageDone::Failed(error) = keep_positions(positions.as_deref(), &worker, persisted) {
+        let persisted = without_panic(|| self.worker().persist_and_wait()).unwrap_or_else(StorageDone::Failed);
+        if let StorageDone::Failed(error) = self.keep_positions(persisted) {
             tracing::warn!(%error, "cannot sync the store at shutdown");
         }
-    })
-}
+    }
 
-/// Updates the file of positions before the job is reported as done, because the log may be
-/// truncated after that.
-fn keep_positions<S: Store>(file: Option<&PositionsFile>, worker: &StorageWorker<S>, done: StorageDone) -> StorageDone {
-    if let Some(file) = file {
+    fn run(&self, job: StorageJob) -> StorageDone {
+        let began = Instant::now();
+        let done = without_panic(|| self.worker().run(job));
+        self.keep_positions(self.finish(done, began))
+    }
+
+    /// Measures a job that has applied entries. A panic of the store is returned as a failure,
+    /// which ends the shard. A leader that only waited for its store would block its groups.
+    fn finish(&self, done: Result<StorageDone, StoreError>, began: Instant) -> StorageDone {
+        if let Ok(StorageDone::Applied { .. }) = done {
+            self.metrics.applies.record(began.elapsed());
+        }
+        done.unwrap_or_else(StorageDone::Failed)
+    }
+
+    /// Updates the file of positions before the job is reported as done, because the log may be
+    /// truncated after that.
+    fn keep_positions(&self, done: StorageDone) -> StorageDone {
+        let Some(file) = &self.positions else { return done };
         match &done {
             StorageDone::Persisted { applied } => file.persisted(applied),
             StorageDone::SnapshotInstalled { group, meta, .. } => file.persisted(&[(*group, meta.index)]),
             _ => {}
         }
+        match Positions::are_due(&done).then(|| file.update(self.worker().positions())) {
+            Some(Err(error)) => StorageDone::Failed(StoreError::Failed(error.to_string())),
+            _ => done,
+        }
     }
-    match file.filter(|_| Positions::are_due(&done)).map(|file| file.update(worker.positions())) {
-        Some(Err(error)) => StorageDone::Failed(StoreError::Failed(error.to_string())),
-        _ => done,
+
+    /// After a panic in the middle of a change, the worker itself refuses all jobs.
+    fn worker(&self) -> MutexGuard<'_, StorageWorker<S>> {
+        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Runs a job, and measures it if it applies entries.
-fn timed<S: Store>(worker: &mut StorageWorker<S>, job: StorageJob, metrics: &ExecutorMetrics) -> StorageDone {
-    if !matches!(job, StorageJob::Apply { .. }) {
-        return run(worker, job);
+impl<S: Store> AtOnce for Storage<S> {
+    fn run_at_once(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+        let Ok(mut worker) = self.worker.try_lock() else { return Err(job) };
+        let began = Instant::now();
+        let done = match without_panic(|| worker.run_at_once(job)) {
+            Ok(done) => Ok(done?),
+            Err(panic) => Err(panic),
+        };
+        Ok(self.finish(done, began))
     }
-    let began = Instant::now();
-    let done = run(worker, job);
-    metrics.applies.record(began.elapsed());
-    done
-}
-
-/// Runs a job. A panic of the store is returned as a failure, which ends the shard. A leader that
-/// only waited for its store would block its groups.
-fn run<S: Store>(worker: &mut StorageWorker<S>, job: StorageJob) -> StorageDone {
-    without_panic(|| worker.run(job)).unwrap_or_else(StorageDone::Failed)
 }

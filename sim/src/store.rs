@@ -21,6 +21,14 @@ thread_local! {
     static CALLS_LEFT: Cell<Option<u64>> = const { Cell::new(None) };
     /// The error of that call, until it is returned.
     static ERROR: Cell<Option<StoreError>> = const { Cell::new(None) };
+    /// The store was read within [`noting_reads`].
+    static WAS_READ: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a job. Returns its result, and whether it has read in a way that can need the disk.
+pub fn noting_reads<T>(job: impl FnOnce() -> T) -> (T, bool) {
+    WAS_READ.set(false);
+    (job(), WAS_READ.get())
 }
 
 /// Runs a job. The store and its views answer `calls` calls, fail the next one without an effect,
@@ -36,6 +44,11 @@ pub fn failing_after<T>(calls: u64, is_damage: bool, job: impl FnOnce() -> T) ->
     let done = catch_unwind(AssertUnwindSafe(job));
     let has_failed = CALLS_LEFT.take().is_none();
     (done.unwrap_or_else(|panic| resume_unwind(panic)), has_failed.then_some(error))
+}
+
+fn count_read() -> Result<(), StoreError> {
+    WAS_READ.set(true);
+    count_call()
 }
 
 fn count_call() -> Result<(), StoreError> {
@@ -116,7 +129,7 @@ impl SharedStore {
 
 impl Read for SharedStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        count_call()?;
+        count_read()?;
         self.lock().get(key)
     }
 
@@ -137,7 +150,7 @@ pub struct View(MemoryView);
 
 impl Read for View {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        count_call()?;
+        count_read()?;
         self.0.get(key)
     }
 
@@ -148,7 +161,7 @@ impl Read for View {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        count_call()?;
+        count_read()?;
         self.0.scan(start, end, reverse, visit)
     }
 }
@@ -164,6 +177,15 @@ impl Store for SharedStore {
         count_call()?;
         self.batches.fetch_add(1, Ordering::Relaxed);
         self.lock().write(batch)
+    }
+
+    fn writes_at_once(&self) -> bool {
+        true
+    }
+
+    /// Half of the keys are in memory.
+    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        key.last().filter(|last| last.is_multiple_of(2)).and_then(|_| self.lock().peek(key))
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {

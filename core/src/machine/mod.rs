@@ -11,6 +11,7 @@
 //!   reply.
 //! - `applier` is the state that writes see and change. Every change of a key goes through
 //!   `Applier::change`.
+//! - `blind` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
 //! - `read` and `scan` answer reads.
 //! - `recent_changes` keeps the latest changes for watchers.
@@ -24,6 +25,7 @@
 
 mod applier;
 mod apply;
+mod blind;
 mod cursor;
 mod digest;
 mod due;

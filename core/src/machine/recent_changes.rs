@@ -216,8 +216,13 @@ impl RecentChanges {
     }
 
     /// Returns whether to keep the previous value of the next change.
+    pub(crate) fn wants_previous(&self) -> bool {
+        self.previous_wanted > 0
+    }
+
+    /// Returns the same, and counts that change.
     pub(crate) fn takes_previous(&mut self) -> bool {
-        let is_wanted = self.previous_wanted > 0;
+        let is_wanted = self.wants_previous();
         self.previous_wanted = self.previous_wanted.saturating_sub(1);
         is_wanted
     }

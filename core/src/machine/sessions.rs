@@ -170,6 +170,11 @@ impl Sessions {
         Lookup::New
     }
 
+    /// Returns whether the reply to this write is kept.
+    pub(super) fn has_reply(&self, id: WriteId) -> bool {
+        self.by_id.get(&id.session).is_some_and(|session| session.replies.contains_key(&id.sequence))
+    }
+
     /// Keeps the reply to a write that was new. Other sessions may be removed for it.
     pub(super) fn keep_reply(&mut self, id: WriteId, reply: Bytes, generation: Generation, writes: &mut WriteSet) {
         let Some(session) = self.by_id.get_mut(&id.session) else { return };

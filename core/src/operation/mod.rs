@@ -151,15 +151,15 @@ pub enum ReadOp {
 
 impl ReadOp {
     /// Returns `reply`, or [`Reply::TooLarge`] if it exceeds this read's `bytes_max`.
-    pub fn bound(self, reply: Reply) -> Reply {
+    pub fn bound(&self, reply: Reply) -> Reply {
         let size = |entry: &Entry| entry.key.len() + entry.value.len();
-        let (bytes, bytes_max) = match (&self, &reply) {
+        let (bytes, bytes_max) = match (self, &reply) {
             (ReadOp::GetUpTo { bytes_max, .. }, Reply::Entry(Some(entry))) => (size(entry), *bytes_max),
             (ReadOp::GetManyUpTo { bytes_max, .. }, Reply::Entries(entries)) => {
                 (entries.iter().flatten().map(size).sum(), *bytes_max)
             }
             _ => return reply,
         };
-        if bytes > bytes_max { Reply::TooLarge { bytes, read: self } } else { reply }
+        if bytes > bytes_max { Reply::TooLarge { bytes, read: self.clone() } } else { reply }
     }
 }

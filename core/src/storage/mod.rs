@@ -4,12 +4,14 @@
 //! thread, `drey-sim` from a queue with delays.
 //!
 //! - `worker` does the jobs: applying entries, reads, purges, digests.
+//! - `at_once` does those that need no disk, for a shard that does not want to wait.
 //! - `watches` has the reads that wait for a change.
 //! - `scans` has the views of scans that have more than one page.
 //! - `snapshot_reader` reads a snapshot in chunks, `staging` writes received chunks, and `chunk`
 //!   has their bytes.
 //! - `divergent_data` keeps what a replica has and its leader does not.
 
+mod at_once;
 mod chunk;
 mod divergent_data;
 mod scans;
@@ -99,6 +101,9 @@ pub struct AppliedClock {
 
 /// A read and the ticket under which its reply is returned.
 pub type TicketedRead = (Ticket, ReadOp);
+
+/// The reply to a read, with its ticket.
+pub type TicketedReply = (Ticket, Result<Reply, Error>);
 
 /// A job for the storage thread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -225,7 +230,7 @@ pub enum StorageDone {
     /// The result of `Read`.
     Read {
         /// The replies, in the order of the reads.
-        results: Vec<(Ticket, Result<Reply, Error>)>,
+        results: Vec<TicketedReply>,
         /// The number of open views, and how many scans were refused a view since the start.
         views: (u64, u64),
     },

@@ -37,6 +37,12 @@ struct OpenScan<V> {
     last_key: Bytes,
 }
 
+impl<V> OpenScan<V> {
+    fn is_expired(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.used_ms) > VIEW_IDLE_MS_MAX
+    }
+}
+
 /// All scans in progress of a shard.
 pub(super) struct Scans<V> {
     open: BTreeMap<ViewId, OpenScan<V>>,
@@ -115,7 +121,12 @@ impl<V: Read> Scans<V> {
 
     /// Closes the views that were idle for too long.
     pub(super) fn close_idle(&mut self, now_ms: u64) {
-        self.close(|_, open| now_ms.saturating_sub(open.used_ms) > VIEW_IDLE_MS_MAX);
+        self.close(|_, open| open.is_expired(now_ms));
+    }
+
+    /// Returns whether [`Scans::close_idle`] would close a view.
+    pub(super) fn has_idle(&self, now_ms: u64) -> bool {
+        self.open.values().any(|open| open.is_expired(now_ms))
     }
 
     /// Closes the view that was idle for the longest time, to make space for another one. Returns

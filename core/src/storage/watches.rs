@@ -56,6 +56,11 @@ impl Watches {
         self.waiting.insert(ticket, (group, read));
     }
 
+    /// Returns the number of waiting reads.
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Ends the wait of a read.
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<ChangesRead> {
         let (group, read) = self.waiting.remove(&ticket)?;

@@ -43,7 +43,7 @@ pub struct StorageWorker<S: Store> {
     pub(super) watches: Watches,
     /// The memory for recent changes of all groups.
     changes_bytes_max: usize,
-    scans: Scans<S::View>,
+    pub(super) scans: Scans<S::View>,
     /// The snapshots that are being sent.
     snapshots: BTreeMap<Ticket, SnapshotReader<S::View>>,
     /// The snapshots that are being received.
@@ -55,7 +55,7 @@ pub struct StorageWorker<S: Store> {
     persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
     /// store an applied index without the data before it.
-    is_broken: bool,
+    pub(super) is_broken: bool,
 }
 
 impl<S: Store> StorageWorker<S> {

@@ -36,7 +36,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Records a duration. Only the histogram's own thread may call this.
+    /// Records a duration. Only one thread at a time may call this.
     pub fn record(&self, took: Duration) {
         let took_us = took.as_micros() as u64;
         // A duration that is a bound belongs to that bound's class.

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use drey_core::config::{LogLimits, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::{StorageJob, StorageWorker};
+use drey_core::storage::StorageWorker;
 use drey_core::store::{MemoryStore, Store, StoreError};
 use drey_core::wire::format::FORMAT;
 use drey_core::{NodeId, RecoverError, Shard, ShardId, start_shard};
@@ -32,13 +32,14 @@ use crate::positions::PositionsFile;
 use crate::runtime::{self, ExecutorContext};
 use crate::shard_handle::ShardHandle;
 use crate::shared::Shared;
+use crate::storage_jobs::StorageJobs;
 use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
 use crate::{shard_loop, storage_thread};
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
 pub(super) struct ReadyShard {
     shard: Shard,
-    storage: mpsc::Sender<StorageJob>,
+    storage: StorageJobs,
     mailbox: Mailbox<Mail>,
     node: NodeHandle,
     log_directory: Option<LogDirectory>,
@@ -77,23 +78,22 @@ pub(super) fn prepare(
     for (shard, mailbox) in (0..shared.shards).map(ShardId).zip(mailboxes) {
         let core_config = core_config(config, shared, shard);
         let log_config = core_config.log_config();
-        let (sender, jobs) = mpsc::channel();
         let own = node.mailboxes[shard.0 as usize].clone();
         let metrics = Arc::clone(&shared.metrics[shard.0 as usize]);
-        let (shard, thread) = match &store {
+        let (shard, storage, thread) = match &store {
             AnyStore::Lsm(store) => {
-                start_storage(core_config, &log, store.handle(), jobs, own, (metrics, positions.clone()))?
+                start_storage(core_config, &log, store.handle(), own, (metrics, positions.clone()))?
             }
             AnyStore::Btree(store) => {
-                start_storage(core_config, &log, store.clone(), jobs, own, (metrics, positions.clone()))?
+                start_storage(core_config, &log, store.clone(), own, (metrics, positions.clone()))?
             }
-            AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), jobs, own, (metrics, None))
+            AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), own, (metrics, None))
                 .map_err(|error| memory_only(error, &shared.identity))?,
         };
         storage_threads.push(thread);
         shards.push(ReadyShard {
             shard,
-            storage: sender,
+            storage,
             mailbox,
             node: node.clone(),
             log_directory: log_directory.clone(),
@@ -154,10 +154,9 @@ fn start_storage<S: Store>(
     config: drey_core::Config,
     log: &RecoveredLog,
     store: S,
-    jobs: mpsc::Receiver<StorageJob>,
     done: Sender<Mail>,
     (metrics, positions): (Arc<ExecutorMetrics>, Option<Arc<PositionsFile>>),
-) -> Result<(Shard, JoinHandle<()>), StartError> {
+) -> Result<(Shard, StorageJobs, JoinHandle<()>), StartError> {
     let name = format!("drey-store-{}", config.shard);
     let seed = random_u64()?;
     let now = shard_loop::now();
@@ -167,9 +166,9 @@ fn start_storage<S: Store>(
     if let Some(positions) = positions.as_ref().filter(|_| Positions::are_due_at_start(log)) {
         positions.start_with(worker.positions());
     }
-    let thread = storage_thread::start(&name, worker, jobs, done, metrics, positions)
+    let (jobs, thread) = storage_thread::start(&name, worker, done, metrics, positions)
         .map_err(|source| StartError::Io { operation: format!("start the thread {name}"), source })?;
-    Ok((shard, thread))
+    Ok((shard, jobs, thread))
 }
 
 /// Returns the function that runs the main loop of a shard on its executor.

@@ -78,15 +78,16 @@ impl AlignedFile {
 
     /// Writes a buffer at `offset`, a multiple of [`BLOCK`], and syncs it. After a failure, it is
     /// unknown what is on disk, and the file must not be written again: the kernel reports a failed
-    /// sync only once. Must be called on an executor. Dropping the future does not cancel the
-    /// write.
+    /// sync only once. Must be called on an executor. The write begins at once, and dropping the
+    /// future does not cancel it.
     ///
     /// Returns how long the write and the sync took, without the time that they waited for the
     /// thread.
-    pub async fn write_synced(&self, offset: u64, buffer: AlignedBuffer) -> io::Result<Duration> {
-        if !offset.is_multiple_of(BLOCK as u64) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "not at a block's start"));
-        }
+    pub fn write_synced(
+        &self,
+        offset: u64,
+        buffer: AlignedBuffer,
+    ) -> impl Future<Output = io::Result<Duration>> + use<> {
         let file = Arc::clone(&self.file);
         let write = move || {
             let began = Instant::now();
@@ -94,13 +95,18 @@ impl AlignedFile {
             (written.map(|()| began.elapsed()), buffer)
         };
         let written = WRITER.with_borrow(|writer| writer.as_ref().expect("only on an executor").run(write));
-        let (written, buffer) = written.await.map_err(|_| io::Error::other("the log's thread panicked"))?;
-        buffer.give_back();
-        written
+        async move {
+            let (written, buffer) = written.await.map_err(|_| io::Error::other("the log's thread panicked"))?;
+            buffer.give_back();
+            written
+        }
     }
 }
 
 fn write(file: &fs::File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    if !offset.is_multiple_of(BLOCK as u64) {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not at a block's start"));
+    }
     match file.write_all_at(bytes, offset) {
         // Some FUSE file systems accept the flag for direct I/O, but then refuse the write.
         #[cfg(target_os = "linux")]

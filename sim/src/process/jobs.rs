@@ -6,7 +6,7 @@ use super::Process;
 use crate::checkers::Violation;
 use crate::faults::Fault;
 use crate::shared::Shared;
-use crate::store::failing_after;
+use crate::store::{failing_after, noting_reads};
 
 /// The most calls of the store that succeed in a job before one fails.
 const CALLS_BEFORE_FAILURE_MAX: u64 = 3;
@@ -24,7 +24,7 @@ impl Process {
         let worker = &mut self.shards[number].worker;
         let (done, failure) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
             true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || worker.run(job)),
-            false => (worker.run(job), None),
+            false => (self.run_at_once_if_possible(number, job, shared), None),
         };
         if failure.is_some() {
             self.disk_failed = true;
@@ -36,6 +36,17 @@ impl Process {
         }
         self.check_state(number, &done, shared);
         done
+    }
+
+    /// Runs a job as a shard would try to. The delay of the job is the same in both cases.
+    fn run_at_once_if_possible(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
+        let worker = &mut self.shards[number].worker;
+        let (done, has_read) = noting_reads(|| worker.run_at_once(job));
+        if has_read {
+            let seen = format!("node {} shard {number}: {done:?}", self.node);
+            shared.record_violation(Violation::new("no shard waits for its store's disk", seen));
+        }
+        done.unwrap_or_else(|job| worker.run(job))
     }
 
     fn check_state(&self, number: usize, done: &StorageDone, shared: &mut Shared) {

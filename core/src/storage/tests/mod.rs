@@ -1,5 +1,6 @@
 //! Tests of the storage worker, which only use its jobs.
 
+mod at_once;
 mod crashes;
 mod divergent_data;
 mod lost_states;
