@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::error::Error;
 use crate::machine::Machine;
 use crate::machine::entry::EntryCommands;
-use crate::operation::ReadOp;
-use crate::storage::{Committed, StorageDone, StorageJob, StorageWorker, TicketedRead, TicketedReply};
+use crate::operation::{ReadOp, Reply};
+use crate::storage::{Committed, StorageDone, StorageJob, StorageWorker};
 use crate::store::{Read, Store, StoreError};
 
 /// The approximate time of applying one command, in microseconds. Reading a key takes one.
@@ -55,8 +56,10 @@ impl<S: Store> StorageWorker<S> {
             }
             // Closing a view can free much memory.
             StorageJob::Read { group, reads, now_ms, clock_ms } if !self.scans.has_idle(*now_ms) => {
-                let peeked = self.group(*group).and_then(|machine| peek(machine, &self.store, reads, *clock_ms));
-                let Some(results) = peeked else { return Err(job) };
+                let answer = |(ticket, read): &(_, ReadOp)| {
+                    Some((*ticket, InMemory(&self.store).answer(self.group(*group)?, read, *clock_ms)?))
+                };
+                let Some(results) = reads.iter().map(answer).collect() else { return Err(job) };
                 Ok(StorageDone::Read { results, views: self.scans.counts() })
             }
             _ => Err(job),
@@ -64,24 +67,26 @@ impl<S: Store> StorageWorker<S> {
     }
 }
 
-/// Answers all reads from the memory of the store, or none.
-fn peek(machine: &Machine, store: &impl Store, reads: &[TicketedRead], clock_ms: u64) -> Option<Vec<TicketedReply>> {
-    let answer = |read: &ReadOp| match read {
-        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
-            machine.get(&InMemory(store), bucket, key, clock_ms).ok()
-        }
-        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-            machine.get_many(&InMemory(store), bucket, keys, clock_ms).ok()
-        }
-        _ => None,
-    };
-    reads.iter().map(|(ticket, read)| Some((*ticket, answer(read)?.map(|reply| read.bound(reply))))).collect()
-}
-
 /// Reads what a store has in memory. Everything else is an error, which nobody sees.
 struct InMemory<'a, S>(&'a S);
 
 const NOT_IN_MEMORY: StoreError = StoreError::Failed(String::new());
+
+impl<S: Store> InMemory<'_, S> {
+    /// Answers a read if all its keys are in memory.
+    fn answer(&self, machine: &Machine, read: &ReadOp, clock_ms: u64) -> Option<Result<Reply, Error>> {
+        let answer = match read {
+            ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
+                machine.get(self, bucket, key, clock_ms)
+            }
+            ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
+                machine.get_many(self, bucket, keys, clock_ms)
+            }
+            _ => return None,
+        };
+        Some(answer.ok()?.map(|reply| read.bound(reply)))
+    }
+}
 
 impl<S: Store> Read for InMemory<'_, S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

@@ -102,9 +102,6 @@ pub struct AppliedClock {
 /// A read and the ticket under which its reply is returned.
 pub type TicketedRead = (Ticket, ReadOp);
 
-/// The reply to a read, with its ticket.
-pub type TicketedReply = (Ticket, Result<Reply, Error>);
-
 /// A job for the storage thread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StorageJob {
@@ -230,7 +227,7 @@ pub enum StorageDone {
     /// The result of `Read`.
     Read {
         /// The replies, in the order of the reads.
-        results: Vec<TicketedReply>,
+        results: Vec<(Ticket, Result<Reply, Error>)>,
         /// The number of open views, and how many scans were refused a view since the start.
         views: (u64, u64),
     },

@@ -75,7 +75,8 @@ fn prepared() -> (StorageWorker<DiskStore>, u64) {
         Command { write, ..create(bucket) }
     };
     let session = Command { write: Write::OpenSession, ..create("plain") };
-    let commands = [session, create("plain"), bucket("expiring", Some(9_000), None), bucket("bounded", None, Some(99))];
+    let expiring = bucket("expiring", Some(9_000), None);
+    let commands = [session, create("plain"), expiring, bucket("bounded", None, Some(99))];
     let entries = vec![Committed { wants_replies: true, ..stamped(1, 100, &commands) }];
     let StorageDone::Applied { replies, .. } = worker.run(StorageJob::Apply { group: GROUP, entries }) else {
         panic!("the entry is applied")
