@@ -72,6 +72,7 @@ class PartitionTests:
             cut_at = time.monotonic()
             self.until_all_continue(going, cut_at)
             for name in alone if going else []:
+                self.until_refusing(name, cut_at)
                 self.ask_elsewhere(what, name)
             time.sleep(max(1, cut_at + CUT_S - time.monotonic()))
 
@@ -100,6 +101,15 @@ class PartitionTests:
         self.cluster.must_run()
         # Lets the nodes reconnect before the next test.
         time.sleep(1)
+
+    def until_refusing(self, name, cut_at):
+        """Waits until a node has noticed the cut. Before that, it still forwards writes, and their
+        outcome is unknown.
+        """
+        while (now := time.monotonic()) < cut_at + TOLERANCE * ANSWERS_S:
+            if all("no_leader" in counter.errors(cut_at, now) for counter in self.of([name])):
+                return
+            time.sleep(0.05)
 
     def ask_elsewhere(self, what, name):
         """Checks that a client that only knows a node without a majority finds the other nodes
