@@ -2,12 +2,12 @@
 //! This is the first step of a start, so that a wrong directory is reported as such, and not as a
 //! full disk.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use crate::config::Config;
-use crate::disk_space;
+use crate::{disk_space, private_files};
 
 /// The file that is written and deleted to test a directory.
 const PROBE_FILE: &str = "probe.new";
@@ -82,9 +82,20 @@ pub fn prepare(config: &Config) -> Result<(), DirectoryError> {
     }
 }
 
+/// Warns about each directory of a node that other users can read.
+pub(crate) fn warn_if_exposed(config: &Config) {
+    let directories = [Some(&config.data_dir), config.log_dir.as_ref()];
+    for directory in directories.into_iter().flatten().filter(|_| !config.in_memory) {
+        if let Some(mode) = private_files::mode_if_exposed(directory) {
+            let (directory, mode) = (directory.display(), format_args!("{mode:o}"));
+            tracing::warn!(%directory, %mode, "other users can read this directory: run `chmod -R o= {directory}`");
+        }
+    }
+}
+
 fn prepare_one(option: &'static str, path: &Path, reserve_bytes: u64) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Unusable { option, path: path.to_owned(), source };
-    fs::create_dir_all(path).and_then(|()| write_probe(path)).map_err(failed)?;
+    private_files::create_dir_all(path).and_then(|()| write_probe(path)).map_err(failed)?;
     match disk_space::total_bytes(path) {
         Some(total_bytes) if total_bytes < disk_space::enough_to_start(reserve_bytes) => {
             Err(DirectoryError::TooSmall { option, path: path.to_owned(), total_bytes, reserve_bytes })
@@ -99,7 +110,7 @@ fn is_empty(directory: &Path) -> bool {
 
 fn write_probe(directory: &Path) -> io::Result<()> {
     let path = directory.join(PROBE_FILE);
-    let written = File::create(&path).and_then(|mut file| file.write_all(b"drey\n"));
+    let written = private_files::create_anew(&path).and_then(|mut file| file.write_all(b"drey\n"));
     let removed = fs::remove_file(&path);
     written.and(removed)
 }

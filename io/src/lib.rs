@@ -80,6 +80,7 @@ mod own_address;
 mod peer_addresses;
 mod peer_link;
 mod positions;
+pub mod private_files;
 mod program;
 mod quorum;
 pub mod quorum_loss;

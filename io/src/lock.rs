@@ -5,10 +5,12 @@
 //! messages.
 
 use std::{
-    fs::{File, OpenOptions, TryLockError},
+    fs::{File, TryLockError},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
 };
+
+use crate::private_files;
 
 /// The lock's file in the data directory.
 pub const LOCK_FILE: &str = "LOCK";
@@ -49,7 +51,7 @@ impl DirectoryLock {
         let failed = |source| LockError::Io { directory: directory.to_owned(), source };
         let path = directory.join(LOCK_FILE);
         let mut file =
-            OpenOptions::new().create(true).truncate(false).read(true).write(true).open(path).map_err(failed)?;
+            private_files::options().create(true).truncate(false).read(true).write(true).open(path).map_err(failed)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

@@ -28,6 +28,7 @@ use std::{
 
 use crate::{
     mailbox::{Reply, reply},
+    private_files,
     runtime::{self, AlignedBuffer, AlignedFile, BLOCK},
 };
 
@@ -95,7 +96,7 @@ impl LogDirectory {
             let error = io::Error::new(io::ErrorKind::InvalidInput, "a segment is whole blocks");
             return Err(failed("open", path)(error));
         }
-        fs::create_dir_all(path).map_err(failed("create", path))?;
+        private_files::create_dir_all(path).map_err(failed("create", path))?;
         if let Some(parent) = path.parent() {
             // `path` may be relative, with one component.
             let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
@@ -289,7 +290,7 @@ fn sync_directory(path: &Path) -> Result<(), LogFileError> {
 
 /// Creates a file of `length` zeros, and syncs it.
 fn allocate(path: &Path, length: u64) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
+    let mut file = private_files::options().write(true).create(true).truncate(true).open(path)?;
     match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, length) {
         Ok(()) => {}
         // The zeros alone allocate the file.

@@ -7,8 +7,6 @@
 //! all former members.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Write;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -23,6 +21,7 @@ use crate::error::StartError;
 use crate::identity::{Identity, REPAIR_FILE, json_file};
 use crate::inspect::NodeFiles;
 use crate::lock::DirectoryLock;
+use crate::private_files;
 use crate::recovery;
 use crate::settings::Directories;
 use crate::store::{AnyStore, without_panic};
@@ -155,17 +154,15 @@ fn replace_log(
     let groups: BTreeMap<GroupId, GroupLog> = groups.into_iter().map(|(group, found)| (group, found.log)).collect();
     let (segment, bytes) = rewrite(identity.cluster(), NodeId(identity.node), epoch, &groups);
     let (unfinished, path) = (log_dir.join(UNFINISHED), log_dir.join(segment.to_string()));
-    let written = File::create(&unfinished).and_then(|mut file| {
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, &path)
-    });
+    let written = private_files::replace(&path, &unfinished, &bytes);
     written.map_err(|source| StartError::Io { operation: format!("write {}", path.display()), source })?;
     Ok(json_file::sync_parent(&path)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use drey_core::Version;
 
     use super::*;

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -14,7 +13,7 @@ use time::OffsetDateTime;
 use super::restore::{RestoreOptions, Restored, restore};
 use super::{Backup, spawn, stopped};
 use crate::handle::NodeHandle;
-use crate::{disk_space, identity::json_file};
+use crate::{disk_space, identity::json_file, private_files};
 
 /// The directory of the snapshots in the data directory.
 const DIRECTORY: &str = "snapshots";
@@ -22,8 +21,6 @@ const DIRECTORY: &str = "snapshots";
 const SUFFIX: &str = ".drey";
 /// The end of the name while the snapshot is incomplete.
 const UNFINISHED: &str = ".new";
-/// The permissions of a snapshot, before the process's umask.
-const MODE: u32 = 0o666;
 
 /// The longest name, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -141,7 +138,7 @@ impl NodeHandle {
         let Some(directories) = &self.shared.directories else { return Ok(None) };
         let directory = directories.data.join(DIRECTORY);
         if !directory.is_dir() {
-            fs::create_dir_all(&directory).map_err(cannot_write)?;
+            private_files::create_dir_all(&directory).map_err(cannot_write)?;
             json_file::sync_parent(&directory).map_err(|error| Error::NotReady(error.to_string()))?;
         }
         self.shared.archives.cleaned_up.call_once(|| remove_unfinished(&directory));
@@ -159,9 +156,7 @@ fn remove_unfinished(directory: &Path) {
 /// Writes an archive to a temporary file. Several snapshots can be written at the same time.
 fn write(node: &NodeHandle, mut backup: Backup, directory: &Path) -> Result<NamedTempFile, Error> {
     let mut space = SpaceGuard::new(node);
-    let mut draft = tempfile::Builder::new();
-    let draft = draft.suffix(UNFINISHED).permissions(fs::Permissions::from_mode(MODE));
-    let mut file = draft.tempfile_in(directory).map_err(cannot_write)?;
+    let mut file = tempfile::Builder::new().suffix(UNFINISHED).tempfile_in(directory).map_err(cannot_write)?;
     while let Some(part) = block_on(backup.next())? {
         space.take(part.len())?;
         file.write_all(&part).map_err(cannot_write)?;

@@ -1,6 +1,5 @@
 //! Examines a data directory before a node starts in it.
 
-use std::fs;
 use std::path::Path;
 
 #[cfg(feature = "join")]
@@ -10,6 +9,7 @@ use super::{
     members::{MEMBERS_FILE, PEERS_FILE, load_members},
 };
 use super::{IDENTITY_FILE, Identity, IdentityError, JOINING_FILE, json_file, random_u64};
+use crate::private_files;
 #[cfg(feature = "join")]
 use crate::store::Engine;
 use crate::store::is_absent_or_empty;
@@ -36,7 +36,7 @@ pub fn inspect_data_dir(data_dir: &Path) -> Result<DataDir, IdentityError> {
         }
         None => {
             check_no_store(data_dir)?;
-            fs::create_dir_all(data_dir).map_err(|source| IdentityError::Io {
+            private_files::create_dir_all(data_dir).map_err(|source| IdentityError::Io {
                 operation: "create",
                 path: data_dir.to_owned(),
                 source,

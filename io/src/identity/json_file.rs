@@ -2,7 +2,7 @@
 //! checksum. It is always replaced as a whole, and synced.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use serde::Serialize;
@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::IdentityError;
+use crate::private_files;
 
 /// The start of the last line, before the checksum.
 const CHECKSUM: &str = "#xxh3 ";
@@ -37,11 +38,9 @@ pub(crate) fn save(path: &Path, content: &impl Serialize) -> Result<(), Identity
     text.push(b'\n');
     let line = format!("{CHECKSUM}{:016x}\n", xxh3_64(&text));
     text.extend_from_slice(line.as_bytes());
-    let unfinished = path.with_extension("new");
-    let mut file = File::create(&unfinished).map_err(failed("create"))?;
-    file.write_all(&text).and_then(|()| file.sync_all()).map_err(failed("write"))?;
-    fs::rename(&unfinished, path).map_err(failed("replace"))?;
-    sync_parent(path)
+    let path = private_files::follow_links(path).map_err(failed("create"))?;
+    private_files::replace(&path, &path.with_extension("new"), &text).map_err(failed("write"))?;
+    sync_parent(&path)
 }
 
 /// Deletes a file if it exists. It remains deleted after a crash.

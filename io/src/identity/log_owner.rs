@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{IDENTITY_FILE, Identity, IdentityError, json_file};
+use crate::private_files;
 
 /// The file of the mark, in the log's directory.
 pub(super) const LOG_OWNER_FILE: &str = "owner.json";
@@ -39,7 +40,7 @@ impl Identity {
 
     /// Marks the directory of a new log as that of this node, and creates it if necessary.
     pub(crate) fn mark_log(&self, log_dir: &Path, data_dir: &Path) -> Result<(), IdentityError> {
-        fs::create_dir_all(log_dir).map_err(|source| IdentityError::Io {
+        private_files::create_dir_all(log_dir).map_err(|source| IdentityError::Io {
             operation: "create the log's directory",
             path: log_dir.to_owned(),
             source,

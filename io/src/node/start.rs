@@ -57,6 +57,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
         return Err(StartError::Invalid(format!("--shards must be from 1 to 256, not {shards}")));
     }
     directories::prepare(&config)?;
+    directories::warn_if_exposed(&config);
     #[cfg(feature = "join")]
     initial_members::correct(&config)?;
     let open_files_max = open_files::raise_limit();

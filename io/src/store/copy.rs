@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::private_files;
+
 /// The suffix of the copy's name.
 const COPY: &str = ".copy";
 /// The directory of fjall's tables. They never change, so the copy has hard links to them.
@@ -43,7 +45,7 @@ impl Drop for StoreCopy {
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
+    private_files::create_dir_for_engine(to)?;
     let is_written_once = from.ends_with(WRITTEN_ONCE);
     for entry in fs::read_dir(from)? {
         let entry = entry?;

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::private_files;
+
 /// The suffix of the directory's name while the store is being created.
 const UNFINISHED: &str = ".unfinished";
 
@@ -20,7 +22,7 @@ pub(super) fn make_if_absent<E: From<io::Error>>(
     if !is_absent_or_empty(&unfinished)? {
         fs::remove_dir_all(&unfinished)?;
     }
-    fs::create_dir_all(&unfinished)?;
+    private_files::create_dir_for_engine(&unfinished)?;
     make(&unfinished)?;
     sync(&unfinished)?;
     fs::rename(&unfinished, directory)?;
