@@ -25,10 +25,16 @@ pub(crate) const PAGE: &str = "index.html";
 #[derive(Debug)]
 pub(crate) struct File {
     pub(crate) content_type: HeaderValue,
-    pub(crate) plain: Bytes,
+    pub(crate) plain: Representation,
     /// Compressed with gzip. None if the compression failed; then browsers get the plain file.
-    pub(crate) compressed: Option<Bytes>,
-    /// A hash of the content.
+    pub(crate) compressed: Option<Representation>,
+}
+
+/// The bytes of a file, plain or compressed.
+#[derive(Debug)]
+pub(crate) struct Representation {
+    pub(crate) bytes: Bytes,
+    /// A hash of the bytes.
     pub(crate) entity_tag: HeaderValue,
 }
 
@@ -54,13 +60,20 @@ impl File {
             Some((_, "html")) => "text/html; charset=utf-8",
             _ => "image/svg+xml",
         };
-        let plain = Bytes::from(text);
-        let tag = Bytes::from(format!("\"{:016x}\"", xxh3_64(&plain)));
         File {
             content_type: HeaderValue::from_static(content_type),
-            compressed: compress(&plain).ok().map(Bytes::from),
-            entity_tag: HeaderValue::from_maybe_shared(tag).unwrap_or_else(|_| HeaderValue::from_static("\"\"")),
-            plain,
+            compressed: compress(text.as_bytes()).ok().map(Representation::new),
+            plain: Representation::new(text.into_bytes()),
+        }
+    }
+}
+
+impl Representation {
+    fn new(bytes: Vec<u8>) -> Representation {
+        let tag = Bytes::from(format!("\"{:016x}\"", xxh3_64(&bytes)));
+        Representation {
+            bytes: bytes.into(),
+            entity_tag: HeaderValue::from_maybe_shared(tag).expect("digits in quotes"),
         }
     }
 }

@@ -161,16 +161,12 @@ impl<T: Serialize + JsonSchema> Answer for Created<T> {
 
 /// The value of a key, as it was written.
 #[derive(Debug)]
-pub(super) struct Stored {
-    pub(super) entry: Entry,
-    /// Whether the client already has this version.
-    pub(super) is_known: bool,
-}
+pub(super) struct Stored(pub(super) Entry);
 
 impl Answer for Stored {
     fn into_response(self) -> Response<Bytes> {
-        let Stored { entry, is_known } = self;
-        let mut response = Response::new(if is_known { Bytes::new() } else { entry.value });
+        let Stored(entry) = self;
+        let mut response = Response::new(entry.value);
         let headers = response.headers_mut();
         headers.insert(header::ETAG, entity_tag(entry.version));
         // A cache must check whether the version is still current.
@@ -178,13 +174,9 @@ impl Answer for Stored {
         if let Some(ttl_ms) = entry.ttl_ms {
             headers.insert(TTL_MS, ttl_ms.into());
         }
-        if is_known {
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-        } else {
-            headers.insert(header::CONTENT_TYPE, BYTES);
-            // Browsers must not treat a stored value as a page of this node.
-            headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        }
+        headers.insert(header::CONTENT_TYPE, BYTES);
+        // Browsers must not treat a stored value as a page of this node.
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         response
     }
 
@@ -194,8 +186,7 @@ impl Answer for Stored {
             "headers": described_headers(),
             "content": { "application/octet-stream": {} }
         });
-        let known = json!({ "description": "The key still has the version in `If-None-Match`." });
-        Map::from_iter([("200".to_owned(), value), ("304".to_owned(), known)])
+        Map::from_iter([("200".to_owned(), value)])
     }
 }
 

@@ -10,7 +10,7 @@ use drey_core::Error;
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_io::runtime;
 use futures_lite::future;
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, HeaderName, StatusCode, header};
 use hyper::body::{Body, Incoming};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -112,15 +112,27 @@ impl<T: DeserializeOwned + JsonSchema> RequestBody for Option<JsonBody<T>> {
     }
 }
 
-/// Refuses compressed bodies.
-pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), Refusal> {
-    match headers.get(header::CONTENT_ENCODING) {
-        Some(encoding) if encoding != "identity" => Err(Refusal::invalid_with(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "compressed requests are not supported: send the body without Content-Encoding",
-        )),
-        _ => Ok(()),
+/// Refuses a write of a part, which would replace the whole (RFC 9110, section 14.5).
+pub(super) fn check_whole(headers: &HeaderMap) -> Result<(), Refusal> {
+    if headers.contains_key(header::CONTENT_RANGE) {
+        return Err(Refusal::invalid("a part cannot be written: send the whole value, without Content-Range"));
     }
+    Ok(())
+}
+
+/// Refuses compressed bodies. hyper removes the transfer coding `chunked`, and leaves any other.
+pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), Refusal> {
+    let has_other = |name: HeaderName, known: &[u8]| {
+        let codings = headers.get_all(name).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+        codings.map(<[u8]>::trim_ascii).any(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(known))
+    };
+    if has_other(header::CONTENT_ENCODING, b"identity") {
+        return Err(Refusal::compressed());
+    }
+    if has_other(header::TRANSFER_ENCODING, b"chunked") {
+        return Err(Refusal::unimplemented("the only supported Transfer-Encoding is chunked"));
+    }
+    Ok(())
 }
 
 /// Receives a whole body within `left_ms`, and subtracts the time that this took. A small body that

@@ -2,14 +2,15 @@
 
 use std::borrow::Cow;
 
-use drey_core::Version;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
+use drey_core::{Error, Version};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::answer::{Created, Json, WithData};
 use super::body::JsonBody;
+use super::conditions::{Any, Tags};
 use super::refusal::Refusal;
 use super::request::Input;
 use super::routes::calls;
@@ -150,15 +151,31 @@ pub(super) struct CreateQuery {
     if_not_exists: bool,
 }
 
+/// The condition of a creation, and its id.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct CreateHeaders {
+    /// `*` fails with 412 if the bucket exists.
+    if_none_match: Option<Any>,
+    /// Identifies this write, so that it can be repeated safely: it is applied once, and every
+    /// attempt gets the same reply.
+    #[expect(dead_code, reason = "as above")]
+    idempotency_key: Option<String>,
+}
+
 pub(super) async fn create<B: Backend>(
     call: &Call<B>,
-    input: Input<BucketPath, CreateQuery, IdempotencyHeader, Option<JsonBody<NewBucket>>>,
+    input: Input<BucketPath, CreateQuery, CreateHeaders, Option<JsonBody<NewBucket>>>,
 ) -> Result<Created<Bucket>, Refusal> {
-    let Input { path: BucketPath { bucket }, query, body, id, .. } = input;
+    let Input { path: BucketPath { bucket }, query, headers, body, id } = input;
     let NewBucket { default_ttl_ms, max_bytes } = body.map_or_else(NewBucket::default, |JsonBody(body)| body);
     let default_ttl_ms = default_ttl_ms.map(|TtlMs(ttl_ms)| ttl_ms);
-    let options = BucketOptions { default_ttl_ms, max_bytes, if_not_exists: query.if_not_exists };
+    let must_be_new = headers.if_none_match.is_some();
+    let options = BucketOptions { default_ttl_ms, max_bytes, if_not_exists: query.if_not_exists || must_be_new };
     let (info, is_new) = buckets::create(call, bucket.0.as_bytes().clone(), id, options).await?;
+    if must_be_new && !is_new {
+        return Err(Error::ConditionFailed.into());
+    }
     Ok(Created { is_new, body: info.into() })
 }
 
@@ -173,6 +190,18 @@ pub(super) struct DropQuery {
     created_version: Option<u64>,
 }
 
+/// The condition of a drop in its headers, and its id.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct DropHeaders {
+    /// `*` fails with 412 unless the bucket exists. A bucket has no `ETag`, so any tag fails.
+    if_match: Option<Tags>,
+    /// Identifies this write, so that it can be repeated safely: it is applied once, and every
+    /// attempt gets the same reply.
+    #[expect(dead_code, reason = "as above")]
+    idempotency_key: Option<String>,
+}
+
 /// The result of a drop.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Dropped {
@@ -182,10 +211,16 @@ pub(super) struct Dropped {
 
 pub(super) async fn drop<B: Backend>(
     call: &Call<B>,
-    input: Input<BucketPath, DropQuery, IdempotencyHeader>,
+    input: Input<BucketPath, DropQuery, DropHeaders>,
 ) -> Result<Json<Dropped>, Refusal> {
-    let Input { path: BucketPath { bucket }, query, id, .. } = input;
+    let Input { path: BucketPath { bucket }, query, headers, id, .. } = input;
+    if matches!(headers.if_match, Some(Tags::Listed(_))) {
+        return Err(Refusal::tag_differs(None));
+    }
     let created_version = query.created_version.map(Version);
     let existed = buckets::drop(call, bucket.0.as_bytes().clone(), id, created_version).await?;
+    if headers.if_match.is_some() && !existed {
+        return Err(Error::ConditionFailed.into());
+    }
     Ok(Json(Dropped { existed }))
 }

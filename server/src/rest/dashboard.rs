@@ -8,7 +8,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -77,9 +77,6 @@ pub(super) struct FileHeaders {
     #[serde(default)]
     #[schemars(skip)]
     pub(super) accept_encoding: Vec<String>,
-    #[serde(default)]
-    #[schemars(skip)]
-    pub(super) if_none_match: Vec<String>,
 }
 
 /// A file of the dashboard, in the form that the browser accepts.
@@ -87,20 +84,21 @@ pub(super) struct FileHeaders {
 pub(super) struct Page {
     file: &'static File,
     takes_gzip: bool,
-    /// Whether the browser already has this version.
-    is_known: bool,
 }
 
 impl Page {
     pub(super) fn new(path: &str, headers: &FileHeaders) -> Result<Page, Refusal> {
         let file = dashboard::file(path).ok_or_else(|| Refusal::no_such_path("the dashboard has no such file"))?;
-        let has = |values: &[String], wanted: &str| values.iter().any(|value| value.contains(wanted));
-        Ok(Page {
-            file,
-            takes_gzip: has(&headers.accept_encoding, "gzip"),
-            is_known: file.entity_tag.to_str().is_ok_and(|tag| has(&headers.if_none_match, tag)),
-        })
+        Ok(Page { file, takes_gzip: headers.accept_encoding.iter().any(|codings| takes_gzip(codings)) })
     }
+}
+
+/// Returns whether a value of `Accept-Encoding` names gzip, with a weight above zero.
+fn takes_gzip(codings: &str) -> bool {
+    codings.split(',').any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
+        name.trim().eq_ignore_ascii_case("gzip") && weight.contains(|digit| matches!(digit, '1'..='9'))
+    })
 }
 
 pub(super) async fn file<B: Backend>(call: &Call<B>, input: Input<FilePath, (), FileHeaders>) -> Result<Page, Refusal> {
@@ -110,19 +108,15 @@ pub(super) async fn file<B: Backend>(call: &Call<B>, input: Input<FilePath, (), 
 
 impl Answer for Page {
     fn into_response(self) -> Response<Bytes> {
-        let Page { file, takes_gzip, is_known } = self;
+        let Page { file, takes_gzip } = self;
         let compressed = file.compressed.as_ref().filter(|_| takes_gzip);
-        let body = if is_known { Bytes::new() } else { compressed.unwrap_or(&file.plain).clone() };
-        let mut response = Response::new(body);
+        let form = compressed.unwrap_or(&file.plain);
+        let mut response = Response::new(form.bytes.clone());
         let headers = response.headers_mut();
-        headers.insert(header::ETAG, file.entity_tag.clone());
+        headers.insert(header::ETAG, form.entity_tag.clone());
         // A browser must check whether its copy is still current, because nodes are upgraded.
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         headers.insert(header::VARY, HeaderValue::from_static("accept, accept-encoding"));
-        if is_known {
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-            return response;
-        }
         headers.insert(header::CONTENT_TYPE, file.content_type.clone());
         headers.insert(header::CONTENT_SECURITY_POLICY, dashboard::policy().clone());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

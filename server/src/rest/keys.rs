@@ -7,15 +7,16 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Condition, Reply, Write, WriteId};
 use drey_core::{Error, Version};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::{Deserialize, Serialize};
 
 use super::answer::{Json, Stored, Versioned};
 use super::buckets::PathBucket;
+use super::conditions::Tags;
 use super::refusal::Refusal;
 use super::request::Input;
 use super::routes::calls;
 use super::values::{PathKey, ReadMode, Ttl, TtlMs};
-use crate::service::{self, Backend, Call, kv};
+use crate::service::{self, Backend, Call, TIMEOUT_DEFAULT_MS, kv};
 
 calls! {
     /// Reads the value of a key.
@@ -36,97 +37,100 @@ pub(super) struct KeyPath {
     key: PathKey,
 }
 
-/// The version of a key in a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum VersionTag {
-    /// Any, as long as the key exists.
-    Any,
-    Version(Version),
-}
-
-impl VersionTag {
-    fn includes(self, version: Version) -> bool {
-        self == VersionTag::Any || self == VersionTag::Version(version)
-    }
-}
-
-impl JsonSchema for VersionTag {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> Cow<'static, str> {
-        "VersionTag".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "pattern": r#"^(\*|(W/)?"[0-9]{1,18}"|[0-9]{1,18})$"# })
-    }
-}
-
-impl<'de> Deserialize<'de> for VersionTag {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<VersionTag, D::Error> {
-        let text = Cow::<str>::deserialize(deserializer)?;
-        if text == "*" {
-            return Ok(VersionTag::Any);
-        }
-        // Proxies that compress replies make their tags weak. A version still identifies one value.
-        let tag = text.strip_prefix("W/").unwrap_or(&text);
-        let number = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).unwrap_or(tag);
-        let version = number.parse().map_err(|_| {
-            de::Error::custom(format!("{text:?} is no version: write one as in the ETag of a reply, or *"))
-        })?;
-        Ok(VersionTag::Version(Version(version)))
-    }
-}
-
-/// The conditions of a read.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct ReadHeaders {
-    /// Fails with 412 unless the key has this version.
-    if_match: Option<VersionTag>,
-    /// Answers 304, without the value, if the key still has this version.
-    if_none_match: Option<VersionTag>,
-}
-
 /// The conditions of a write, and its id.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct WriteHeaders {
-    /// Writes only if the key has this version, or with `*` only if it exists. Otherwise fails with
-    /// 412.
-    if_match: Option<VersionTag>,
-    /// `*` writes only if the key does not exist. Otherwise fails with 412.
-    if_none_match: Option<Absent>,
+    /// Writes only if the key has one of these versions, or with `*` only if it exists. Otherwise
+    /// fails with 412.
+    if_match: Option<Tags>,
+    /// Writes only if the key has none of these versions, or with `*` only if it does not exist.
+    /// Otherwise fails with 412.
+    if_none_match: Option<Tags>,
     /// Identifies this write, so that it can be repeated safely: it is applied once, and every
     /// attempt gets the same reply.
     #[expect(dead_code, reason = "it is read together with all of the request, as `Input::id`")]
     idempotency_key: Option<String>,
 }
 
-/// The condition that a key does not exist.
-#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
-#[schemars(inline)]
-enum Absent {
-    #[serde(rename = "*")]
-    Any,
+/// How often a write is tried if its key changes between the check of a list and the write.
+const ATTEMPTS_MAX: usize = 16;
+
+/// A condition that no key meets.
+const NEVER: Condition = Condition::VersionIs(Version(u64::MAX));
+
+/// The key of a write, and its id.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) bucket: BucketName,
+    pub(super) key: Key,
+    pub(super) id: Option<WriteId>,
 }
 
-impl WriteHeaders {
-    /// Returns the condition of the write.
-    pub(super) fn condition(&self) -> Result<Option<Condition>, Error> {
-        condition(self.if_match, self.if_none_match)
+/// The conditions of a write on its key.
+#[derive(Debug)]
+struct KeyConditions {
+    if_match: Option<Tags>,
+    if_none_match: Option<Tags>,
+}
+
+impl From<WriteHeaders> for KeyConditions {
+    fn from(headers: WriteHeaders) -> KeyConditions {
+        KeyConditions { if_match: headers.if_match, if_none_match: headers.if_none_match }
     }
 }
 
-fn condition(if_match: Option<VersionTag>, if_none_match: Option<Absent>) -> Result<Option<Condition>, Error> {
-    match (if_match, if_none_match) {
-        (Some(_), Some(_)) => Err(Error::invalid("use either If-Match or If-None-Match")),
-        (Some(VersionTag::Any), None) => Ok(Some(Condition::Exists(true))),
-        (Some(VersionTag::Version(version)), None) => Ok(Some(Condition::VersionIs(version))),
-        (None, Some(Absent::Any)) => Ok(Some(Condition::Exists(false))),
-        (None, None) => Ok(None),
+impl KeyConditions {
+    /// Makes the write that `write` returns, only if the key meets the conditions.
+    async fn write<B: Backend>(
+        &self,
+        call: &Call<B>,
+        Target { bucket, key, id }: Target,
+        write: impl Fn(Key, Option<Condition>) -> Write,
+    ) -> Result<Reply, Error> {
+        let condition = match (&self.if_match, &self.if_none_match) {
+            (None, None) => None,
+            (Some(Tags::Any), None) => Some(Condition::Exists(true)),
+            (None, Some(Tags::Any)) => Some(Condition::Exists(false)),
+            (Some(tags), None) if tags.only_version().is_some() => tags.only_version().map(Condition::VersionIs),
+            // Boxed, because it is rare, and would make the future of every write larger.
+            _ => return Box::pin(self.read_and_write(call, Target { bucket, key, id }, write)).await,
+        };
+        kv::write(call, Command { bucket, id, write: write(key, condition) }).await
+    }
+
+    /// Handles the conditions that the log cannot express: checks the current version here, and
+    /// writes only if the key still has it.
+    async fn read_and_write<B: Backend>(
+        &self,
+        call: &Call<B>,
+        Target { bucket, key, id }: Target,
+        write: impl Fn(Key, Option<Condition>) -> Write,
+    ) -> Result<Reply, Error> {
+        for _ in 0..ATTEMPTS_MAX {
+            let part = call.new_part(TIMEOUT_DEFAULT_MS);
+            let entry = kv::get(&part, ReadMode::Linearizable.into(), bucket.clone(), key.clone()).await?;
+            let version = entry.map(|entry| entry.version).unwrap_or_default();
+            drop(part);
+            let hold = self.if_match.as_ref().is_none_or(|tags| tags.include_version(version))
+                && !self.if_none_match.as_ref().is_some_and(|tags| tags.include_version(version));
+            // The write is also made if it must fail: it may repeat an earlier one, whose reply it
+            // gets then.
+            let condition = if hold { Condition::VersionIs(version) } else { NEVER };
+            let write = write(key.clone(), Some(condition));
+            let reply = kv::write(call, Command { bucket: bucket.clone(), id, write }).await?;
+            let has_failed = matches!(
+                reply,
+                Reply::Put { applied: false, .. }
+                    | Reply::Delete { applied: false, .. }
+                    | Reply::Expire { applied: false, .. }
+            );
+            // With an id, each further attempt would get the reply of the first.
+            if !has_failed || !hold || id.is_some() {
+                return Ok(reply);
+            }
+        }
+        Err(Error::Overloaded("the key changes too often to compare it with a list of versions".to_owned()))
     }
 }
 
@@ -154,19 +158,9 @@ pub(super) struct Deleted {
     version: u64,
 }
 
-pub(super) async fn get<B: Backend>(
-    call: &Call<B>,
-    input: Input<KeyPath, ReadQuery, ReadHeaders>,
-) -> Result<Stored, Refusal> {
-    let Input { path: KeyPath { bucket, key: PathKey(key) }, query, headers, .. } = input;
-    let Some(entry) = kv::get(call, query.read.into(), bucket.0, key).await? else {
-        return Err(Refusal::key_not_found());
-    };
-    if headers.if_match.is_some_and(|tag| !tag.includes(entry.version)) {
-        return Err(Refusal::condition_failed(Some(entry.version)));
-    }
-    let is_known = headers.if_none_match.is_some_and(|tag| tag.includes(entry.version));
-    Ok(Stored { entry, is_known })
+pub(super) async fn get<B: Backend>(call: &Call<B>, input: Input<KeyPath, ReadQuery>) -> Result<Stored, Refusal> {
+    let Input { path: KeyPath { bucket, key: PathKey(key) }, query, .. } = input;
+    kv::get(call, query.read.into(), bucket.0, key).await?.map(Stored).ok_or_else(Refusal::key_not_found)
 }
 
 /// The options of a write.
@@ -180,11 +174,12 @@ pub(super) struct PutQuery {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct PutHeaders {
-    /// Writes only if the key has this version, or with `*` only if it exists. Otherwise fails with
-    /// 412.
-    if_match: Option<VersionTag>,
-    /// `*` writes only if the key does not exist. Otherwise fails with 412.
-    if_none_match: Option<Absent>,
+    /// Writes only if the key has one of these versions, or with `*` only if it exists. Otherwise
+    /// fails with 412.
+    if_match: Option<Tags>,
+    /// Writes only if the key has none of these versions, or with `*` only if it does not exist.
+    /// Otherwise fails with 412.
+    if_none_match: Option<Tags>,
     /// Identifies this write, so that it can be repeated safely: it is applied once, and every
     /// attempt gets the same reply.
     #[expect(dead_code, reason = "as above")]
@@ -198,20 +193,26 @@ pub(super) async fn put<B: Backend>(
     input: Input<KeyPath, PutQuery, PutHeaders, Bytes>,
 ) -> Result<Versioned<Written>, Refusal> {
     let Input { path: KeyPath { bucket, key: PathKey(key) }, query, headers, body: value, id } = input;
-    let condition = condition(headers.if_match, headers.if_none_match)?;
-    let ttl_ms = match (query.ttl, headers.drey_ttl_ms) {
+    let version = write_key(call, Target { bucket: bucket.0, key, id }, value, query.ttl, headers).await?;
+    Ok(Versioned(version, Written { version: version.0 }))
+}
+
+/// Writes a key, if it meets the conditions in the headers. Returns the version of the write.
+pub(super) async fn write_key<B: Backend>(
+    call: &Call<B>,
+    target: Target,
+    value: Bytes,
+    ttl: Option<Ttl>,
+    headers: PutHeaders,
+) -> Result<Version, Refusal> {
+    let ttl_ms = match (ttl, headers.drey_ttl_ms) {
         (Some(_), Some(_)) => return Err(Refusal::invalid("use either ttl or Drey-TTL-Ms")),
         (Some(ttl), None) => Some(ttl.of_write()?),
         (None, ttl) => ttl.map(|TtlMs(ttl_ms)| ttl_ms),
     };
-    let write = Write::Put { key, value, ttl_ms, condition, return_previous: false };
-    let version = write_key(call, Command { bucket: bucket.0, id, write }).await?;
-    Ok(Versioned(version, Written { version: version.0 }))
-}
-
-/// Writes a key. Returns the version of the write.
-pub(super) async fn write_key<B: Backend>(call: &Call<B>, command: Command) -> Result<Version, Refusal> {
-    match kv::write(call, command).await? {
+    let conditions = KeyConditions { if_match: headers.if_match, if_none_match: headers.if_none_match };
+    let write = |key, condition| Write::Put { key, value: value.clone(), ttl_ms, condition, return_previous: false };
+    match conditions.write(call, target, write).await? {
         Reply::Put { applied: true, version, .. } => Ok(version),
         Reply::Put { applied: false, version, .. } => {
             Err(Refusal::condition_failed(Some(version).filter(|version| version.0 != 0)))
@@ -254,8 +255,8 @@ pub(super) async fn expire<B: Backend>(
         TtlOrNever(Ttl::Ms(ttl_ms)) => Some(ttl_ms),
         TtlOrNever(Ttl::Never) => None,
     };
-    let write = Write::Expire { key, ttl_ms, condition: headers.condition()? };
-    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
+    let write = |key, condition| Write::Expire { key, ttl_ms, condition };
+    match KeyConditions::from(headers).write(call, Target { bucket: bucket.0, key, id }, write).await? {
         Reply::Expire { applied: false, .. } => Err(Refusal::condition_failed(None)),
         Reply::Expire { existed: false, .. } => Err(Refusal::key_not_found()),
         Reply::Expire { version, .. } => Ok(Versioned(version, Written { version: version.0 })),
@@ -268,19 +269,17 @@ pub(super) async fn delete<B: Backend>(
     input: Input<KeyPath, (), WriteHeaders>,
 ) -> Result<Json<Deleted>, Refusal> {
     let Input { path: KeyPath { bucket, key: PathKey(key) }, headers, id, .. } = input;
-    delete_key(call, bucket.0, key, &headers, id).await.map(Json)
+    delete_key(call, Target { bucket: bucket.0, key, id }, headers).await.map(Json)
 }
 
 /// Deletes a key, if it meets the conditions in the headers.
 pub(super) async fn delete_key<B: Backend>(
     call: &Call<B>,
-    bucket: BucketName,
-    key: Key,
-    headers: &WriteHeaders,
-    id: Option<WriteId>,
+    target: Target,
+    headers: WriteHeaders,
 ) -> Result<Deleted, Refusal> {
-    let write = Write::Delete { key, condition: headers.condition()?, return_previous: false };
-    match kv::write(call, Command { bucket, id, write }).await? {
+    let write = |key, condition| Write::Delete { key, condition, return_previous: false };
+    match KeyConditions::from(headers).write(call, target, write).await? {
         Reply::Delete { applied: false, .. } => Err(Refusal::condition_failed(None)),
         Reply::Delete { existed, version, .. } => Ok(Deleted { existed, version: version.0 }),
         other => Err(service::unexpected(&other).into()),

@@ -7,6 +7,7 @@
 //!   describe the request;
 //! - [`request`] parses a request into these arguments, with [`parameters`] for the path, the query
 //!   and the headers, and with [`body`] for the body;
+//! - [`conditions`] makes each call obey or refuse `If-Match` and the like;
 //! - [`values`] has the types that JSON and parameters share;
 //! - [`mod@answer`] has the replies, and [`events`] those without an end;
 //! - [`dashboard`] serves the page for browsers and its login, and [`overview`] the data of its
@@ -20,6 +21,7 @@ mod batches;
 mod body;
 mod buckets;
 mod cluster;
+mod conditions;
 pub(crate) mod dashboard;
 mod events;
 mod keys;

@@ -96,9 +96,6 @@ pub(super) struct RootHeaders {
     #[serde(default)]
     #[schemars(skip)]
     accept_encoding: Vec<String>,
-    #[serde(default)]
-    #[schemars(skip)]
-    if_none_match: Vec<String>,
 }
 
 /// The page for browsers, or a description for programs.
@@ -110,9 +107,9 @@ pub(super) enum Root {
 
 pub(super) async fn root<B: Backend>(call: &Call<B>, input: Input<(), (), RootHeaders>) -> Result<Root, Refusal> {
     call.catch_up().await?;
-    let RootHeaders { accept, accept_encoding, if_none_match } = input.headers;
+    let RootHeaders { accept, accept_encoding } = input.headers;
     if accept.iter().any(|types| wants_html(types.as_bytes())) {
-        return Ok(Root::Page(Page::new(dashboard::PAGE, &FileHeaders { accept_encoding, if_none_match })?));
+        return Ok(Root::Page(Page::new(dashboard::PAGE, &FileHeaders { accept_encoding })?));
     }
     Ok(Root::Program(Json(Program {
         name: "drey",

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::answer::{self, Answer};
 use super::body::RequestBody;
+use super::conditions::ReadConditions;
 use super::refusal::{ErrorBody, Refusal};
 use super::request::{Input, Parameters};
 use super::routes;
@@ -54,11 +55,17 @@ impl Document {
     {
         let (path, method, name, summary) = call;
         let parameters = [self.parameters::<P>("path"), self.parameters::<Q>("query"), self.parameters::<H>("header")];
-        let parameters = parameters.concat();
+        let mut parameters = parameters.concat();
+        let mut responses = A::describe(&mut self.schemas);
+        if method == "GET" {
+            responses.insert("304".to_owned(), json!({ "description": "`If-None-Match` includes the reply." }));
+            if responses["200"]["headers"]["ETag"].is_object() {
+                parameters.extend(self.parameters::<ReadConditions>("header"));
+            }
+        }
         let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
         let body = T::describe(&mut self.schemas);
 
-        let mut responses = A::describe(&mut self.schemas);
         let errors = [
             (StatusCode::BAD_REQUEST, true, "The request is invalid."),
             (StatusCode::UNAUTHORIZED, true, "The cluster needs a valid token."),
@@ -69,7 +76,11 @@ impl Document {
                 "It does not exist.",
             ),
             (StatusCode::CONFLICT, method != "GET", "The current state does not allow it."),
-            (StatusCode::PRECONDITION_FAILED, has("if-match"), "The condition was not met."),
+            (
+                StatusCode::PRECONDITION_FAILED,
+                method == "GET" || has("if-match") || has("if-none-match"),
+                "The condition was not met.",
+            ),
             (StatusCode::PAYLOAD_TOO_LARGE, body.is_some(), "The body is too large."),
             (StatusCode::UNSUPPORTED_MEDIA_TYPE, body.is_some(), "The body is compressed."),
             (StatusCode::TOO_MANY_REQUESTS, true, "A limit was reached: try again later."),

@@ -4,6 +4,7 @@
 //! parser.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use http::HeaderMap;
 use matchit::Params;
@@ -27,6 +28,14 @@ pub(super) fn of_query<T: DeserializeOwned>(query: Option<&str>) -> Result<T, Re
 /// Parses the headers that the struct names. There may be others.
 pub(super) fn of_headers<T: DeserializeOwned>(headers: &HeaderMap) -> Result<T, Refusal> {
     parse(headers)
+}
+
+/// Returns the names of the fields of a struct, or none for `()`.
+pub(super) fn names<T: DeserializeOwned>() -> &'static [&'static str] {
+    let names = Names::default();
+    // Only the names matter. The struct may lack its required fields.
+    let _ = T::deserialize(Fields(&names));
+    names.0.get()
 }
 
 fn parse<T: DeserializeOwned>(source: &impl Source) -> Result<T, Refusal> {
@@ -108,6 +117,21 @@ impl Source for HeaderMap {
     fn find(&self, field: &str) -> Result<Values<'_>, Error> {
         let values = self.get_all(field).iter();
         Ok(values.fold(Values::None, |found, value| found.add(Cow::Borrowed(value.as_bytes()))))
+    }
+}
+
+/// A source without values, which notes the names of the fields.
+#[derive(Default)]
+struct Names(Cell<&'static [&'static str]>);
+
+impl Source for Names {
+    fn check(&self, fields: &'static [&'static str]) -> Result<(), Error> {
+        self.0.set(fields);
+        Ok(())
+    }
+
+    fn find(&self, _: &str) -> Result<Values<'_>, Error> {
+        Ok(Values::None)
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Refusal {
     code: &'static str,
     message: String,
     retry: Retry,
-    /// `Allow`, or the `ETag` of a key that did not meet a condition.
+    /// A header that explains the error, such as the `ETag` of a key that did not meet a condition.
     header: Option<Box<(HeaderName, HeaderValue)>>,
 }
 
@@ -70,6 +70,21 @@ impl Refusal {
         Refusal { status, ..Refusal::invalid(message) }
     }
 
+    /// Returns the error for a body with a content coding.
+    pub(super) fn compressed() -> Refusal {
+        let message = "compressed requests are not supported: send the body without Content-Encoding";
+        let accepted = (header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        Refusal {
+            header: Some(Box::new(accepted)),
+            ..Refusal::invalid_with(StatusCode::UNSUPPORTED_MEDIA_TYPE, message)
+        }
+    }
+
+    /// Returns the error for a feature of HTTP that drey lacks.
+    pub(super) fn unimplemented(message: impl Into<String>) -> Refusal {
+        Refusal::new(StatusCode::NOT_IMPLEMENTED, "unimplemented", message)
+    }
+
     /// Returns the error for a path without a call.
     pub(super) fn no_such_path(message: impl Into<String>) -> Refusal {
         Refusal::new(StatusCode::NOT_FOUND, "not_found", message)
@@ -98,6 +113,14 @@ impl Refusal {
                 ..refusal
             },
         }
+    }
+
+    /// Returns the error for a read whose `If-Match` lacks the entity tag of its response.
+    pub(super) fn tag_differs(entity_tag: Option<HeaderValue>) -> Refusal {
+        let refusal = Refusal::from(Error::ConditionFailed);
+        let found = entity_tag.as_ref().and_then(|tag| tag.to_str().ok()).unwrap_or("missing");
+        let message = format!("{}: the ETag is {found}", refusal.message);
+        Refusal { message, header: entity_tag.map(|tag| Box::new((header::ETAG, tag))), ..refusal }
     }
 
     /// Returns the response. `count` counts its text as data in transit.

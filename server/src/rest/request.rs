@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_core::operation::WriteId;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use matchit::Params;
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::answer::Answer;
 use super::body::{self, RequestBody};
+use super::conditions::{self, ReadConditions};
 use super::events::ReplyBody;
 use super::refusal::{IDEMPOTENCY_KEY, Refusal};
 use super::{large_json, parameters};
@@ -60,6 +61,13 @@ impl<B: Backend> MatchedRequest<'_, B> {
         let path = parameters::of_path(&params)?;
         let query = parameters::of_query(head.uri.query())?;
         let headers = parameters::of_headers(&head.headers)?;
+        let conditions = if head.method.is_safe() {
+            ReadConditions::of(&head.headers)?
+        } else {
+            body::check_whole(&head.headers)?;
+            conditions::check_write(&head.headers, parameters::names::<H>())?;
+            None
+        };
         let mut left_ms = TIMEOUT_DEFAULT_MS;
         let (bytes, reserved) = if T::IS_EXPECTED {
             body::check_encoding(&head.headers)?;
@@ -76,10 +84,15 @@ impl<B: Backend> MatchedRequest<'_, B> {
         let body = large_json::process(if T::IS_PARSED { bytes.len() } else { 0 }, || T::parse(bytes)).await?;
         let input = Input { path, query, headers, body, id };
         let mut answer = serve(call, input).await?;
-        if let Some(events) = answer.take_events() {
-            return Ok(answer.into_response().map(|_| ReplyBody::Events { events, _call: guard }));
+        let events = answer.take_events();
+        let mut response = large_json::process(answer.data_bytes(), || answer.into_response()).await;
+        if let Some(conditions) = conditions {
+            response = conditions.apply(response)?;
         }
-        let (head, bytes) = large_json::process(answer.data_bytes(), || answer.into_response()).await.into_parts();
+        if let Some(events) = events.filter(|_| response.status() != StatusCode::NOT_MODIFIED) {
+            return Ok(response.map(|_| ReplyBody::Events { events, _call: guard }));
+        }
+        let (head, bytes) = response.into_parts();
         Ok(Response::from_parts(head, ReplyBody::Whole(Full::new(call.reply(bytes, guard)?))))
     }
 }

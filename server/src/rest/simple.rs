@@ -1,13 +1,13 @@
 //! The simple form: one path, JSON in and out, and the bucket `default`.
 
 use drey_core::name::BucketName;
-use drey_core::operation::{Command, ReadMode, Write};
+use drey_core::operation::ReadMode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Json, Versioned, WithData, data_bytes};
 use super::body::JsonBody;
-use super::keys::{WriteHeaders, delete_key, write_key};
+use super::keys::{PutHeaders, Target, WriteHeaders, delete_key, write_key};
 use super::refusal::Refusal;
 use super::request::Input;
 use super::routes::calls;
@@ -85,14 +85,13 @@ pub(super) async fn get<B: Backend>(
 
 pub(super) async fn put<B: Backend>(
     call: &Call<B>,
-    input: Input<SimplePath, (), WriteHeaders, JsonBody<NewValue>>,
+    input: Input<SimplePath, (), PutHeaders, JsonBody<NewValue>>,
 ) -> Result<WithData<Versioned<SimpleWritten>>, Refusal> {
     let Input { path: SimplePath { key: PathKey(key) }, headers, body: JsonBody(NewValue { value, ttl }), id, .. } =
         input;
-    let ttl_ms = ttl.map(Ttl::of_write).transpose()?;
-    let (name, JsonData(written)) = (JsonData(key.as_bytes().clone()), value.clone());
-    let write = Write::Put { key, value: written, ttl_ms, condition: headers.condition()?, return_previous: false };
-    let version = write_key(call, Command { bucket: BucketName::DEFAULT, id, write }).await?;
+    let name = JsonData(key.as_bytes().clone());
+    let target = Target { bucket: BucketName::DEFAULT, key, id };
+    let version = write_key(call, target, value.0.clone(), ttl, headers).await?;
     let data_bytes = value.0.len();
     let body = SimpleWritten { key: name, value, message: "written", version: version.0 };
     Ok(WithData(data_bytes, Versioned(version, body)))
@@ -104,7 +103,7 @@ pub(super) async fn delete<B: Backend>(
 ) -> Result<Json<SimpleDeleted>, Refusal> {
     let Input { path: SimplePath { key: PathKey(key) }, headers, id, .. } = input;
     let name = JsonData(key.as_bytes().clone());
-    let deleted = delete_key(call, BucketName::DEFAULT, key, &headers, id).await?.existed;
+    let deleted = delete_key(call, Target { bucket: BucketName::DEFAULT, key, id }, headers).await?.existed;
     let message = if deleted { "deleted" } else { "the key did not exist" };
     Ok(Json(SimpleDeleted { key: name, deleted, message }))
 }

@@ -27,6 +27,8 @@ fn browsers_get_html_and_other_clients_json() {
 
     let compressed = client.request("GET /", &format!("{BROWSER}accept-encoding: gzip, br\r\n"), "");
     assert_eq!(compressed.headers["content-encoding"], "gzip");
+    assert_ne!(&compressed.headers["etag"], tag, "other bytes have another tag");
+    assert_eq!(client.request("GET /", &format!("{BROWSER}accept-encoding: gzip;q=0\r\n"), "").body, page.body);
     let mut text = String::new();
     GzDecoder::new(&compressed.body[..]).read_to_string(&mut text).unwrap();
     assert_eq!(text, page.text());

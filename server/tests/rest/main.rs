@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod conditions;
 mod dashboard;
 mod http;
 #[allow(dead_code, reason = "the tests of gRPC use more of it")]

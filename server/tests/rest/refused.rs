@@ -52,7 +52,7 @@ fn an_invalid_request_gets_a_reason() {
         ("PUT /v1/buckets/default/keys/a?ttl=soon", "", "v", 400, "ttl: write a whole number with a unit"),
         ("PUT /v1/buckets/default/keys/a?ttl=never", "", "v", 400, "leave out the time to live"),
         ("PUT /v1/buckets/default/keys/a", "if-match: new\r\n", "v", 400, "if-match: \"new\" is no version"),
-        ("PUT /v1/buckets/default/keys/a", "if-none-match: \"7\"\r\n", "v", 400, "if-none-match: "),
+        ("PUT /v1/buckets/default/keys/a", "if-none-match: \"7\r\n", "v", 400, "if-none-match: "),
         ("PUT /v1/buckets/default/keys/a", "content-encoding: gzip\r\n", "v", 415, "without Content-Encoding"),
         ("PATCH /v1/buckets/default/keys/a", "", "", 400, "missing field `ttl`"),
         ("PUT /kv/a", "", "", 400, "the body is empty"),
