@@ -88,6 +88,8 @@ impl<T: JsonSchema> Answer for EventStream<T> {
         let mut response = Response::new(Bytes::new());
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        // Without this, nginx holds events back until they fill its buffer.
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
         response
     }
 
