@@ -13,7 +13,8 @@
 //! - [`pipeline`] carries many calls on keys over one stream;
 //! - [`live`] has the live data of nodes;
 //! - [`health`] and [`reflection`] are gRPC's standard services;
-//! - [`dispatch`] receives a call, [`message`] decodes its message, and [`timeout`] its time limit;
+//! - [`dispatch`] receives a call, [`message`] decodes its message, [`encoding`] its compression,
+//!   and [`timeout`] its time limit;
 //! - [`body`] is the body of a response.
 //!
 //! [`rest`] answers requests on the same connection that are not gRPC.
@@ -25,6 +26,7 @@ mod calls;
 mod cluster;
 mod convert;
 mod dispatch;
+mod encoding;
 mod health;
 mod live;
 mod message;

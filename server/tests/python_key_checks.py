@@ -355,10 +355,11 @@ def check_errors(node, bucket):
         node.put(bucket, key, value)
         assert node.get(bucket, key).value == value
 
-    for name, size in [("one byte too many", VALUE_BYTES_MAX + 1), ("5 MiB", 5 << 20)]:
+    too_large = (grpc.StatusCode.RESOURCE_EXHAUSTED, "invalid_argument")
+    for name, size, error in [("one byte too many", VALUE_BYTES_MAX + 1, invalid), ("5 MiB", 5 << 20, too_large)]:
         @check(f"Put refuses a value of {name}")
-        def _(size=size):
-            expect_error(lambda: node.put(bucket, b"large", b"v" * size), *invalid)
+        def _(size=size, error=error):
+            expect_error(lambda: node.put(bucket, b"large", b"v" * size), *error)
             assert node.get(bucket, b"large") is None
 
     @check("every call refuses an unknown bucket")

@@ -9,12 +9,11 @@ use drey_client::proto::{
 use drey_core::Error;
 use drey_io::{RestoreOptions, Restored, Snapshot, runtime};
 use futures_lite::{future, stream};
-use hyper::body::Incoming;
 
 use super::body::Messages;
 use super::message::frame;
 use super::refusal::Refusal;
-use super::requests::Requests;
+use super::requests::{RequestBody, Requests};
 use crate::service::budgets::settings::REQUEST_BYTES_MAX;
 use crate::service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 
@@ -33,7 +32,7 @@ pub(super) async fn backup<B: Backend>(call: &Call<B>, request: BackupRequest) -
 }
 
 /// `Cluster.Restore`. Passes on the archive as it arrives, so that it takes no memory here.
-pub(super) async fn restore<B: Backend>(call: &Call<B>, body: Incoming) -> Result<RestoreResponse, Refusal> {
+pub(super) async fn restore<B: Backend>(call: &Call<B>, body: RequestBody) -> Result<RestoreResponse, Refusal> {
     let administration = call.administration().await?;
     let mut chunks: Requests<BackupChunk> = Requests::new(body, REQUEST_BYTES_MAX);
     let mut upload = None;

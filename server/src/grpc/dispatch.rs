@@ -5,11 +5,13 @@ use hyper::body::Incoming;
 use prost::Message;
 
 use super::body::{Messages, ResponseBody};
+use super::encoding::Encoding;
 use super::message::frame;
 use super::refusal::Refusal;
+use super::requests::RequestBody;
 use super::{calls, message, timeout};
 use crate::service::budgets::in_transit::CallGuard;
-use crate::service::{Backend, Call};
+use crate::service::{Backend, Call, TIMEOUT_MAX_MS};
 
 /// Answers any gRPC request. Drops what the call does not need before the future is created,
 /// because every call in progress has such a future.
@@ -17,27 +19,31 @@ pub(super) fn answer<'a, B: Backend>(
     call: &'a Call<B>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Response<ResponseBody>> + use<'a, B> {
-    let incoming = receive_head(call, request);
+    let encoding = Encoding::of(request.headers());
+    let incoming = receive_head(call, request, encoding);
     async move {
-        match incoming {
+        let mut response = match incoming {
             Err(response) => *response,
             Ok(incoming) => match calls::serve(incoming).await {
                 Ok(body) => body.into_response(),
                 Err(refusal) => refusal.into_response(call.client()),
             },
-        }
+        };
+        encoding.advise(response.headers_mut());
+        response
     }
 }
 
 fn receive_head<B: Backend>(
     call: &Call<B>,
     request: Request<Incoming>,
+    encoding: Encoding,
 ) -> Result<IncomingCall<'_, B>, Box<Response<ResponseBody>>> {
     let refuse = |refusal: Refusal| Box::new(refusal.into_response(call.client()));
     let guard = call.client().begin().map_err(|error| refuse(error.into()))?;
     let client_timeout_ms = timeout::from_headers(request.headers()).map_err(refuse)?;
-    let (head, body) = request.into_parts();
-    Ok(IncomingCall { call, guard, client_timeout_ms, path: head.uri, body })
+    let (head, frames) = request.into_parts();
+    Ok(IncomingCall { call, guard, client_timeout_ms, path: head.uri, body: RequestBody { frames, encoding } })
 }
 
 /// Returns whether a request is a gRPC call.
@@ -62,7 +68,7 @@ pub(super) struct IncomingCall<'a, B> {
     /// The timeout that the client has set, if any.
     client_timeout_ms: Option<u64>,
     path: Uri,
-    body: Incoming,
+    body: RequestBody,
 }
 
 impl<B: Backend> IncomingCall<'_, B> {
@@ -80,8 +86,9 @@ impl<B: Backend> IncomingCall<'_, B> {
     /// it.
     async fn receive<Q: Message + Default>(self) -> Result<(Q, CallGuard), Refusal> {
         let timeout_ms = timeout::of_call(self.client_timeout_ms);
-        let received = message::receive(self.body, timeout_ms, self.call.client()).await?;
-        let left_ms = received.left_ms;
+        let wait_ms = timeout_ms.min(TIMEOUT_MAX_MS);
+        let received = message::receive(self.body.frames, self.body.encoding, wait_ms, self.call.client()).await?;
+        let left_ms = timeout_ms - (wait_ms - received.left_ms);
         let (request, reserved) = received.decode()?;
         self.call.begin(reserved, left_ms, self.client_timeout_ms.is_some());
         Ok((request, self.guard))
@@ -116,7 +123,7 @@ impl<B: Backend> IncomingCall<'_, B> {
     pub(super) async fn receive_all<A, F>(self, serve: F) -> Result<ResponseBody, Refusal>
     where
         A: Message,
-        F: AsyncFnOnce(&Call<B>, Incoming) -> Result<A, Refusal>,
+        F: AsyncFnOnce(&Call<B>, RequestBody) -> Result<A, Refusal>,
     {
         let answer = serve(self.call, self.body).await?;
         Ok(ResponseBody::Unary(self.call.reply(frame(&answer)?, self.guard)?))
@@ -125,7 +132,7 @@ impl<B: Backend> IncomingCall<'_, B> {
     /// Serves a call with any number of request and response messages.
     pub(super) fn converse<F>(self, serve: F) -> Result<ResponseBody, Refusal>
     where
-        F: FnOnce(&Call<B>, Incoming) -> Result<Messages, Refusal>,
+        F: FnOnce(&Call<B>, RequestBody) -> Result<Messages, Refusal>,
     {
         Ok(ResponseBody::Stream { messages: serve(self.call, self.body)?, _call: self.guard })
     }

@@ -17,6 +17,7 @@ use drey_io::runtime;
 use http_body::Body;
 use prost::Message;
 
+use super::encoding::Encoding;
 use super::refusal::Refusal;
 use crate::service::Client;
 use crate::service::budgets::in_transit::{IncomingRequest, Reserved};
@@ -49,19 +50,28 @@ pub(super) struct Received {
 impl Received {
     /// Decodes the message. The returned reservation must be kept until the call is complete.
     pub(super) fn decode<M: Message + Default>(self) -> Result<(M, Option<Reserved>), Refusal> {
-        let message =
-            M::decode(self.bytes).map_err(|error| Refusal::invalid(format!("cannot decode the request: {error}")))?;
-        Ok((message, self.reserved))
+        Ok((decode(self.bytes)?, self.reserved))
     }
 }
 
+/// Decodes a message without its prefix.
+pub(super) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Refusal> {
+    M::decode(bytes).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
+}
+
 /// Receives the only message of a request.
-pub(super) async fn receive<B>(body: B, timeout_ms: u64, client: &Rc<Client>) -> Result<Received, Refusal>
+pub(super) async fn receive<B>(
+    body: B,
+    encoding: Encoding,
+    timeout_ms: u64,
+    client: &Rc<Client>,
+) -> Result<Received, Refusal>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    let mut receiving = Receiving { body, client, timeout_ms, state: State::Prefix(BytesMut::new()), rest: None };
+    let mut receiving =
+        Receiving { body, encoding, client, timeout_ms, state: State::Prefix(BytesMut::new()), rest: None };
     let (outcome, left_ms) = match poll_fn(|context| Poll::Ready(receiving.poll(context))).await {
         Poll::Ready(outcome) => (outcome, timeout_ms),
         Poll::Pending => {
@@ -81,6 +91,7 @@ where
 
 struct Receiving<'a, B> {
     body: B,
+    encoding: Encoding,
     client: &'a Rc<Client>,
     timeout_ms: u64,
     state: State,
@@ -190,7 +201,10 @@ where
         match std::mem::replace(&mut self.state, State::Prefix(BytesMut::new())) {
             State::Complete { message, reserved } => Ok((message, reserved)),
             State::Discard { refusal: Some(refusal), .. } => Err(refusal),
-            _ => Err(Refusal::invalid("the request is incomplete")),
+            State::Prefix(received) if received.is_empty() => {
+                Err(Refusal::not_one_message("the request holds no message"))
+            }
+            _ => Err(Refusal::malformed("the request is incomplete")),
         }
     }
 
@@ -199,17 +213,15 @@ where
         // The size of the missing data was unknown until now. The client need not send it before
         // there is memory.
         self.rest = None;
-        let compressed = data.get_u8();
+        let flag = data.get_u8();
         let length = data.get_u32() as usize;
         let limit = &self.client.limits().call_request_bytes;
-        let refusal = if compressed > 1 {
-            Refusal::invalid("the request is not a gRPC message")
-        } else if compressed == 1 {
-            Refusal::unimplemented("compressed messages are not supported: send with grpc-encoding: identity")
+        let refusal = if let Err(refusal) = self.encoding.check(flag) {
+            refusal
         } else if length as u64 > limit.max() {
             limit.refuse();
             let max = limit.max();
-            Refusal::invalid(format!(
+            Refusal::too_large(format!(
                 "the message has {length} bytes; the maximum is {max} (--max-request-size); a value may have \
                  {VALUE_BYTES_MAX}"
             ))
@@ -247,14 +259,14 @@ fn discard(refusal: Refusal, rest_bytes: usize) -> State {
 }
 
 fn more_than_one() -> Refusal {
-    Refusal::invalid("the request holds more than one message")
+    Refusal::not_one_message("the request holds more than one message")
 }
 
 /// Encodes a message with its prefix into one buffer.
 pub(super) fn frame<M: Message>(message: &M) -> Result<Bytes, Refusal> {
     let length = message.encoded_len();
     if length > ANSWER_BYTES_MAX {
-        return Err(Refusal::invalid(format!("the reply has {length} bytes; the maximum is {ANSWER_BYTES_MAX}")));
+        return Err(Refusal::too_large(format!("the reply has {length} bytes; the maximum is {ANSWER_BYTES_MAX}")));
     }
     let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + length);
     buffer.put_u8(0);
@@ -281,7 +293,7 @@ mod tests {
             parts.iter().map(|part| Ok(Frame::data(Bytes::copy_from_slice(part)))).collect();
         let received = {
             let (client, _closed) = budgets.connect();
-            block_on(receive(StreamBody::new(futures_lite::stream::iter(frames)), 1_000, &client))
+            block_on(receive(StreamBody::new(futures_lite::stream::iter(frames)), Encoding::Identity, 1_000, &client))
         };
         let held = budgets.status().iter().find(|limit| limit.name == "request_bytes").unwrap().used;
         assert_eq!(held > 0, received.as_ref().is_ok_and(|received| received.reserved.is_some()), "{held}");
@@ -312,7 +324,7 @@ mod tests {
     #[test]
     fn requests_without_exactly_one_message_are_refused() {
         let refused: [(&[&[u8]], &str); 7] = [
-            (&[], "is incomplete"),
+            (&[], "no message"),
             (&[b"\0\0"], "is incomplete"),
             (&[&prefixed(0, 6, b"abc")], "is incomplete"),
             (&[&prefixed(0, 1, b"abc")], "more than one"),
@@ -344,8 +356,14 @@ mod tests {
         let head = Bytes::from(prefixed(0, LENGTH as u32, b"abc"));
         let frames = stream::once(Ok::<_, Infallible>(Frame::data(head))).chain(stream::pending());
         let state = State::Prefix(BytesMut::new());
-        let mut receiving =
-            Receiving { body: StreamBody::new(frames), client: &client, timeout_ms: 1_000, state, rest: None };
+        let mut receiving = Receiving {
+            body: StreamBody::new(frames),
+            encoding: Encoding::Identity,
+            client: &client,
+            timeout_ms: 1_000,
+            state,
+            rest: None,
+        };
         assert!(block_on(poll_once(poll_fn(|context| receiving.poll(context)))).is_none());
         assert_eq!(receiving.state.bytes_left(), LENGTH - 3);
     }

@@ -17,14 +17,13 @@ use drey_client::proto::pipeline_response::Result as Answer;
 use drey_client::proto::{PipelineRequest, PipelineResponse};
 use drey_io::runtime;
 use futures_lite::Stream;
-use hyper::body::Incoming;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::body::Messages;
 use super::calls::{get, write};
 use super::message::frame;
 use super::refusal::Refusal;
-use super::requests::Requests;
+use super::requests::{RequestBody, Requests};
 use super::timeout;
 use crate::service::budgets::budget::Permit;
 use crate::service::budgets::client::SMALL_REPLY_BYTES_MAX;
@@ -36,7 +35,7 @@ use crate::service::{Backend, Call, Outgoing, TIMEOUT_MAX_MS};
 type Finished = Result<Outgoing, Refusal>;
 
 /// `Kv.Pipeline`.
-pub(super) fn pipeline<B: Backend>(call: &Call<B>, body: Incoming) -> Result<Messages, Refusal> {
+pub(super) fn pipeline<B: Backend>(call: &Call<B>, body: RequestBody) -> Result<Messages, Refusal> {
     let permit = call.client().begin_watch()?;
     let (sender, finished) = unbounded_channel();
     let stream = call.new_part(TIMEOUT_MAX_MS);
@@ -63,7 +62,7 @@ pub(super) fn pipeline<B: Backend>(call: &Call<B>, body: Incoming) -> Result<Mes
 /// Starts each call as it arrives, as long as the client reads the replies.
 async fn start_calls<B: Backend>(
     stream: &Call<B>,
-    body: Incoming,
+    body: RequestBody,
     finished: &UnboundedSender<Finished>,
 ) -> Result<(), Refusal> {
     let bytes_max = PIPELINED_BYTES_MAX.min(stream.client().limits().call_request_bytes.max() as usize);

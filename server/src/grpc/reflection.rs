@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 use futures_lite::stream;
-use hyper::body::Incoming;
 use tonic::Code;
 
 use super::body::Messages;
 use super::message::frame;
 use super::refusal::Refusal;
-use super::requests::Requests;
+use super::requests::{RequestBody, Requests};
 use crate::proto::reflection::server_reflection_request::MessageRequest;
 use crate::proto::reflection::server_reflection_response::MessageResponse;
 use crate::proto::reflection::{
@@ -35,7 +34,7 @@ static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// `ServerReflection.ServerReflectionInfo`. Sends a response to each request. The stream lasts as
 /// long as the client wants, and counts as one of its watches.
-pub(super) fn answer<B: Backend>(call: &Call<B>, body: Incoming) -> Result<Messages, Refusal> {
+pub(super) fn answer<B: Backend>(call: &Call<B>, body: RequestBody) -> Result<Messages, Refusal> {
     let permit = call.client().begin_watch()?;
     let call = call.new_part(TIMEOUT_DEFAULT_MS);
     let requests: Requests<ServerReflectionRequest> = Requests::new(body, REQUEST_BYTES_MAX);

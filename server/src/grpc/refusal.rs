@@ -26,6 +26,27 @@ impl Refusal {
         Error::invalid(message).into()
     }
 
+    /// Returns the error for a request that gRPC's specification gives a code of its own. Its name
+    /// tells clients that nothing was changed, and that a repetition would fail again.
+    fn invalid_with(code: Code, message: impl Into<String>) -> Refusal {
+        Refusal { code, ..Refusal::invalid(message) }
+    }
+
+    /// Returns the error for a message that is larger than a limit.
+    pub(super) fn too_large(message: impl Into<String>) -> Refusal {
+        Refusal::invalid_with(Code::ResourceExhausted, message)
+    }
+
+    /// Returns the error for bytes that are not the expected message.
+    pub(super) fn malformed(message: impl Into<String>) -> Refusal {
+        Refusal::invalid_with(Code::Internal, message)
+    }
+
+    /// Returns the error for a request with no message or several, where one is expected.
+    pub(super) fn not_one_message(message: impl Into<String>) -> Refusal {
+        Refusal::invalid_with(Code::Unimplemented, message)
+    }
+
     /// Returns the error for a call that does not exist, or not yet.
     pub(super) fn unimplemented(message: impl Into<String>) -> Refusal {
         Refusal { code: Code::Unimplemented, name: "unimplemented", message: message.into() }

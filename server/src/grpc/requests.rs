@@ -8,12 +8,19 @@ use bytes::{Buf, Bytes, BytesMut};
 use hyper::body::{Body, Incoming};
 use prost::Message;
 
-use super::message::PREFIX_BYTES;
+use super::encoding::Encoding;
+use super::message::{PREFIX_BYTES, decode};
 use super::refusal::Refusal;
+
+/// The bytes of a request's messages.
+pub(super) struct RequestBody {
+    pub(super) frames: Incoming,
+    pub(super) encoding: Encoding,
+}
 
 /// The messages of a request, as they arrive.
 pub(super) struct Requests<M> {
-    body: Incoming,
+    body: RequestBody,
     received: BytesMut,
     /// The maximum size of a message.
     bytes_max: usize,
@@ -22,19 +29,17 @@ pub(super) struct Requests<M> {
 
 impl<M: Message + Default> Requests<M> {
     /// Reads the messages of a request.
-    pub(super) fn new(body: Incoming, bytes_max: usize) -> Requests<M> {
+    pub(super) fn new(body: RequestBody, bytes_max: usize) -> Requests<M> {
         Requests { body, received: BytesMut::new(), bytes_max, message: PhantomData }
     }
 
     /// Returns the next message, or `None` after the last one.
     pub(super) async fn next(&mut self) -> Option<Result<M, Refusal>> {
         loop {
-            if let Some(message) = take_message(&mut self.received, self.bytes_max).transpose() {
-                return Some(message.and_then(|message| {
-                    M::decode(message).map_err(|error| Refusal::invalid(format!("cannot decode the request: {error}")))
-                }));
+            if let Some(message) = take_message(&mut self.received, self.body.encoding, self.bytes_max).transpose() {
+                return Some(message.and_then(decode));
             }
-            match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await {
+            match poll_fn(|context| Pin::new(&mut self.body.frames).poll_frame(context)).await {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
                         self.received.extend_from_slice(&data);
@@ -46,7 +51,7 @@ impl<M: Message + Default> Requests<M> {
                 None if self.received.is_empty() => return None,
                 None => {
                     self.received.clear();
-                    return Some(Err(Refusal::invalid("the request is incomplete")));
+                    return Some(Err(Refusal::malformed("the request is incomplete")));
                 }
             }
         }
@@ -54,15 +59,13 @@ impl<M: Message + Default> Requests<M> {
 }
 
 /// Takes the first message from the received data, if it is complete.
-fn take_message(received: &mut BytesMut, bytes_max: usize) -> Result<Option<Bytes>, Refusal> {
+fn take_message(received: &mut BytesMut, encoding: Encoding, bytes_max: usize) -> Result<Option<Bytes>, Refusal> {
     let Some((prefix, rest)) = received.split_first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let mut prefix = &prefix[..];
-    let (compressed, length) = (prefix.get_u8(), prefix.get_u32() as usize);
-    if compressed != 0 {
-        return Err(Refusal::unimplemented("compressed messages are not supported: send with grpc-encoding: identity"));
-    }
+    let (flag, length) = (prefix.get_u8(), prefix.get_u32() as usize);
+    encoding.check(flag)?;
     if length > bytes_max {
-        return Err(Refusal::invalid(format!("the message has {length} bytes; the maximum is {bytes_max}")));
+        return Err(Refusal::too_large(format!("the message has {length} bytes; the maximum is {bytes_max}")));
     }
     if rest.len() < length {
         return Ok(None);
@@ -84,10 +87,10 @@ mod tests {
         let (mut received, mut taken) = (BytesMut::new(), Vec::new());
         for byte in [&first[..], &second[..]].concat() {
             received.extend_from_slice(&[byte]);
-            taken.extend(take_message(&mut received, 100).unwrap());
+            taken.extend(take_message(&mut received, Encoding::Identity, 100).unwrap());
         }
         assert_eq!(taken, [first.slice(PREFIX_BYTES..), second.slice(PREFIX_BYTES..)]);
-        assert!(take_message(&mut BytesMut::from(&[1, 0, 0, 0, 0][..]), 100).is_err());
-        assert!(take_message(&mut BytesMut::from(&[0, 0, 0, 0, 101][..]), 100).is_err());
+        assert!(take_message(&mut BytesMut::from(&[1, 0, 0, 0, 0][..]), Encoding::Identity, 100).is_err());
+        assert!(take_message(&mut BytesMut::from(&[0, 0, 0, 0, 101][..]), Encoding::Identity, 100).is_err());
     }
 }

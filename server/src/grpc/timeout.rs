@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderValue};
 
 use super::refusal::Refusal;
-use crate::service::{TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
+use crate::service::TIMEOUT_DEFAULT_MS;
 
 /// How long before the client's timeout a call ends, or a fifth of the timeout if that is less. So
 /// the client still receives the error. This is longer than a tick of a shard, which is the
@@ -16,11 +16,10 @@ const GRPC_TIMEOUT: &str = "grpc-timeout";
 /// The maximum number of digits in the header.
 const DIGITS_MAX: usize = 8;
 
-/// Returns the time limit of a call: a little less than the client's timeout, and at most
-/// [`TIMEOUT_MAX_MS`].
+/// Returns the time limit of a call: a little less than the client's timeout.
 pub(super) fn of_call(client_timeout_ms: Option<u64>) -> u64 {
     let answered_in = |client_timeout_ms: u64| client_timeout_ms - (client_timeout_ms / 5).min(ANSWER_EARLY_MS_MAX);
-    client_timeout_ms.map_or(TIMEOUT_DEFAULT_MS, answered_in).min(TIMEOUT_MAX_MS)
+    client_timeout_ms.map_or(TIMEOUT_DEFAULT_MS, answered_in)
 }
 
 /// Returns the client's timeout in milliseconds, if the header is set.
@@ -60,14 +59,12 @@ mod tests {
     }
 
     #[test]
-    fn all_units_are_known_and_long_timeouts_are_limited() {
+    fn all_units_are_known_and_long_timeouts_stay() {
         let known = [("2S", 1_800), ("150m", 120), ("1500u", 2), ("1n", 1), ("1M", 59_800), ("0m", 0)];
         for (text, milliseconds) in known {
             assert_eq!(timeout(text), Some(milliseconds), "{text}");
         }
-        for text in ["1H", "99999999H"] {
-            assert_eq!(timeout(text), Some(TIMEOUT_MAX_MS), "{text}");
-        }
+        assert_eq!([timeout("1H"), timeout("99999999H")], [Some(3_599_800), Some(99_999_999 * 3_600_000 - 200)]);
         assert_eq!(from_headers(&HeaderMap::new()).ok().map(of_call), Some(TIMEOUT_DEFAULT_MS));
     }
 

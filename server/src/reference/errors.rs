@@ -29,6 +29,11 @@ been applied: read the key, or repeat the write with the same id. The Rust clien
 const CONCLUSION: &str = "
 Errors without a code in a protocol come from the client itself. A key that does not exist is an
 error only in REST (`key_not_found`, 404) and on the command line (exit code 1).
+
+gRPC's specification names other statuses for some invalid requests. Their name is still
+`invalid_argument`: RESOURCE_EXHAUSTED for a message above `--max-request-size`, INTERNAL for one
+that cannot be decoded, and UNIMPLEMENTED for no message or several where one is expected. A
+compressed message is `unimplemented`, with the header `grpc-accept-encoding: identity`.
 ";
 
 /// Returns the page.

@@ -21,7 +21,8 @@ use crate::live::NotedCall;
 /// The time limit of a call whose caller sets none.
 pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
 
-/// The maximum time limit of a call, because a call takes resources of its shard.
+/// The maximum time limit of one operation, because it takes resources of its shard. A stream has
+/// many operations, and lasts until the deadline of its caller.
 pub const TIMEOUT_MAX_MS: u64 = 300_000;
 
 /// The maximum size of an entry.
@@ -39,7 +40,8 @@ pub struct Call<B> {
     caller: Caller,
     protocol: Protocol,
     left_ms: Cell<u64>,
-    has_deadline: Cell<bool>,
+    /// The time until the deadline of the caller, if it has set one.
+    deadline_in_ms: Cell<Option<u64>>,
     /// The memory of the request, until the shards have processed it.
     request: Cell<Option<Reserved>>,
     has_request: Cell<bool>,
@@ -58,7 +60,7 @@ impl<B: Backend> Call<B> {
             caller,
             protocol,
             left_ms: Cell::new(TIMEOUT_DEFAULT_MS),
-            has_deadline: Cell::new(false),
+            deadline_in_ms: Cell::new(None),
             request: Cell::new(None),
             has_request: Cell::new(false),
             reply: Cell::new(None),
@@ -72,15 +74,15 @@ impl<B: Backend> Call<B> {
     pub fn begin(&self, request: Option<Reserved>, left_ms: u64, has_deadline: bool) {
         self.has_request.set(request.is_some());
         self.request.set(request);
-        self.left_ms.set(left_ms);
-        self.has_deadline.set(has_deadline);
+        self.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
+        self.deadline_in_ms.set(has_deadline.then_some(left_ms));
     }
 
     /// Creates a further part of the same call, such as the next page of a scan. It holds the
     /// memory of its own reply.
     pub fn new_part(&self, left_ms: u64) -> Call<B> {
         let part = Call::new(self.backend.clone(), Rc::clone(&self.client), self.caller.clone(), self.protocol);
-        part.left_ms.set(left_ms);
+        part.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
         part
     }
 
@@ -183,14 +185,14 @@ impl<B: Backend> Call<B> {
         self.backend.groups()
     }
 
-    /// Returns the time that was left when the request had arrived.
+    /// Returns the time limit for each operation of the call.
     pub(super) fn left_ms(&self) -> u64 {
         self.left_ms.get()
     }
 
-    /// Returns whether the caller has set a deadline.
-    pub(super) fn has_deadline(&self) -> bool {
-        self.has_deadline.get()
+    /// Returns when a stream that begins now must end, if the caller has set a deadline.
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        self.deadline_in_ms.get().map(|left_ms| runtime::now().mono_ms + left_ms)
     }
 
     /// Sends an operation to the shards, with the time limit of the call.

@@ -15,7 +15,7 @@ use drey_io::runtime;
 use futures_lite::Stream;
 
 use super::budgets::budget::Permit;
-use super::call::{TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
+use super::call::TIMEOUT_DEFAULT_MS;
 use super::{Backend, Call, unexpected};
 
 /// The options of a scan.
@@ -58,10 +58,9 @@ pub struct Pages<B: Backend> {
 /// each page has the time limit of a call, and the whole scan has none.
 pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) -> Result<Pages<B>, Error> {
     let Scan { mode, range, limit, reverse, keys_only } = scan;
-    let mut left_ms = call.left_ms();
+    let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
     // Wait before there is a view, because the view would take the place of another client's.
     let permit = call.client().begin_scan(&mut left_ms).await?;
-    let end_ms = call.has_deadline().then(|| runtime::now().mono_ms + left_ms);
     let group = group_of(&bucket, call.groups());
     let call = call.new_part(left_ms);
     let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
@@ -72,7 +71,7 @@ pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) ->
 impl<B: Backend> Pages<B> {
     fn fetch(&mut self, mode: ReadMode, read: ReadOp) {
         let left_ms = self.end_ms.map(|end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
-        let part = self.call.new_part(left_ms.unwrap_or(TIMEOUT_DEFAULT_MS).min(TIMEOUT_MAX_MS));
+        let part = self.call.new_part(left_ms.unwrap_or(TIMEOUT_DEFAULT_MS));
         let group = self.group;
         self.fetching = Some(Box::pin(async move {
             if part.left_ms() == 0 {

@@ -44,7 +44,7 @@ pub async fn watch<B: Backend>(
 ) -> Result<(ChangesWithCall<B>, ChangeStream<B>), Error> {
     watch.range.check()?;
     let permit = call.client().begin_watch()?;
-    let end_ms = call.has_deadline().then(|| runtime::now().mono_ms + call.left_ms());
+    let end_ms = call.end_ms();
     let mut watcher = Watcher::new(bucket, watch, call.groups());
     let watching = call.backend().metrics().watch();
     let first = read(call, &watching, &mut watcher, call.left_ms()).await?;

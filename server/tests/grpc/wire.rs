@@ -49,10 +49,24 @@ async fn finish(response: ResponseFuture) -> (Response<()>, Bytes, Option<Status
     (Response::from_parts(head, ()), data.into(), Status::from_header_map(&trailers))
 }
 
-async fn call(client: &mut SendRequest<Bytes>, body: &[u8]) -> Status {
-    let (response, mut stream) = client.send_request(request("/drey.v1.Kv/Get", "application/grpc"), false).unwrap();
+async fn call_with(
+    client: &mut SendRequest<Bytes>,
+    path: &str,
+    encoding: Option<&str>,
+    body: &[u8],
+) -> (Response<()>, Status) {
+    let mut head = request(path, "application/grpc");
+    if let Some(encoding) = encoding {
+        head.headers_mut().insert("grpc-encoding", encoding.parse().unwrap());
+    }
+    let (response, mut stream) = client.send_request(head, false).unwrap();
     stream.send_data(Bytes::copy_from_slice(body), true).unwrap();
-    finish(response).await.2.expect("every call returns a status")
+    let (head, _, status) = finish(response).await;
+    (head, status.expect("every call returns a status"))
+}
+
+async fn call(client: &mut SendRequest<Bytes>, body: &[u8]) -> Status {
+    call_with(client, "/drey.v1.Kv/Get", None, body).await.1
 }
 
 fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
@@ -103,11 +117,12 @@ fn a_call_needs_the_content_type_of_grpc() {
         for content_type in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
             let (status, _, grpc) = status_of(request("/drey.v1.Kv/Get", content_type)).await;
             // The call is accepted, although its message is missing.
-            assert_eq!((status, grpc), (StatusCode::OK, Some(Code::InvalidArgument)), "{content_type}");
+            assert_eq!((status, grpc), (StatusCode::OK, Some(Code::Unimplemented)), "{content_type}");
         }
     });
 }
 
+/// The codes are those of gRPC's `statuscodes.md` and `compression.md`.
 #[test]
 fn damaged_messages_are_refused_and_the_connection_stays_open() {
     let server = Server::start();
@@ -115,20 +130,39 @@ fn damaged_messages_are_refused_and_the_connection_stays_open() {
         let mut client = connect(&server).await;
         let get = GetRequest { key: "any".into(), ..GetRequest::default() }.encode_to_vec();
         let refused = [
-            (vec![], Code::InvalidArgument, "is incomplete"),
-            (vec![0, 0], Code::InvalidArgument, "is incomplete"),
-            (vec![0, 0, 0, 0, 9, 1], Code::InvalidArgument, "is incomplete"),
-            (framed(1, &get), Code::Unimplemented, "compressed"),
-            (framed(0, &[0xff; 20]), Code::InvalidArgument, "cannot decode"),
-            ([framed(0, &get), framed(0, &get)].concat(), Code::InvalidArgument, "more than one"),
-            (vec![0, 0xff, 0xff, 0xff, 0xff], Code::InvalidArgument, "the maximum is"),
+            (vec![0, 0], None, Code::Internal, "is incomplete"),
+            (vec![0, 0, 0, 0, 9, 1], None, Code::Internal, "is incomplete"),
+            (framed(0, &[0xff; 20]), None, Code::Internal, "cannot decode"),
+            (framed(2, &get), None, Code::Internal, "not a gRPC message"),
+            (framed(1, &get), None, Code::Internal, "no grpc-encoding"),
+            (framed(1, &get), Some("identity"), Code::Internal, "no grpc-encoding"),
+            (framed(1, &get), Some("gzip"), Code::Unimplemented, "compressed"),
+            (vec![0, 0xff, 0xff, 0xff, 0xff], None, Code::ResourceExhausted, "the maximum is"),
         ];
-        for (bytes, code, why) in refused {
-            let status = call(&mut client, &bytes).await;
-            assert!(status.code() == code && status.message().contains(why), "{bytes:?}: {status}");
-            assert!(!name_of(&status).is_empty());
+        // One call of each shape.
+        let paths = [
+            "/drey.v1.Kv/Get",
+            "/drey.v1.Kv/Scan",
+            "/drey.v1.Kv/Pipeline",
+            "/drey.v1.Cluster/Restore",
+            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+        ];
+        for path in paths {
+            for (bytes, encoding, code, why) in &refused {
+                let (head, status) = call_with(&mut client, path, *encoding, bytes).await;
+                assert!(status.code() == *code && status.message().contains(why), "{path} {bytes:?}: {status}");
+                // drey's own clients must neither repeat the call nor doubt its outcome.
+                assert!(["invalid_argument", "unimplemented"].contains(&name_of(&status)), "{status}");
+                if *encoding == Some("gzip") {
+                    assert_eq!(head.headers()["grpc-accept-encoding"], "identity", "{path}");
+                }
+            }
         }
-        works(&mut client).await;
+        for not_one in [vec![], [framed(0, &get), framed(0, &get)].concat()] {
+            assert_eq!(call(&mut client, &not_one).await.code(), Code::Unimplemented);
+        }
+        let (_, left_plain) = call_with(&mut client, paths[0], Some("gzip"), &framed(0, &get)).await;
+        assert_eq!(left_plain.code(), Code::Ok);
     });
 }
 
