@@ -31,7 +31,7 @@
 # Interface to the kernel for sockets and files: auto, io_uring, epoll
 #runtime: "auto"
 
-# Number of worker threads (default: one less than the cores)
+# Number of worker threads (default: one less than the cores, at most 8 and one per group)
 #shards: 4
 
 # Form a new cluster of these nodes, including this one; each needs its name

@@ -68,7 +68,7 @@ pub struct Config {
     /// The runtime of the executors.
     pub runtime: RuntimeChoice,
     /// The number of executors. The default is 1 with fewer than 4 cores, and otherwise one per
-    /// core, with one core left for storage.
+    /// core, with one core left for storage, but at most 8, and at most one per group.
     pub shards: Option<u32>,
     /// The number of groups that buckets are spread over. The default of a new cluster is 16.
     pub groups: Option<u32>,
@@ -364,15 +364,6 @@ impl Config {
         resolved
             .map(Some)
             .map_err(|error| format!("--listen {address}: {error}: write HOST:PORT, such as 127.0.0.1:9000"))
-    }
-
-    /// Returns the number of executors to start.
-    pub(crate) fn shard_count(&self) -> u32 {
-        self.shards.unwrap_or_else(|| {
-            // In a container, this is the number of cores that it may use.
-            let cores = std::thread::available_parallelism().map_or(1, usize::from) as u32;
-            if cores < 4 { 1 } else { cores - 1 }
-        })
     }
 }
 

@@ -13,7 +13,7 @@ use crate::identity::{FoundingMember, Identity, IdentityError, StandaloneNode, c
 use crate::resolve::reachable_at;
 
 const NAME_DEFAULT: &str = "n1";
-const GROUPS_DEFAULT: u32 = 16;
+pub(super) const GROUPS_DEFAULT: u32 = 16;
 
 /// Returns the identity of the node in the data directory. Creates one if the directory is empty,
 /// and then also returns true. `listen` is the address that the node listens on.

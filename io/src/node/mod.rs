@@ -1,6 +1,7 @@
 //! A node inside any program: how it starts and stops. [`NodeHandle`] has the calls in between.
 
 mod founding;
+mod shard_count;
 mod shards;
 mod start;
 
