@@ -3,7 +3,7 @@
 use super::duration;
 use super::output::format_bytes;
 use super::scrub::ScrubView;
-use super::{Context, Failure};
+use super::{Context, Failure, WithFormerNames};
 use drey_client::proto::{GroupStatus, Limit, StatusResponse, member::Role};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -92,7 +92,7 @@ pub(super) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
     let view = node_view(&status);
     if context.output.is_json() {
-        context.output.json(&view)?;
+        context.output.json(&WithFormerNames(&view))?;
         return Ok(());
     }
     let metadata = &view.metadata;
@@ -133,7 +133,7 @@ pub(super) async fn cluster(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the cluster").await?;
     let view = cluster_view(&status);
     if context.output.is_json() {
-        context.output.json(&view)?;
+        context.output.json(&WithFormerNames(&view))?;
         return Ok(());
     }
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;

@@ -1,5 +1,6 @@
 //! Declares the commands about nodes and members, and implements those that change the cluster.
 
+use super::former_names::WithFormerNames;
 use super::output::shell_word;
 use super::spinner::Spinner;
 use super::{Context, Exit, Failure, cluster, tokens};
@@ -236,7 +237,7 @@ pub(super) async fn transfer(context: &mut Context, args: &TransferArgs) -> Resu
     };
     drop(spinner);
     if context.output.is_json() {
-        return Ok(context.output.json(&Leads { id, name: &args.name, leader_count })?);
+        return Ok(context.output.json(&WithFormerNames(&Leads { id, name: &args.name, leader_count }))?);
     }
     let groups = if leader_count == 1 { "group" } else { "groups" };
     Ok(context.output.line(&format!("{} leads {leader_count} {groups}", args.name))?)

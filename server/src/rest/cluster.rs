@@ -14,7 +14,7 @@ use super::body::JsonBody;
 use super::refusal::Refusal;
 use super::request::Input;
 use super::routes::calls;
-use crate::cli::{ClusterView, MemberView, NodeView, cluster_view, node_view};
+use crate::cli::{ClusterView, MemberView, NodeView, WithFormerNames, cluster_view, node_view};
 use crate::grpc::status;
 use crate::service::members::{MemberRef, NewMember};
 use crate::service::{Backend, Call};
@@ -56,7 +56,7 @@ pub(super) async fn node<B: Backend>(
     input: Input<(), ViewQuery>,
 ) -> Result<Rendered<NodeView<'static>>, Refusal> {
     let status = status(call, input.query.into()).await?;
-    Ok(Rendered(json(&node_view(&status)), PhantomData))
+    Ok(Rendered(json(&WithFormerNames(&node_view(&status))), PhantomData))
 }
 
 pub(super) async fn cluster<B: Backend>(
@@ -64,7 +64,7 @@ pub(super) async fn cluster<B: Backend>(
     input: Input<(), ViewQuery>,
 ) -> Result<Rendered<ClusterView<'static>>, Refusal> {
     let status = status(call, input.query.into()).await?;
-    Ok(Rendered(json(&cluster_view(&status)), PhantomData))
+    Ok(Rendered(json(&WithFormerNames(&cluster_view(&status))), PhantomData))
 }
 
 /// The members.
@@ -78,7 +78,7 @@ pub(super) async fn members<B: Backend>(
     _: Input<()>,
 ) -> Result<Rendered<MemberList<'static>>, Refusal> {
     let status = status(call, StatusRequest::default()).await?;
-    Ok(Rendered(json(&MemberList { members: cluster_view(&status).members }), PhantomData))
+    Ok(Rendered(json(&WithFormerNames(&MemberList { members: cluster_view(&status).members })), PhantomData))
 }
 
 /// A running node that has no data, and its name in the cluster.
