@@ -10,6 +10,8 @@ program continues.
 import argparse
 import json
 import os
+import pathlib
+import re
 import subprocess
 import time
 import urllib.error
@@ -166,19 +168,17 @@ def wait_until(holds, what, cluster=None):
 
 
 def wait_until_ready(node, cluster, services):
-    """Waits for the readiness probe. The earlier program has none, so its applied indexes are
-    compared with another node's.
+    """Waits for the readiness probe. The earlier program has none, so it runs the commands that
+    docs/operations.md gives for that case.
     """
     if node.program == PROGRAM:
         return wait_until(lambda: answers(f"http://{node.address}/readyz"), f"{node.name} is ready", cluster)
-    other = next(other for other in services if other != node.name)
-    others = services[other].applied()
-
-    def has_caught_up():
-        own = until_answered(services[node.name].applied, READY_WITHIN_S, f"{node.name} answers", cluster.must_run)
-        return all(own.get(group, 0) >= index for group, index in others.items())
-
-    return wait_until(has_caught_up, f"{node.name} has caught up", cluster)
+    other = next(other for other in cluster.nodes if other is not node)
+    until_answered(services[other.name].applied, READY_WITHIN_S, f"{other.name} answers", cluster.must_run)
+    commands = re.search(r"```sh\n(committed=.*?)```", pathlib.Path("docs/operations.md").read_text(), re.DOTALL)[1]
+    environment = {**os.environ, "EARLIER": EARLIER, "NODE": node.address, "OTHER": other.address}
+    return subprocess.run(["bash", "-c", f'drey() {{ "$EARLIER" "$@"; }}\n{commands}'], env=environment,
+                          capture_output=True, timeout=READY_WITHIN_S, check=True)
 
 
 def answers(url):
