@@ -13,5 +13,6 @@ mod metrics;
 mod node;
 #[path = "../processes/mod.rs"]
 mod processes;
+mod released_surface;
 mod scans;
 mod settings;
