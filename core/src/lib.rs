@@ -57,6 +57,7 @@ pub mod operation;
 mod output;
 pub mod placement;
 pub mod printable;
+pub mod protobuf_fields;
 pub mod raft;
 pub mod recovery;
 mod replica;

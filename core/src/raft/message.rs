@@ -54,6 +54,19 @@ impl Message {
         eraftpb::Message::decode(bytes).map(Message).map_err(|_| "a Raft message that is no protobuf")
     }
 
+    /// Returns at least the number of elements in the lists of an encoded message.
+    pub(crate) fn count_elements(bytes: &[u8]) -> usize {
+        // The numbers of these fields in Raft's `Message`.
+        const ENTRIES: usize = 7;
+        const SNAPSHOT: usize = 9;
+        let elements = crate::protobuf_fields::fields(bytes).map(|field| match field.number {
+            ENTRIES => 1,
+            SNAPSHOT => field.bytes,
+            _ => 0,
+        });
+        elements.sum()
+    }
+
     /// Appends the message's protobuf encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out).expect("a Vec takes all");

@@ -142,6 +142,11 @@ fn put_reading(out: &mut Vec<u8>, ClockReading { term, clock_ms, walls_ahead_ms,
     out.put_u64_le(counted_since.0);
 }
 
+/// Returns the number of elements of an encoded body whose lists have no limit of their own.
+pub(super) fn count_elements(kind: u8, bytes: &[u8]) -> usize {
+    if kind == RAFT { Message::count_elements(bytes) } else { 0 }
+}
+
 pub(super) fn decode(kind: u8, mut bytes: Bytes) -> Result<Body, &'static str> {
     match kind {
         RAFT => Message::decode(bytes).map(Body::Raft),

@@ -136,7 +136,12 @@ impl FrameReader {
     }
 }
 
+/// The maximum number of envelopes and log entries in a frame. Each takes a hundred bytes of memory
+/// or more, however few it has in the frame. No member sends that many.
+const ELEMENTS_MAX: usize = 1 << 18;
+
 fn envelopes(mut rest: Bytes, format: u16) -> Result<Vec<Envelope>, FrameError> {
+    let (is_large, mut elements) = (rest.len() > ELEMENTS_MAX, 0);
     let mut envelopes = Vec::new();
     while rest.has_remaining() {
         if rest.len() < ENVELOPE_HEADER_BYTES {
@@ -150,6 +155,12 @@ fn envelopes(mut rest: Bytes, format: u16) -> Result<Vec<Envelope>, FrameError> 
         }
         if body::since(kind) > format {
             return Err(FrameError("an envelope of a later format than the link's"));
+        }
+        if is_large {
+            elements += 1 + body::count_elements(kind, &rest[..length]);
+            if elements > ELEMENTS_MAX {
+                return Err(FrameError("too many envelopes or entries"));
+            }
         }
         let body: Body = body::decode(kind, rest.split_to(length)).map_err(FrameError)?;
         if body::format(&body) > format {
@@ -184,6 +195,17 @@ mod tests {
         assert_eq!(reader.read(frame(1, 2, &sent)), Ok(None), "late");
         assert_eq!(reader.read(frame(2, 1, &sent)), Ok(Some(sent.clone())), "a new link counts anew");
         assert_eq!(reader.read(frame(1, 9, &sent)), Ok(None), "of an older link");
+    }
+
+    #[test]
+    fn a_frame_that_would_grow_a_hundredfold_is_refused() {
+        let empty_entries = Bytes::from([0x3a, 0].repeat(ELEMENTS_MAX / 2 - 1));
+        let body = Body::Raft(crate::raft::Message::decode(empty_entries).expect("it is protobuf"));
+        let read = |count| {
+            let envelopes = vec![Envelope { group: GroupId(1), body: body.clone() }; count];
+            FrameReader::default().read(frame(1, 1, &envelopes)).map(drop)
+        };
+        assert_eq!((read(2), read(3)), (Ok(()), Err(FrameError("too many envelopes or entries"))));
     }
 
     #[test]
