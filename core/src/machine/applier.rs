@@ -8,6 +8,7 @@
 //! it. Only a bucket that is dropped or emptied loses all its keys at once
 //! ([`Applier::leave_to_purge`]).
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -68,6 +69,9 @@ struct Undo {
     version: Version,
     /// The changed keys of the store, each with its former change in the write set.
     writes: Vec<(Bytes, Option<Option<Bytes>>)>,
+    /// The keys for which `writes` has a former value. One is enough: a batch can append to a large
+    /// value thousands of times.
+    with_value: BTreeSet<Bytes>,
     /// The length of [`Applier::changes`].
     changes: usize,
 }
@@ -263,7 +267,9 @@ impl<'a> Applier<'a> {
         match &mut self.undo {
             Some(undo) => {
                 let before = self.writes.changes.insert(store_key.clone(), change);
-                undo.writes.push((store_key, before));
+                if !matches!(before, Some(Some(_))) || undo.with_value.insert(store_key.clone()) {
+                    undo.writes.push((store_key, before));
+                }
             }
             None => {
                 self.writes.changes.insert(store_key, change);
@@ -294,7 +300,7 @@ impl<'a> Applier<'a> {
     /// [`Applier::commit`] or [`Applier::roll_back`] must follow.
     pub(super) fn begin(&mut self) {
         let (version, changes) = (self.machine.meta.version, self.changes.len());
-        self.undo = Some(Undo { version, writes: Vec::new(), changes });
+        self.undo = Some(Undo { version, writes: Vec::new(), with_value: BTreeSet::new(), changes });
     }
 
     /// Ends a command that is not refused.
