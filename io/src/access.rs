@@ -47,6 +47,11 @@ impl AccessRules {
         self.members.identities()
     }
 
+    /// Returns the data format that the cluster uses.
+    pub fn format(&self) -> u16 {
+        self.members.format()
+    }
+
     /// Returns whether all clients may use all buckets, so that no call needs a check.
     pub fn is_open(&self) -> bool {
         self.allows_anonymous && !self.requires_certificates && self.identities().is_empty()

@@ -25,6 +25,9 @@ pub type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
 /// The reply to a command. The outer error means that the shard must stop.
 type Answer = Result<Result<Reply, Error>, StoreError>;
 
+/// The hash of the request that an idempotency key was used for, and its reply.
+type KeptAnswer = (u64, Result<Reply, Error>);
+
 impl Machine {
     /// Applies entries in order. Returns the changes of the data and of the applied index as one
     /// write set. Entries that were applied before are skipped without a reply, since a replayed
@@ -140,8 +143,8 @@ impl Applier<'_> {
         }
         match command.id {
             Some(id) if id.is_keyed() => self.apply_once_by_key(command, id),
-            Some(id) => self.apply_once_in_session(command, id),
-            None => self.apply_write(command),
+            Some(id) if command.session_owner().is_none() => self.apply_once_in_session(command, id),
+            _ => self.apply_write(command),
         }
     }
 
@@ -177,22 +180,36 @@ impl Applier<'_> {
     }
 
     /// Applies a write with an idempotency key, unless it was applied before.
-    fn apply_once_by_key(&mut self, command: &Command, id: WriteId) -> Answer {
-        let (generation, clock_ms) = (self.machine.generation(), self.machine.meta.stamp.clock_ms);
-        let store_key = generation.session(id.session);
-        if self.machine.idempotency.knows(id, clock_ms) {
-            let record = self.find_kept(&store_key)?;
-            let kept = KeptReply::decode(record).map_err(|error| damaged(&store_key, error))?;
-            if kept.request != id.sequence {
-                return Ok(Err(Error::invalid("this idempotency key was used for another request")));
+    fn apply_once_by_key(&mut self, command: &Command, mut id: WriteId) -> Answer {
+        if let Some(owner) = id.key_owner() {
+            // The first attempt may be from a time when keys had no owner.
+            if let Some((_, answer)) = self.kept_answer(id)?.filter(|(request, _)| *request == id.sequence) {
+                return Ok(answer);
             }
-            return reply::decode(kept.reply).map_err(|error| damaged(&store_key, error));
+            id = WriteId { session: owner.stored_number(id.session), ..id }.keyed();
         }
+        match self.kept_answer(id)? {
+            Some((request, answer)) if request == id.sequence => return Ok(answer),
+            Some(_) => return Ok(Err(Error::invalid("this idempotency key was used for another request"))),
+            None => {}
+        }
+        let (generation, clock_ms) = (self.machine.generation(), self.machine.meta.stamp.clock_ms);
         let answer = self.apply_write(command)?;
         let mut bytes = Vec::new();
         reply::encode(&answer, &mut bytes);
         self.machine.idempotency.keep_reply(id, (self.index, clock_ms), bytes.into(), generation, &mut self.writes);
         Ok(answer)
+    }
+
+    /// Returns what the group remembers about an idempotency key.
+    fn kept_answer(&self, id: WriteId) -> Result<Option<KeptAnswer>, StoreError> {
+        if !self.machine.idempotency.knows(id, self.machine.meta.stamp.clock_ms) {
+            return Ok(None);
+        }
+        let store_key = self.machine.generation().session(id.session);
+        let kept = KeptReply::decode(self.find_kept(&store_key)?);
+        let answer = kept.and_then(|kept| Ok((kept.request, reply::decode(kept.reply)?)));
+        answer.map(Some).map_err(|error| damaged(&store_key, error))
     }
 }
 

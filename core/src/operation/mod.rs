@@ -4,10 +4,12 @@
 //! the effect of each write are in `machine::writes`.
 
 mod changes;
+mod owner;
 mod reply;
 mod write;
 
 pub use changes::{Change, ChangeKind, Changes, ChangesRead};
+pub use owner::Owner;
 pub use reply::{BucketInfo, Entry, GroupStatus, LimitStatus, OpResult, Page, Reply, ScrubStatus, ShardStatus};
 pub use write::{BatchOp, Command, Condition, Write, WriteId};
 

@@ -49,7 +49,7 @@ pub struct WriteId {
     /// The number of the write in its session: 1, 2, 3, ….
     pub sequence: u64,
     /// The first write whose reply the client has not received yet. The replies to all earlier
-    /// writes can be removed.
+    /// writes can be removed. An idempotency key has its owner here: see [`WriteId::owned_by`].
     pub first_unacked: u64,
 }
 

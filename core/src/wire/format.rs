@@ -12,6 +12,7 @@
 //! | 8 | members without a vote, and [`crate::system::SystemWrite::GiveVote`] |
 //! | 9 | [`crate::system::SystemWrite::Move`], and leaders that know which members have lost their state |
 //! | 10 | [`crate::operation::Write::RenameBucket`] and [`crate::operation::Write::SkipVersions`] |
+//! | 11 | sessions and idempotency keys with an [`crate::operation::Owner`] |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -24,7 +25,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 10;
+pub const FORMAT: u16 = 11;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -42,5 +43,7 @@ pub const FORMAT_WITH_MOVES: u16 = 9;
 pub const FORMAT_WITH_LOST_STATES: u16 = 9;
 /// The format that introduced buckets that get another name.
 pub const FORMAT_WITH_RENAMES: u16 = 10;
+/// The format that introduced owners of sessions and idempotency keys.
+pub const FORMAT_WITH_OWNERS: u16 = 11;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

@@ -3,8 +3,9 @@
 use super::*;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX, SESSIONS_PER_GROUP_MAX, VALUE_BYTES_MAX};
 use crate::machine::idempotency::HEADER_BYTES;
-use crate::operation::{BatchOp, WriteId};
+use crate::operation::{BatchOp, Owner, WriteId};
 use crate::store::{Read, WriteSet};
+use crate::system::Identity;
 
 fn open(replica: &mut Replica) -> u64 {
     match replica.run_one(command("default", Write::OpenSession)) {
@@ -108,4 +109,45 @@ fn digests_ignore_the_texts_of_errors() {
         assert_ne!(write(other_error), agreed);
         assert_eq!(write(reply.to_vec()), agreed);
     }
+}
+
+fn owner(name: &str, created_ms: u64) -> Owner {
+    let (name, grants) = (name.to_owned(), Vec::new());
+    Owner::of(&Identity { name, token: None, is_admin: false, grants, created_ms, expires_ms: None })
+}
+
+#[test]
+fn only_its_owner_reaches_a_session() {
+    let mut replica = Replica::new();
+    let alice = owner("alice", 1);
+    let opened = replica.run_one(Command::open_session_for(alice, BucketName::DEFAULT));
+    let Ok(Reply::SessionOpened { session }) = opened else { panic!("{opened:?}") };
+    let id = WriteId::in_session(session, 1, 1);
+    let write = |id| Command { id: Some(id), ..put("default", "k", "v") };
+    let first = replica.run_one(write(id.owned_by(alice)));
+    assert!(first.is_ok(), "{first:?}");
+    for other in [id, id.owned_by(Owner::ANONYMOUS), id.owned_by(owner("bob", 1)), id.owned_by(owner("alice", 2))] {
+        assert_eq!(replica.run_one(write(other)), Err(Error::SessionExpired));
+    }
+    replica.machine = Machine::load(&replica.store, GROUP, GROUPS).unwrap();
+    assert_eq!(replica.run_one(write(id.owned_by(alice))), first);
+}
+
+#[test]
+fn each_owner_has_its_own_idempotency_keys() {
+    let mut replica = Replica::new();
+    let mut run = |key: &str, request: &str, owner: Option<Owner>| {
+        let id = WriteId::from_idempotency_key(key.as_bytes(), request.as_bytes());
+        let id = owner.map_or(id, |owner| id.owned_by(owner));
+        replica.run_one(Command { id: Some(id), ..put("default", "k", "v") }).unwrap()
+    };
+    let (alice, bob) = (Some(owner("alice", 1)), Some(owner("bob", 1)));
+    let first = run("one", "a", alice);
+    assert_ne!(run("one", "a", bob), first);
+    assert_ne!(run("one", "b", Some(Owner::ANONYMOUS)), first);
+    assert_eq!(run("one", "a", alice), first);
+
+    let without_owner = run("two", "a", None);
+    assert_eq!(run("two", "a", alice), without_owner, "a retry after an upgrade is not applied again");
+    assert_ne!(run("two", "b", bob), without_owner);
 }

@@ -47,8 +47,8 @@ use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_K
 use crate::operation::{BatchOp, Command, Reply, Write, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_IDENTITIES, FORMAT_WITH_MOVES, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS,
-    FORMAT_WITH_RENAMES,
+    FORMAT_OLDEST, FORMAT_WITH_IDENTITIES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES,
+    FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
 };
 
 const FORMAT: u8 = 1;
@@ -199,7 +199,8 @@ impl Command {
     /// Returns an error for a command that the types allow but drey does not: a value or a batch
     /// over the limits, or a combination that has no meaning.
     pub fn validate(&self) -> Result<(), Error> {
-        if let Some(WriteId { sequence, first_unacked, .. }) = self.id
+        if let Some(id @ WriteId { sequence, first_unacked, .. }) = self.id
+            && id.key_owner().is_none()
             && !(1..=sequence).contains(&first_unacked)
         {
             return Err(Error::invalid(format!(
@@ -220,8 +221,8 @@ impl Command {
             Write::DeleteRange { range, .. } => range.check(),
             Write::Batch { ops } => batch::validate(&[], &[ops]),
             Write::Txn { compare, success, failure } => batch::validate(compare, &[success, failure]),
-            Write::OpenSession if self.id.is_some() => {
-                Err(Error::invalid("a request to open a session cannot belong to a session"))
+            Write::OpenSession if self.id.is_some_and(|id| id.is_keyed()) => {
+                Err(Error::invalid("a request to open a session cannot have an idempotency key"))
             }
             Write::OpenSession => Ok(()),
             Write::System(_) if self.id.is_some() => Err(Error::invalid("the system group has no sessions")),
@@ -238,6 +239,7 @@ impl Command {
                 FORMAT_WITH_IDENTITIES
             }
             Write::System(SystemWrite::Move { .. }) => FORMAT_WITH_MOVES,
+            _ if self.session_owner().or(self.id.and_then(WriteId::key_owner)).is_some() => FORMAT_WITH_OWNERS,
             Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
             Write::System(SystemWrite::GiveVote { .. } | SystemWrite::Join { never_votes: true, .. }) => {
                 FORMAT_WITH_READ_REPLICAS
@@ -287,7 +289,8 @@ fn flags_of(kind: u8) -> Result<u8, DecodeError> {
         EXPIRE => expire::FLAGS,
         DELETE_RANGE => delete_range::FLAGS,
         BATCH | TXN => 0,
-        OPEN_SESSION | SYSTEM => return Ok(0),
+        OPEN_SESSION => return Ok(HAS_ID),
+        SYSTEM => return Ok(0),
         _ => return Err(DecodeError("unknown kind of command")),
     };
     Ok(own | HAS_ID | HAS_KEYED_ID)
@@ -334,7 +337,7 @@ impl Applier<'_> {
             }
             Write::Batch { ops } => self.batch(name, ops),
             Write::Txn { compare, success, failure } => self.txn(name, compare, success, failure),
-            Write::OpenSession => Ok(self.open_session()),
+            Write::OpenSession => Ok(self.open_session(command.session_owner())),
             Write::System(write) => self.change_members(write),
         }
     }
