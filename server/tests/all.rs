@@ -25,6 +25,8 @@ mod earlier_versions;
 mod files;
 #[path = "former_members.rs"]
 mod former_members;
+#[path = "growing_requests.rs"]
+mod growing_requests;
 #[path = "invitations.rs"]
 mod invitations;
 #[path = "joining.rs"]
@@ -37,6 +39,8 @@ mod locks;
 mod membership;
 #[path = "moved_nodes.rs"]
 mod moved_nodes;
+#[path = "owners.rs"]
+mod owners;
 #[path = "quorum.rs"]
 mod quorum;
 #[path = "read_replicas.rs"]

@@ -72,7 +72,7 @@ async fn serve_other<B: Backend>(call: IncomingCall<'_, B>) -> Result<ResponseBo
         "/drey.v1.Cluster/Restore" => call.receive_all(backups::restore).await,
         "/drey.v1.Cluster/Snapshot" => call.unary(backups::snapshot).await,
         "/drey.v1.Cluster/ListSnapshots" => call.unary(backups::list).await,
-        "/drey.v1.Cluster/RestoreSnapshot" => call.unary(backups::restore_snapshot).await,
+        "/drey.v1.Cluster/RestoreSnapshot" => call.for_administrators()?.unary(backups::restore_snapshot).await,
         "/drey.v1.Cluster/DeleteSnapshot" => call.unary(backups::delete).await,
 
         "/grpc.health.v1.Health/Check" => call.unary(health::check).await,

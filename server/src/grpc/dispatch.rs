@@ -82,6 +82,12 @@ impl<B: Backend> IncomingCall<'_, B> {
         Ok(self.call.authenticate()?)
     }
 
+    /// Returns the call, unless this node knows that its caller is no administrator.
+    pub(super) fn for_administrators(self) -> Result<Self, Refusal> {
+        self.call.may_be_administrator()?;
+        Ok(self)
+    }
+
     /// Receives the message of the call. Its memory stays reserved until the shards have processed
     /// it.
     async fn receive<Q: Message + Default>(self) -> Result<(Q, CallGuard), Refusal> {

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use drey_core::Error;
-use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
+use drey_core::{Error, protobuf_fields};
 use drey_io::runtime;
 use http_body::Body;
 use prost::Message;
@@ -38,6 +38,11 @@ const DISCARDED_BYTES_MAX: usize = 16 << 20;
 /// repository. All replies of core are much smaller.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+/// The maximum number of fields of a request, where each element of a list is one. A list that is
+/// only a little too long gets the error of its call. Lists are at the top of each request, except
+/// in the options of a restore, which only administrators can send.
+const FIELDS_MAX: usize = 4 * BATCH_OPS_MAX;
+
 /// The message of a request, and the time that was left when it had arrived.
 #[derive(Debug)]
 pub(super) struct Received {
@@ -56,6 +61,13 @@ impl Received {
 
 /// Decodes a message without its prefix.
 pub(super) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Refusal> {
+    // A field has at least two bytes.
+    if bytes.len() > 2 * FIELDS_MAX && protobuf_fields::fields(&bytes).nth(FIELDS_MAX).is_some() {
+        return Err(Refusal::invalid(format!(
+            "the request has more than {FIELDS_MAX} operations, keys or other fields; the maximum of a list is \
+             {BATCH_OPS_MAX}"
+        )));
+    }
     M::decode(bytes).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
 }
 

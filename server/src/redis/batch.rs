@@ -8,7 +8,10 @@
 //! separates the one that fails from the others. If they are too large for one write, they run in
 //! two parts.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
+use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write};
 use drey_core::{Error, Version};
@@ -17,10 +20,19 @@ use super::commands::{Action, Command, Direct, Outcome, Stop, key};
 use super::refusal::Refusal;
 use super::script;
 use super::value::Value;
-use crate::service::{self, Backend, Call, TIMEOUT_DEFAULT_MS, buckets, kv};
+use crate::service::overlay::Writes;
+use crate::service::{self, Backend, Call, Overlay, TIMEOUT_DEFAULT_MS, TimeSlice, buckets, kv};
 
 /// The maximum number of operations in a read or write that several commands share.
 const OPERATIONS_MAX: usize = 2_048;
+
+/// The maximum size of the values in a view while commands run on it. It is more than one write may
+/// have, because later commands may delete some.
+const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
+
+/// The time after which no further command runs on a view. Each script has a time limit, but a
+/// transaction can have thousands of scripts.
+const ON_VIEW_MAX: Duration = Duration::from_secs(30);
 
 /// A command on keys, with its arguments.
 #[derive(Clone, Copy, Debug)]
@@ -320,20 +332,43 @@ async fn update<B: Backend>(
     let mut keys: Vec<Key> = names.filter_map(|name| key(name).ok()).collect();
     keys.sort_unstable();
     keys.dedup();
-    kv::update(call, bucket, keys, watched, async |view| {
-        let mut replies = Vec::with_capacity(invocations.len());
-        for Invocation { command, arguments } in invocations {
-            let reply = match command.action {
-                Action::Script => script::run(command.name, arguments, view).await.map_err(Stop::from),
-                _ => command.run(arguments, view),
-            };
-            replies.push(match reply {
-                Ok(value) => value,
-                Err(Stop::Refused(refusal)) => Value::Error(refusal),
-                Err(Stop::Unread) => Value::Null,
-            });
+    let replies = kv::update(call, bucket, keys, watched, async |view| {
+        let replies = run_on_view(call, invocations, view).await;
+        if replies.is_err() {
+            view.set_pending(Writes::default());
         }
         replies
-    })
-    .await
+    });
+    replies.await?.transpose()
+}
+
+/// Runs commands on a view. Stops as soon as their writes or their replies are too large: a few
+/// bytes of `SETRANGE` or `MGET` can stand for megabytes.
+async fn run_on_view<B: Backend>(
+    call: &Call<B>,
+    invocations: &[Invocation<'_>],
+    view: &mut Overlay,
+) -> Result<Vec<Value>, Error> {
+    let (began, mut slice) = (Instant::now(), TimeSlice::begin());
+    let (mut replies, mut reply_bytes) = (Vec::with_capacity(invocations.len()), 0);
+    for Invocation { command, arguments } in invocations {
+        let reply = match command.action {
+            Action::Script if began.elapsed() > ON_VIEW_MAX => return Err(Error::DeadlineExceeded),
+            Action::Script => script::run(call, command.name, arguments, view).await.map_err(Stop::from),
+            _ => command.run(arguments, view),
+        };
+        let reply = match reply {
+            Ok(value) => value,
+            Err(Stop::Refused(refusal)) => Value::Error(refusal),
+            Err(Stop::Unread) => Value::Null,
+        };
+        reply_bytes += reply.bytes();
+        call.check_reply_size(reply_bytes)?;
+        if view.pending_bytes() > PENDING_BYTES_MAX {
+            return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
+        }
+        replies.push(reply);
+        slice.yield_if_used().await;
+    }
+    Ok(replies)
 }

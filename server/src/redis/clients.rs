@@ -1,17 +1,20 @@
-//! `CLIENT`, and the clients that are connected to this process with the Redis protocol.
+//! `CLIENT`, and the clients that are connected to this process with the Redis protocol. Only
+//! administrators see the clients of other owners.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
+use drey_core::operation::Owner;
 use drey_io::runtime;
 
 use super::commands::{integer, is};
 use super::refusal::Refusal;
 use super::value::Value;
+use crate::service::{Backend, Call};
 
 /// The maximum length of the names of a client and its library.
 const NAME_BYTES_MAX: usize = 128;
@@ -33,12 +36,15 @@ pub(super) struct Client {
     /// The number of subscribed patterns.
     pub patterns: usize,
     connected_ms: u64,
+    owner: Owner,
 }
 
 /// The registration of a connected client. It ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct Registration {
     pub id: u64,
+    /// The same as in the list of clients, which needs a lock.
+    owner: Owner,
 }
 
 /// Counts since the start of the process.
@@ -57,11 +63,12 @@ pub(super) fn count_commands(count: usize) {
     COMMANDS.fetch_add(count as u64, Relaxed);
 }
 
-/// Lists the clients that pass a filter, one per line.
-pub(super) fn list(is_listed: impl Fn(u64, &Client) -> bool) -> String {
+/// Lists the clients that the caller may see and that pass a filter, one per line.
+fn list<B: Backend>(call: &Call<B>, is_listed: impl Fn(u64, &Client) -> bool) -> Value {
+    let (owner, sees_all) = (call.owner(), call.is_administrator());
     let clients = clients();
-    let listed = clients.iter().filter(|(id, client)| is_listed(**id, client));
-    listed.map(|(id, client)| client.describe(*id) + "\n").collect()
+    let listed = clients.iter().filter(|(id, client)| (sees_all || client.owner == owner) && is_listed(**id, client));
+    Value::Text(listed.map(|(id, client)| client.describe(*id) + "\n").collect())
 }
 
 fn clients() -> MutexGuard<'static, BTreeMap<u64, Client>> {
@@ -79,10 +86,18 @@ impl Registration {
             channels: 0,
             patterns: 0,
             connected_ms: runtime::now().mono_ms,
+            owner: Owner::ANONYMOUS,
         };
         let id = CONNECTED.fetch_add(1, Relaxed) + 1;
         clients().insert(id, client);
-        Registration { id }
+        Registration { id, owner: Owner::ANONYMOUS }
+    }
+
+    /// Notes who uses the connection.
+    pub(super) fn set_owner(&mut self, owner: Owner) {
+        if std::mem::replace(&mut self.owner, owner) != owner {
+            self.change(|client| client.owner = owner);
+        }
     }
 
     /// Changes the properties of the client.
@@ -97,7 +112,12 @@ impl Registration {
     }
 
     /// `CLIENT`.
-    pub(super) fn run(&self, subcommand: &Bytes, arguments: &[Bytes]) -> Result<Value, Refusal> {
+    pub(super) fn run<B: Backend>(
+        &self,
+        call: &Call<B>,
+        subcommand: &Bytes,
+        arguments: &[Bytes],
+    ) -> Result<Value, Refusal> {
         match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
             (b"ID", []) => Ok(Value::Integer(self.id as i64)),
             (b"GETNAME", []) => Ok(match self.name() {
@@ -119,14 +139,14 @@ impl Registration {
                 Ok(Value::OK)
             }
             (b"INFO", []) => Ok(Value::Text(self.describe() + "\n")),
-            (b"LIST", []) => Ok(Value::Text(list(|_, _| true))),
+            (b"LIST", []) => Ok(list(call, |_, _| true)),
             (b"LIST", [filter, ids @ ..]) if is(filter, "ID") && !ids.is_empty() => {
-                let ids: Vec<i64> = ids.iter().map(|id| integer(id)).collect::<Result<_, _>>()?;
-                Ok(Value::Text(list(|id, _| ids.contains(&(id as i64)))))
+                let ids: BTreeSet<i64> = ids.iter().map(|id| integer(id)).collect::<Result<_, _>>()?;
+                Ok(list(call, |id, _| ids.contains(&(id as i64))))
             }
             (b"LIST", [filter, kind]) if is(filter, "TYPE") => match kind.to_ascii_lowercase().as_slice() {
-                b"normal" => Ok(Value::Text(list(|_, client| !client.is_subscriber()))),
-                b"pubsub" => Ok(Value::Text(list(|_, client| client.is_subscriber()))),
+                b"normal" => Ok(list(call, |_, client| !client.is_subscriber())),
+                b"pubsub" => Ok(list(call, |_, client| client.is_subscriber())),
                 b"master" | b"replica" | b"slave" => Ok(Value::Text(String::new())),
                 _ => Err(Refusal::new("ERR Unknown client type: use normal, master, replica or pubsub")),
             },
@@ -158,7 +178,7 @@ impl Client {
     }
 
     fn describe(&self, id: u64) -> String {
-        let Client { name, library, library_version, bucket, protocol, channels, patterns, connected_ms } = self;
+        let Client { name, library, library_version, bucket, protocol, channels, patterns, connected_ms, .. } = self;
         let age_s = (runtime::now().mono_ms - connected_ms) / 1_000;
         let database = database_of(bucket);
         // Redis uses the same text for an unknown address.

@@ -10,7 +10,7 @@ use super::commands::is;
 use super::pattern::Pattern;
 use super::refusal::Refusal;
 use super::value::Value;
-use crate::service::{Backend, Call, buckets, status};
+use crate::service::{Backend, Call, TimeSlice, buckets, status};
 
 /// The version of Redis with the same commands. Clients use it to decide which commands they send.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
@@ -124,11 +124,25 @@ const SETTINGS: &[(&str, &str)] = &[
     ("timeout", "0"),
 ];
 
+/// The maximum length of a pattern for the names of settings.
+const PATTERN_BYTES_MAX: usize = 1 << 10;
+
 /// `CONFIG GET`.
-pub(super) fn settings(patterns: &[bytes::Bytes]) -> Value {
-    let patterns: Vec<_> = patterns.iter().map(|pattern| Pattern::new(pattern.to_ascii_lowercase().into())).collect();
-    let matching = SETTINGS.iter().filter(|(name, _)| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())));
-    Value::Map(matching.map(|(name, value)| (Value::text(*name), Value::text(*value))).collect())
+pub(super) async fn settings(patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
+    if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
+        return Err(Refusal::error(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
+    }
+    let longest = SETTINGS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    let (mut is_wanted, mut slice) = ([false; SETTINGS.len()], TimeSlice::begin());
+    for pattern in patterns {
+        let matcher = Pattern::new(pattern.to_ascii_lowercase().into()).matcher(longest);
+        for (is_wanted, (name, _)) in is_wanted.iter_mut().zip(SETTINGS) {
+            *is_wanted |= matcher.matches(name.as_bytes());
+        }
+        slice.yield_if_used().await;
+    }
+    let wanted = SETTINGS.iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
+    Ok(Value::Map(wanted.map(|((name, value), _)| (Value::text(*name), Value::text(*value))).collect()))
 }
 
 /// `CONFIG SET`. Many clients enable notifications when they start, so this succeeds. It changes

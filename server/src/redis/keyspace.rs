@@ -4,39 +4,61 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::limits::SCAN_PAGE_ENTRIES_MAX;
+use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Command, Reply, Write};
+use drey_core::operation::{Command, Entry, Reply, Write};
 use futures_lite::StreamExt;
 
 use super::batch::is_unwritten;
 use super::commands::{integer, is};
 use super::cursors;
-use super::pattern::Pattern;
+use super::pattern::{Matcher, Pattern};
 use super::refusal::Refusal;
 use super::value::Value;
 use crate::service::scan::{Scan, scan};
-use crate::service::{self, Backend, Call, buckets, kv};
+use crate::service::{self, Backend, Call, TimeSlice, buckets, kv};
 
 /// The default number of keys that `SCAN` examines.
 const SCAN_COUNT_DEFAULT: u64 = 10;
 
+/// The maximum length of a pattern. Each byte of the longest key can have a set or an escape.
+const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
+
 /// The keys to return.
 struct Filter {
-    pattern: Option<Pattern>,
+    /// The beginning of all matches, and their pattern.
+    pattern: Option<(Bytes, Matcher)>,
     /// Whether the requested type is `string`. There are no keys of other types.
     has_type: bool,
 }
 
 impl Filter {
-    fn matches(&self, key: &[u8]) -> bool {
-        self.has_type && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
+    fn new(pattern: Option<&Bytes>, has_type: bool) -> Result<Filter, Refusal> {
+        if let Some(bytes) = pattern.map(Bytes::len).filter(|bytes| *bytes > PATTERN_BYTES_MAX) {
+            return Err(Refusal::error(format_args!(
+                "the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"
+            )));
+        }
+        let pattern = pattern.filter(|pattern| *pattern != "*").cloned().map(Pattern::new);
+        Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), has_type })
+    }
+
+    /// Returns the keys of a page that match.
+    async fn select(&self, entries: Vec<Entry>) -> Vec<Value> {
+        let (mut keys, mut slice) = (Vec::new(), TimeSlice::begin());
+        for Entry { key, .. } in entries {
+            if self.has_type && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(&key)) {
+                keys.push(Value::Bytes(key));
+            }
+            slice.yield_if_used().await;
+        }
+        keys
     }
 
     /// Returns the range of keys that may match, after this key.
     fn range(&self, last_key: Option<Bytes>) -> Result<KeyRange, Error> {
         let mut range = match &self.pattern {
-            Some(pattern) => KeyRange::prefix(pattern.prefix())?,
+            Some((prefix, _)) => KeyRange::prefix(prefix.clone())?,
             None => KeyRange::default(),
         };
         if let Some(last_key) = last_key {
@@ -57,24 +79,25 @@ pub(super) async fn scan_step<B: Backend>(
 ) -> Result<Value, Refusal> {
     let cursor = std::str::from_utf8(&arguments[0]).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let cursor = cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
-    let mut filter = Filter { pattern: None, has_type: true };
+    let (mut pattern, mut has_type) = (None, true);
     let mut count = SCAN_COUNT_DEFAULT;
     let (options, []) = arguments[1..].as_chunks() else { return Err(Refusal::SYNTAX) };
     for [option, value] in options {
         if is(option, "MATCH") {
-            filter.pattern = Some(Pattern::new(value.clone()));
+            pattern = Some(value);
         } else if is(option, "COUNT") {
             count = u64::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or(Refusal::SYNTAX)?;
         } else if is(option, "TYPE") {
-            filter.has_type = is(value, "string");
+            has_type = is(value, "string");
         } else {
             return Err(Refusal::SYNTAX);
         }
     }
+    let filter = Filter::new(pattern, has_type)?;
     let last_key = match cursor {
         0 => None,
-        cursor => Some(cursors::last_key(bucket, cursor).ok_or(Refusal::new(
-            "ERR the cursor is unknown: it belongs to another node or bucket, or is too old. Begin again with 0",
+        cursor => Some(cursors::last_key(call.owner(), bucket, cursor).ok_or(Refusal::new(
+            "ERR the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0",
         ))?),
     };
     let range = filter.range(last_key)?;
@@ -92,9 +115,8 @@ pub(super) async fn scan_step<B: Backend>(
         };
         let Some(last) = page.entries.last() else { continue };
         let is_end = page.next.is_none() && !page.more;
-        let cursor = if is_end { 0 } else { cursors::remember(bucket, &last.key) };
-        let keys = page.entries.into_iter().map(|entry| entry.key).filter(|key| filter.matches(key));
-        return Ok(scanned(cursor, keys.map(Value::Bytes).collect()));
+        let cursor = if is_end { 0 } else { cursors::remember(call.owner(), bucket, &last.key) };
+        return Ok(scanned(cursor, filter.select(page.entries).await));
     }
     Ok(scanned(0, Vec::new()))
 }
@@ -111,7 +133,7 @@ fn or_empty(bucket: &BucketName, error: Error, empty: Value) -> Result<Value, Re
 
 /// `KEYS`.
 pub(super) async fn keys<B: Backend>(call: &Call<B>, bucket: &BucketName, pattern: &Bytes) -> Result<Value, Refusal> {
-    let filter = Filter { pattern: Some(Pattern::new(pattern.clone())), has_type: true };
+    let filter = Filter::new(Some(pattern), true)?;
     let options = Scan { range: filter.range(None)?, keys_only: true, ..Scan::default() };
     let limit = &call.client().limits().call_reply_bytes;
     let (mut found, mut bytes) = (Vec::new(), 0);
@@ -121,10 +143,9 @@ pub(super) async fn keys<B: Backend>(call: &Call<B>, bucket: &BucketName, patter
             Ok((page, _)) => page,
             Err(error) => return or_empty(bucket, error, Value::Array(Vec::new())),
         };
-        for entry in page.entries.into_iter().filter(|entry| filter.matches(&entry.key)) {
-            bytes += entry.key.len() + size_of::<Value>();
-            found.push(Value::Bytes(entry.key));
-        }
+        let keys = filter.select(page.entries).await;
+        bytes += keys.iter().map(Value::bytes).sum::<usize>();
+        found.extend(keys);
         if bytes as u64 > limit.max() {
             limit.refuse();
             let (count, max) = (found.len(), limit.max());

@@ -11,7 +11,7 @@
 //! - [`commands`] is the table of commands, and [`refusal`] that of errors;
 //! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets, with [`cursors`] and
 //!   [`pattern`] for `SCAN`;
-//! - [`script`] runs scripts;
+//! - [`script`] runs scripts, and [`shared_cache`] keeps them and the cursors for their owners;
 //! - [`subscriptions`] sends notifications of changed keys;
 //! - [`clients`] and [`info`] have the information for Redis tools.
 
@@ -28,6 +28,7 @@ mod refusal;
 mod request;
 mod script;
 mod session;
+mod shared_cache;
 mod subscriptions;
 mod transaction;
 mod value;
@@ -45,7 +46,7 @@ use futures_lite::{AsyncRead, AsyncWrite, future};
 
 use crate::service::budgets::Closed;
 use crate::service::budgets::in_transit::{IncomingRequest, Reserved};
-use crate::service::{self, Backend, Call, Caller, Client, TIMEOUT_DEFAULT_MS};
+use crate::service::{self, Backend, Call, Caller, Client, TIMEOUT_DEFAULT_MS, TimeSlice};
 pub(crate) use inline::split_words;
 use output::Connection;
 use refusal::Refusal;
@@ -230,6 +231,8 @@ where
     let requests = pending.requests();
     clients::count_commands(requests.len());
     let mut rest = requests.as_slice();
+    // Most requests are one step, and need no clock.
+    let mut slice = None;
     while !rest.is_empty() {
         connection.wait_for_room().await;
         let call = call.new_part(TIMEOUT_DEFAULT_MS);
@@ -240,6 +243,9 @@ where
         rest = &rest[count..];
         if session.has_ended {
             return false;
+        }
+        if !rest.is_empty() {
+            slice.get_or_insert_with(TimeSlice::begin).yield_if_used().await;
         }
     }
     true

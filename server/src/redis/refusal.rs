@@ -36,12 +36,16 @@ impl Refusal {
         Refusal(text.into())
     }
 
+    /// Returns the length of the text.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn arity(command: &str) -> Refusal {
         Refusal::error(format_args!("wrong number of arguments for '{}' command", command.to_lowercase()))
     }
 
     pub(super) fn unknown_command(name: &[u8], arguments: &[bytes::Bytes]) -> Refusal {
-        let repeat = |bytes: &[u8]| printable(&String::from_utf8_lossy(bytes), REPEATED_CHARS_MAX).to_string();
         let mut beginning = String::new();
         for argument in arguments {
             if beginning.len() >= REPEATED_CHARS_MAX {
@@ -53,10 +57,16 @@ impl Refusal {
     }
 
     pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Refusal {
-        let name = String::from_utf8_lossy(name);
-        let name = printable(&name, REPEATED_CHARS_MAX);
+        let name = repeat(name);
         Refusal::error(format_args!("unknown subcommand '{name}'. Try COMMAND DOCS {command}."))
     }
+}
+
+/// Returns the beginning of a client's argument, for an error message.
+pub(super) fn repeat(argument: &[u8]) -> String {
+    // A character has at most four bytes.
+    let beginning = &argument[..argument.len().min(4 * (REPEATED_CHARS_MAX + 1))];
+    printable(&String::from_utf8_lossy(beginning), REPEATED_CHARS_MAX)
 }
 
 impl fmt::Display for Refusal {

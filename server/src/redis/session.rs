@@ -15,18 +15,22 @@ use super::batch::{self, Invocation};
 use super::clients::{Registration, checked_name};
 use super::commands::{Action, Command, integer, is, key};
 use super::output::Connection;
-use super::refusal::Refusal;
+use super::refusal::{Refusal, repeat};
 use super::subscriptions::{self, Subscriptions};
 use super::transaction::{Transaction, Watched};
 use super::value::{Protocol, Value};
 use super::{info, keyspace, script};
-use crate::service::{Backend, Call, kv};
+use crate::service::{Backend, Call, TimeSlice, kv};
 
 /// The number of buckets that have a number, as the databases of Redis.
 pub(super) const DATABASES: u8 = 16;
 
 /// The commands that clients can use before they are authenticated.
 const BEFORE_LOGIN: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
+
+/// The maximum number of commands that `COMMAND` describes at once. A description takes a thousand
+/// times the memory of its name.
+const DESCRIBED_MAX: usize = 1_024;
 
 /// The state of a connection.
 pub(super) struct Session<B> {
@@ -62,12 +66,14 @@ impl<B: Backend> Session<B> {
     {
         let needs_login =
             || !invocation(requests[0]).is_ok_and(|invocation| BEFORE_LOGIN.contains(&invocation.command.name));
-        if !call.is_open()
-            && needs_login()
-            && let Err(error) = call.authenticate()
-        {
-            connection.reply(call, self.protocol, [&Value::Error(error.into())]);
-            return 1;
+        if !call.is_open() {
+            if needs_login()
+                && let Err(error) = call.authenticate()
+            {
+                connection.reply(call, self.protocol, [&Value::Error(error.into())]);
+                return 1;
+            }
+            self.registration.set_owner(call.owner());
         }
         // In the second version of the protocol, a client could not distinguish replies from
         // notifications.
@@ -116,6 +122,8 @@ impl<B: Backend> Session<B> {
                 Err(refusal)
             }
         };
+        // The command may have been a login.
+        self.registration.set_owner(call.owner());
         connection.reply(call, self.protocol, [&reply.into()]);
         1
     }
@@ -199,8 +207,16 @@ impl<B: Backend> Session<B> {
             return Ok(Value::NullArray);
         };
         let mut replies: Vec<_> = on_keys.into_iter().map(|(place, _)| place).zip(done).collect();
+        let (mut bytes, mut slice) = (0, TimeSlice::begin());
         for (place, invocation) in others {
-            replies.push((place, self.run_command(call, invocation).await.into()));
+            // The writes are applied, so only the commands after the limit fail.
+            let reply = match call.check_reply_size(bytes) {
+                Ok(()) => Value::from(self.run_command(call, invocation).await),
+                Err(error) => Value::Error(error.into()),
+            };
+            bytes += reply.bytes();
+            replies.push((place, reply));
+            slice.yield_if_used().await;
         }
         replies.sort_by_key(|(place, _)| *place);
         Ok(Value::Array(replies.into_iter().map(|(_, reply)| reply).collect()))
@@ -256,10 +272,10 @@ impl<B: Backend> Session<B> {
             }
             .map(|()| Value::OK),
             "SELECT" => self.select(call, &arguments[0]).await,
-            "SCRIPT" => script::manage(&arguments[0], &arguments[1..]),
-            "CLIENT" => self.registration.run(&arguments[0], &arguments[1..]),
+            "SCRIPT" => script::manage(call, &arguments[0], &arguments[1..]).await,
+            "CLIENT" => self.registration.run(call, &arguments[0], &arguments[1..]),
             "COMMAND" => describe_commands(arguments),
-            "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => Ok(info::settings(&arguments[1..])),
+            "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => info::settings(&arguments[1..]).await,
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
             "CONFIG" => Err(Refusal::new("ERR only CONFIG GET and CONFIG SET are supported")),
             "INFO" => info::info(call, arguments).await,
@@ -309,7 +325,7 @@ impl<B: Backend> Session<B> {
                     rest
                 }
                 [option, ..] => {
-                    let option = String::from_utf8_lossy(option);
+                    let option = repeat(option);
                     return Err(Refusal::error(format_args!("Syntax error in HELLO option '{option}'")));
                 }
             }
@@ -416,6 +432,9 @@ fn describe_commands(arguments: &[Bytes]) -> Result<Value, Refusal> {
     let all = || Command::all().map(Some).collect();
     let named = if names.is_empty() { all() } else { named };
     match subcommand.to_ascii_uppercase().as_slice() {
+        b"DOCS" | b"INFO" if names.len() > DESCRIBED_MAX => {
+            Err(Refusal::error(format_args!("name at most {DESCRIBED_MAX} commands, or none for all of them")))
+        }
         b"COUNT" => Ok(Value::Integer(Command::all().count() as i64)),
         b"DOCS" => {
             let docs = named.into_iter().flatten().map(|command| (command.lowercase_name(), command.docs()));

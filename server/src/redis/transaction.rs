@@ -1,5 +1,7 @@
 //! `MULTI` and `WATCH`: commands that wait for `EXEC`, and the versions of keys that it compares.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
@@ -72,6 +74,9 @@ impl Transaction {
 pub(super) struct Watched {
     bucket: Option<BucketName>,
     keys: Vec<(Key, Version)>,
+    /// The same keys, to find them.
+    names: BTreeSet<Key>,
+    bytes: usize,
 }
 
 impl Watched {
@@ -85,13 +90,18 @@ impl Watched {
         self.in_bucket(bucket)?;
         self.bucket = Some(bucket.clone());
         for (key, entry) in found {
-            if self.keys.iter().all(|(watched, _)| *watched != key) {
+            // Copy the key, because the buffer in which it arrived is much larger.
+            let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
+            if self.names.insert(key.clone()) {
+                self.bytes += key.as_bytes().len();
                 self.keys.push((key, entry.map_or(Version(0), |entry| entry.version)));
             }
         }
-        if self.keys.len() > GET_MANY_KEYS_MAX {
+        if self.keys.len() > GET_MANY_KEYS_MAX || self.bytes > BATCH_BYTES_MAX {
             *self = Watched::default();
-            return Err(Refusal::error(format_args!("more than {GET_MANY_KEYS_MAX} keys are watched: none is now")));
+            return Err(Refusal::error(format_args!(
+                "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
+            )));
         }
         Ok(())
     }

@@ -55,6 +55,19 @@ impl Value {
         Value::Bytes(text.into().into())
     }
 
+    /// Returns about how much memory the reply takes once it is encoded, or before that.
+    pub(super) fn bytes(&self) -> usize {
+        let content = match self {
+            Value::Simple(_) | Value::Integer(_) | Value::Null | Value::NullArray => 0,
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Status(text) | Value::Text(text) => text.len(),
+            Value::Array(values) | Value::Push(values) => values.iter().map(Value::bytes).sum(),
+            Value::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Value::Error(refusal) => refusal.bytes(),
+        };
+        size_of::<Value>() + content
+    }
+
     /// Appends the encoded reply.
     pub(super) fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {

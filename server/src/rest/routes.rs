@@ -160,6 +160,9 @@ pub(super) async fn answer<B: Backend>(call: &Call<B>, guard: CallGuard, head: &
         call.authenticate()?;
     }
     if let Some(route) = methods.find(&head.method) {
+        if matches!(route, Route::Tokens(_) | Route::Snapshots(_)) {
+            call.may_be_administrator()?;
+        }
         return serve(route, MatchedRequest { call, guard, head, params: found.params, body }).await;
     }
     let allowed = methods.allowed();

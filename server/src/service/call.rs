@@ -196,11 +196,12 @@ impl<B: Backend> Call<B> {
     }
 
     /// Sends an operation to the shards, with the time limit of the call.
-    pub(super) fn ask(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
+    pub(super) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
         let left_ms = self.left_ms.get();
         let started = Started::now(self.protocol, &operation);
         let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
         let authorized = self.authorize(&operation);
+        let uncertain = self.bind(&mut operation);
         let (operation, target) = match operation {
             Operation::Read(group, mode, read) => {
                 (Operation::Read(group, mode, with_size_limit(read, self.client.reply_bytes())), Some((group, mode)))
@@ -231,6 +232,10 @@ impl<B: Backend> Call<B> {
                     Box::pin(self.read_larger(target, (bytes, read), left_ms)).await
                 }
                 (answer, _) => answer,
+            };
+            let answer = match uncertain {
+                Some(session) => Box::pin(self.settle(*session, answer)).await,
+                None => answer,
             };
             let took = self.backend.metrics().requests.ended(started, answer.as_ref().err());
             if let Some(noted) = noted {
@@ -285,7 +290,7 @@ impl<B: Backend> Call<B> {
         left_ms: u64,
     ) -> Result<Reply, Error> {
         loop {
-            self.check_size(needed)?;
+            self.check_reply_size(needed)?;
             let read_again = with_size_limit(read, self.client.expect_reply(needed));
             match self.reserve_and_ask(Operation::Read(group, mode, read_again), left_ms).await? {
                 Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, larger),
@@ -294,7 +299,8 @@ impl<B: Backend> Call<B> {
         }
     }
 
-    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+    /// Fails if a reply of this size is larger than that of a call may be.
+    pub(crate) fn check_reply_size(&self, bytes: usize) -> Result<(), Error> {
         let limit = &self.client.limits().call_reply_bytes;
         if bytes as u64 <= limit.max() {
             return Ok(());
@@ -310,7 +316,7 @@ impl<B: Backend> Call<B> {
 
     /// Sends an operation to the shards, once the client has received its earlier replies and there
     /// is memory for this one.
-    async fn reserve_and_ask(&self, operation: Operation, mut left_ms: u64) -> Result<Reply, Error> {
+    pub(super) async fn reserve_and_ask(&self, operation: Operation, mut left_ms: u64) -> Result<Reply, Error> {
         // Refuse an invalid batch before it waits. One with too many operations takes many times
         // the memory of its request.
         if let Operation::Write(command) = &operation {

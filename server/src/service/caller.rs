@@ -9,11 +9,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use drey_core::Error;
-use drey_core::operation::{Operation, ReadOp, Write};
+use drey_core::operation::{Operation, Owner, ReadOp, Write};
 use drey_core::system::{Grant, Identity, Permission, TokenHash};
 use drey_io::{AccessRules, Proof, Stream, runtime};
 use drey_tls::hash_token;
 use http::{HeaderMap, HeaderValue, header};
+
+use super::ownership::KnownSessions;
 
 /// The client at the other end of a connection. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -34,6 +36,7 @@ struct CallerState {
     /// The caller of the last request, because the requests of a connection usually have the same
     /// token.
     last_request: RefCell<Option<(HeaderValue, Caller)>>,
+    sessions: KnownSessions,
 }
 
 /// The rights of a caller.
@@ -44,7 +47,7 @@ enum Rights {
     /// Everything except changes of the cluster.
     Buckets,
     /// Those of its identity.
-    Identity(Rc<Identity>),
+    Identity(Rc<Identity>, Owner),
     /// None, for this reason.
     None(&'static str),
 }
@@ -109,6 +112,7 @@ impl Caller {
             was_served,
             cached_rights: RefCell::default(),
             last_request: RefCell::default(),
+            sessions: KnownSessions::default(),
         }))
     }
 
@@ -165,7 +169,7 @@ impl Caller {
     /// Returns the name of the caller for the audit log.
     pub(super) fn name(&self, rules: &AccessRules) -> String {
         match (self.rights(rules), &self.0.proof) {
-            (Rights::Identity(identity), _) => identity.name.clone(),
+            (Rights::Identity(identity, _), _) => identity.name.clone(),
             (_, Some(Proof::Secret)) => "the cluster secret".to_owned(),
             (_, Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name))) => name.to_string(),
             _ => "anonymous".to_owned(),
@@ -184,8 +188,8 @@ impl Caller {
         let all = || vec![Grant { buckets: "*".to_owned(), permission: Permission::Admin }];
         let (name, grants) = match &rights {
             Rights::All | Rights::Buckets => (None, all()),
-            Rights::Identity(identity) if identity.is_admin => (Some(identity.name.clone()), all()),
-            Rights::Identity(identity) => (Some(identity.name.clone()), identity.grants.clone()),
+            Rights::Identity(identity, _) if identity.is_admin => (Some(identity.name.clone()), all()),
+            Rights::Identity(identity, _) => (Some(identity.name.clone()), identity.grants.clone()),
             Rights::None(_) => (None, Vec::new()),
         };
         Permissions {
@@ -193,7 +197,7 @@ impl Caller {
             is_served: !matches!(rights, Rights::None(_)),
             is_administrator: match &rights {
                 Rights::All => true,
-                Rights::Identity(identity) => identity.is_admin,
+                Rights::Identity(identity, _) => identity.is_admin,
                 Rights::Buckets | Rights::None(_) => false,
             },
             grants,
@@ -202,6 +206,39 @@ impl Caller {
             has_secret: rules.requires_proof && rules.has_secret,
             has_tokens: !rules.identities().is_empty(),
         }
+    }
+
+    /// Returns the owner of what the caller makes: sessions, idempotency keys, scripts and cursors.
+    pub(super) fn owner(&self, rules: &AccessRules) -> Owner {
+        match self.rights(rules) {
+            Rights::Identity(_, owner) => owner,
+            Rights::All | Rights::Buckets | Rights::None(_) => Owner::ANONYMOUS,
+        }
+    }
+
+    /// Returns whether the caller may write to every bucket.
+    pub(super) fn may_write_everywhere(&self, rules: &AccessRules) -> bool {
+        match self.rights(rules) {
+            // No bucket has the empty name, so only a grant for `*` covers it.
+            Rights::Identity(identity, _) => identity.may(Permission::Write, ""),
+            Rights::All | Rights::Buckets => true,
+            Rights::None(_) => false,
+        }
+    }
+
+    /// Fails if the caller has no permission for any bucket.
+    pub(super) fn may_use_buckets(&self, rules: &AccessRules) -> Result<(), Error> {
+        match self.rights(rules) {
+            Rights::Identity(identity, _) if !identity.is_admin && identity.grants.is_empty() => {
+                Err(Error::PermissionDenied(format!("{} has no grant for any bucket", identity.name)))
+            }
+            _ => self.authenticate(rules),
+        }
+    }
+
+    /// Returns the sessions that the caller has used on this connection.
+    pub(super) fn sessions(&self) -> &KnownSessions {
+        &self.0.sessions
     }
 
     /// Returns whether the connection is encrypted.
@@ -245,7 +282,7 @@ impl Caller {
         }
         match (self.rights(rules), required_permission(operation)) {
             (Rights::None(_), _) => self.authenticate(rules),
-            (Rights::Identity(identity), Some((permission, bucket))) if !identity.may(permission, bucket) => {
+            (Rights::Identity(identity, _), Some((permission, bucket))) if !identity.may(permission, bucket) => {
                 let (name, verb) = (&identity.name, permission.name());
                 Err(Error::PermissionDenied(format!("{name} has no grant `{bucket}:{verb}`, which this needs")))
             }
@@ -256,7 +293,7 @@ impl Caller {
     /// Returns whether the caller may see this bucket in a list.
     pub(super) fn may_see(&self, rules: &AccessRules, bucket: &str) -> bool {
         match self.rights(rules) {
-            Rights::Identity(identity) => identity.may(Permission::Read, bucket),
+            Rights::Identity(identity, _) => identity.may(Permission::Read, bucket),
             Rights::None(_) => false,
             Rights::All | Rights::Buckets => true,
         }
@@ -268,9 +305,9 @@ impl Caller {
     pub(super) fn may_administer(&self, rules: &AccessRules) -> Result<(), Error> {
         let why = match self.rights(rules) {
             Rights::All => return Ok(()),
-            Rights::Identity(identity) if identity.is_admin => return Ok(()),
+            Rights::Identity(identity, _) if identity.is_admin => return Ok(()),
             Rights::None(_) => return self.authenticate(rules),
-            Rights::Identity(identity) => format!("{} is no administrator", identity.name),
+            Rights::Identity(identity, _) => format!("{} is no administrator", identity.name),
             Rights::Buckets if rules.has_secret => NEEDS_SECRET.to_owned(),
             Rights::Buckets if rules.requires_certificates => NEEDS_NODE_CERTIFICATE.to_owned(),
             Rights::Buckets => NEEDS_ADMINISTRATOR.to_owned(),
@@ -283,7 +320,7 @@ impl Caller {
             && *changes == rules.changes
         {
             return match rights {
-                Rights::Identity(identity) if identity.is_expired(runtime::now().wall_ms) => Rights::None(EXPIRED),
+                Rights::Identity(identity, _) if identity.is_expired(runtime::now().wall_ms) => Rights::None(EXPIRED),
                 rights => rights.clone(),
             };
         }
@@ -298,7 +335,7 @@ impl Caller {
     fn determine_rights(&self, rules: &AccessRules) -> Rights {
         let known = |identity: &Identity| match identity.is_expired(runtime::now().wall_ms) {
             true => Rights::None(EXPIRED),
-            false => Rights::Identity(Rc::new(identity.clone())),
+            false => Rights::Identity(Rc::new(identity.clone()), Owner::of(identity)),
         };
         let certificate = match &self.0.proof {
             Some(Proof::Secret | Proof::NodeCertificate(_)) => return Rights::All,

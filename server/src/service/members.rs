@@ -31,19 +31,30 @@ impl<B: Backend> Call<B> {
     /// Returns the calls that change the cluster, if the caller is an administrator. The system
     /// group decides this, because this node may not know yet that an administrator was revoked.
     pub async fn administration(&self) -> Result<Administration<'_, B>, Error> {
+        self.may_be_administrator()?;
         let caller = self.caller();
         let mut rules = self.backend().access();
-        let mut allowed = if rules.is_certain { caller.may_administer(&rules) } else { Ok(()) };
-        if allowed.is_ok() && !caller.belongs_to_cluster() {
+        if !caller.belongs_to_cluster() {
             let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
             rules = match self.ask(read).await? {
                 Reply::Members { members, .. } => Rc::new(self.backend().access_with(members)),
                 other => return Err(unexpected(&other)),
             };
-            allowed = caller.may_administer(&rules);
+            self.require_administrator(&rules)?;
         }
-        allowed.inspect_err(|error| audit::denied(caller, &rules, "change the cluster", error))?;
         Ok(Administration { call: self, name: caller.name(&rules), rules })
+    }
+
+    /// Fails if this node knows that the caller is no administrator. A protocol checks this before
+    /// it decodes a request whose lists take many times its size.
+    pub(crate) fn may_be_administrator(&self) -> Result<(), Error> {
+        let rules = self.backend().access();
+        if rules.is_certain { self.require_administrator(&rules) } else { Ok(()) }
+    }
+
+    fn require_administrator(&self, rules: &AccessRules) -> Result<(), Error> {
+        let caller = self.caller();
+        caller.may_administer(rules).inspect_err(|error| audit::denied(caller, rules, "change the cluster", error))
     }
 }
 

@@ -12,6 +12,8 @@
 //! - [`buckets`] creates, drops and lists buckets. Programs with an embedded node use the same
 //!   code;
 //! - [`overlay`] is the view of a transaction that reads, computes and then writes;
+//! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
+//! - [`time_slice`] lets long work take turns with other clients;
 //! - [`members`], [`identities`] and [`backups`] are the calls of administrators;
 //! - [`status`] returns the state of the node, and [`metrics`] its metrics for Prometheus.
 
@@ -26,8 +28,10 @@ pub mod kv;
 pub mod members;
 pub mod metrics;
 pub mod overlay;
+mod ownership;
 pub mod scan;
 pub mod status;
+mod time_slice;
 pub mod watch;
 
 pub use backend::{Backend, Shards};
@@ -37,3 +41,4 @@ pub use caller::{Caller, Permissions};
 pub use drey_io::calls::{buckets, unexpected};
 pub use drey_io::metrics::Protocol;
 pub use overlay::Overlay;
+pub(crate) use time_slice::TimeSlice;

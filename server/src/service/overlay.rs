@@ -124,6 +124,11 @@ impl Overlay {
         self.pending = pending;
     }
 
+    /// Returns the size of the values that were written so far.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.bytes
+    }
+
     /// Returns whether there are more writes than one transaction may have.
     pub fn is_too_large(&self) -> bool {
         self.pending.by_key.len() > BATCH_OPS_MAX || self.pending.bytes > BATCH_BYTES_MAX

@@ -53,9 +53,70 @@ fn an_endless_script_is_stopped_and_writes_nothing() {
     other.check("GET a", "$-1");
 }
 
+/// Sends a script that is too long for a line.
+fn eval_long(client: &mut Client, source: &str) {
+    write!(client.stream, "*3\r\n$4\r\nEVAL\r\n${}\r\n{source}\r\n$1\r\n0\r\n", source.len()).unwrap();
+}
+
+#[test]
+fn the_time_limit_also_applies_without_a_loop() {
+    const LONG: &str = "local s = string.rep('0', 8e6) local u = s .. '1' local t = table.create(2e5, '')";
+    let scripts = [
+        "for i = 1, #t do t[i] = i % 2 == 0 and s or u end table.sort(t)".to_owned(),
+        "local all = table.create(1e5, t) table.foreachi(all, function() end) table.sort(all, table.maxn)".to_owned(),
+        "local m = {__eq = function() return s > u end} return table.find(table.create(2e5, setmetatable({}, m)), \
+         setmetatable({}, m))"
+            .to_owned(),
+        format!("local x {}", "x = s + u ".repeat(40_000)),
+    ];
+    let server = Server::start();
+    let mut clients = scripts.each_ref().map(|_| server.connect());
+    for (client, script) in clients.iter_mut().zip(&scripts) {
+        eval_long(client, &format!("{LONG} {script}"));
+    }
+    for (client, script) in clients.iter_mut().zip(&scripts) {
+        assert_eq!(client.line(), "-ERR the script was stopped: it may run for 2 seconds", "{script:.100}");
+    }
+}
+
+#[test]
+fn the_guarded_functions_of_the_library_return_the_usual_results() {
+    const LONG: &str = "local s = string.rep('a', 1e5) .. 'b.c'";
+    const RESULTS: [(&str, &str); 12] = [
+        ("{s:find('ab.', 1, true)}", "*2 :100000 :100002"),
+        ("{s:find('aab', -9)}", "*2 :99999 :100001"),
+        ("{s:find('', 7)}", "*2 :7 :6"),
+        ("{select('#', s:find('ca')), select('#', s:find('a', 1e6))}", "*2 :1 :1"),
+        ("{s:find('(b)%.')}", "*3 :100001 :100002 $1 b"),
+        ("{string.find(12345, 34)}", "*2 :3 :4"),
+        ("string.find(string.rep('a', 8e6), string.rep('a', 4e6) .. 'b', 1, true)", "$-1"),
+        ("{('a,b'):gsub(',', '-'), ('k=v'):match('(%w)=(%w)')}", "*3 $3 a-b $1 k $1 v"),
+        ("('a,b'):split(',')", "*2 $1 a $1 b"),
+        ("string.format(string.rep('%d', 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)", "$9 123456789"),
+        ("(function(t) table.sort(t) return table.move(t, 1, 2, 2) end)({3, 1, 2})", "*3 :1 :1 :2"),
+        ("{table.find({4, 5}, 5), table.foreachi({7}, math.max)}", "*2 :2 :7"),
+    ];
+    let server = Server::start();
+    let mut client = server.connect();
+    for (expression, expected) in RESULTS {
+        eval(&mut client, &format!("{LONG} return {expression}"), "");
+        client.expect(expected);
+    }
+}
+
 #[test]
 fn a_script_that_exceeds_a_limit_fails() {
-    const GREEDY: [(&str, &str); 12] = [
+    const GREEDY: [(&str, &str); 18] = [
+        ("return redis.call('EXISTS', unpack(table.create(4000, string.rep('x', 1e6))))", "the command has 4"),
+        ("return string.match(string.rep('a', 4e6), '[' .. string.rep('b', 4e6) .. 'a]*')", "pattern is too long"),
+        ("return string.split(string.rep('a', 8e6), string.rep('a', 4e6) .. 'b')", "separator is too long"),
+        ("return table.move({}, 1, 2^31 - 2, 1)", "too many elements"),
+        ("return table.move({}, 2^32 + 1, 2^31 - 2, 1)", "too many elements"),
+        (
+            "redis.call('SET', 'a', string.rep('x', 1e6)) local reply = redis.pcall('MGET', unpack(table.create(4000, \
+             'a'))) redis.call('DEL', 'a') return reply",
+            "larger than the memory",
+        ),
         ("return string.rep('x', 1e9)", "not enough memory"),
         ("local t = {} while true do t[#t + 1] = string.rep('x', 1e5) .. #t end", "not enough memory"),
         ("local t = {} t[1] = t return t", "the script's reply is too large"),
@@ -81,6 +142,8 @@ fn a_script_that_exceeds_a_limit_fails() {
     }
     eval(&mut client, "redis.call('SET', 'a', 1) local t = {} t[1] = t return t", "");
     assert!(client.line().contains("reply is too large"));
+    eval_long(&mut client, &" ".repeat(1 << 20));
+    assert!(client.line().starts_with("-ERR the script has 1048576 bytes"));
     client.check("DBSIZE", ":0");
 }
 

@@ -1,19 +1,21 @@
 //! Runs scripts. Only the reply and the pending writes of a run remain.
 
 use std::cell::RefCell;
+use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table, VmState};
+use mlua::{IntoLua, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, VmState};
 
-use super::{Script, sha1_hex};
+use super::{Script, sha1_hex, steps};
 use crate::redis::commands::{Action, Command, Stop};
 use crate::redis::refusal::Refusal;
 use crate::redis::value::Value;
 use crate::service::Overlay;
+use crate::service::budgets::settings::REQUEST_BYTES_MAX;
 
 /// The time limit of a run.
 const RUN_MAX: Duration = Duration::from_secs(2);
@@ -28,6 +30,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 const REPLY_BYTES_MAX: usize = 3 << 20;
 const REPLY_DEPTH_MAX: usize = 32;
 
+const LIBRARY: &str = include_str!("library.lua");
 const PRELUDE: &str = include_str!("prelude.lua");
 
 /// The state of a run: the view of the bucket, and the reason to stop, if there is one.
@@ -85,14 +88,17 @@ impl Interpreter {
         let (called, checked) = (Rc::clone(&run), Rc::clone(&run));
         let call = lua.create_function(move |_, arguments: MultiValue| call(&arguments, &called))?;
         let check = lua.create_function(move |_, ()| checked.borrow_mut().check())?;
-        let sha1 = lua.create_function(|_, text: mlua::LuaString| Ok(sha1_hex(&text.as_bytes())))?;
+        let sha1 = lua.create_function(|lua, text: LuaString| lua.create_string(sha1_hex(&text.as_bytes())))?;
+        lua.load(LIBRARY).set_name("=library").call::<()>(lua.create_function(|_, search| Ok(find_text(search)))?)?;
         let execute = lua.load(PRELUDE).set_name("=prelude").call((call, check, sha1))?;
+        steps::install(&lua)?;
         Ok(Interpreter { lua, execute, run })
     }
 
     fn evaluate(&self, script: &Script) -> mlua::Result<Result<Value, Refusal>> {
         // Only this script sees its changes to the environment, until the sandbox ends.
         self.lua.sandbox(true)?;
+        steps::watch(&self.lua, script.source.len())?;
         let strings = |strings: &[Bytes]| self.lua.create_sequence_from(strings.iter().cloned().map(Value::Bytes));
         self.lua.globals().set("KEYS", strings(&script.keys)?)?;
         self.lua.globals().set("ARGV", strings(&script.arguments)?)?;
@@ -100,7 +106,7 @@ impl Interpreter {
             Ok(function) => function,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let reply: mlua::Value = self.execute.call(function)?;
+        let reply: mlua::Value = self.execute.call((function, RandomState::new().hash_one(()) as i32))?;
         let reply = reply_of(&reply, &mut REPLY_BYTES_MAX.clone(), REPLY_DEPTH_MAX);
         // After this error, the client must be able to run the script again. So its writes are
         // dropped.
@@ -117,35 +123,36 @@ impl Interpreter {
     }
 }
 
-/// Runs a script on a view. Returns its reply and the view, with its writes unless it was stopped.
+/// Runs a script on a view. The view gets its writes, unless it was stopped.
 pub(super) fn run(
     interpreter: &mut Option<Interpreter>,
     script: &Script,
-    view: Overlay,
-) -> (Result<Value, Refusal>, Overlay) {
-    let current = match interpreter.take().map_or_else(Interpreter::new, Ok) {
-        Ok(current) => current,
-        Err(error) => return (Err(Refusal::error(error)), view),
-    };
+    view: &mut Overlay,
+) -> Result<Value, Refusal> {
+    let current = interpreter.take().map_or_else(Interpreter::new, Ok).map_err(Refusal::error)?;
     let before = view.pending();
-    *current.run.borrow_mut() = Run::on(view);
+    *current.run.borrow_mut() = Run::on(std::mem::take(view));
     let result = catch_unwind(AssertUnwindSafe(|| current.evaluate(script)));
-    let Run { mut view, stopped, .. } = current.run.replace(Run::on(Overlay::default()));
-    let result = match (stopped, result) {
-        (Some(why), _) => Err(why),
-        (None, Err(_)) => Err("ERR the script was stopped by a defect in drey: see the node's log"),
-        (None, Ok(reply)) => Ok(reply.unwrap_or_else(|error| Err(Refusal::error(error)))),
-    };
-    match result {
-        Ok(reply) => {
+    let ended = current.run.replace(Run::on(Overlay::default()));
+    *view = ended.view;
+    let why = match (ended.stopped, result) {
+        (Some(why), _) => why,
+        (None, Err(_)) => "ERR the script was stopped by a defect in drey: see the node's log",
+        (None, Ok(reply)) => {
             *interpreter = Some(current).filter(Interpreter::renew);
-            (reply, view)
+            return reply.unwrap_or_else(|error| Err(Refusal::error(error)));
         }
-        Err(why) => {
-            view.set_pending(before);
-            (Err(Refusal::new(why)), view)
-        }
-    }
+    };
+    view.set_pending(before);
+    Err(Refusal::new(why))
+}
+
+/// Returns the first and the last position of `wanted` in a text, from a position on. Positions
+/// count from 1.
+fn find_text((text, wanted, start): (LuaString, LuaString, usize)) -> (Option<usize>, Option<usize>) {
+    let (text, wanted) = (text.as_bytes(), wanted.as_bytes());
+    let found = text.get(start.saturating_sub(1)..).and_then(|rest| memchr::memmem::find(rest, &wanted));
+    found.map(|at| (start + at, start + at + wanted.len() - 1)).unzip()
 }
 
 /// `redis.pcall`.
@@ -154,6 +161,10 @@ fn call(arguments: &MultiValue, run: &RefCell<Run>) -> mlua::Result<Value> {
     run.check()?;
     let reply = match strings(arguments) {
         Ok(strings) => match run_command(&strings, &mut run.view) {
+            // One value can be in a reply thousands of times.
+            Ok(reply) if reply.bytes() > MEMORY_BYTES_MAX => {
+                Value::Error(Refusal::new("ERR the reply is larger than the memory of a script"))
+            }
             Ok(reply) => reply,
             Err(Stop::Refused(refusal)) => Value::Error(refusal),
             Err(Stop::Unread) => {
@@ -170,7 +181,13 @@ fn call(arguments: &MultiValue, run: &RefCell<Run>) -> mlua::Result<Value> {
     Ok(reply)
 }
 
+/// Copies the arguments of a command. They are measured first, because Lua can pass one large string
+/// thousands of times.
 fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
+    let bytes: usize = arguments.iter().filter_map(mlua::Value::as_string).map(|text| text.as_bytes().len()).sum();
+    if bytes > REQUEST_BYTES_MAX {
+        return Err(Refusal::error(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
+    }
     let string = |argument: &mlua::Value| match argument {
         mlua::Value::String(string) => Ok(Bytes::copy_from_slice(&string.as_bytes())),
         mlua::Value::Integer(number) => Ok(number.to_string().into()),
@@ -241,12 +258,12 @@ fn reply_of(value: &mlua::Value, bytes_left: &mut usize, depth_left: usize) -> R
         mlua::Value::Table(table) => {
             count(0)?;
             if let Some(text) = text_of(table, "err") {
-                count(text.len())?;
-                return Err(Refusal::of_text(text));
+                count(text.as_bytes().len())?;
+                return Err(Refusal::of_text(text.to_string_lossy()));
             }
             if let Some(text) = text_of(table, "ok") {
-                count(text.len())?;
-                return Ok(Value::Status(text));
+                count(text.as_bytes().len())?;
+                return Ok(Value::Status(text.to_string_lossy()));
             }
             let depth_left = depth_left.checked_sub(1).ok_or(Refusal::new(TOO_LARGE))?;
             let mut values = Vec::new();
@@ -268,6 +285,6 @@ fn reply_of(value: &mlua::Value, bytes_left: &mut usize, depth_left: usize) -> R
     }
 }
 
-fn text_of(table: &Table, name: &str) -> Option<String> {
-    table.raw_get::<Option<mlua::LuaString>>(name).ok().flatten().map(|text| text.to_string_lossy())
+fn text_of(table: &Table, name: &str) -> Option<LuaString> {
+    table.raw_get(name).ok().flatten()
 }

@@ -1,36 +1,33 @@
 //! `EVAL`: scripts in Lua 5.1, on a view of the bucket.
 //!
-//! A script runs on the node that receives it ([`lua`]). Its reads and writes become one
-//! transaction, as with `MULTI`, so replicas never run Lua. A script may run several times before
-//! its writes are applied. Scripts have their own threads, because an executor must not wait for
-//! them.
+//! A script runs on the node that receives it ([`lua`]), on one of a few [`threads`]. Its reads and
+//! writes become one transaction, as with `MULTI`, so replicas never run Lua. A script may run
+//! several times before its writes are applied. [`steps`] and `library.lua` keep it within its time.
 
 mod lua;
+mod steps;
+mod threads;
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use drey_io::mailbox::{ReplySender, reply};
 use sha1::{Digest, Sha1};
 
 use super::commands::{count_of_keys, is};
 use super::refusal::Refusal;
+use super::shared_cache::SharedCache;
 use super::value::Value;
-use crate::service::Overlay;
+use crate::service::{Backend, Call, Overlay};
 
-/// The number of threads that run scripts.
-const THREADS: usize = 2;
-
-/// The maximum number of scripts that wait for a thread.
-const WAITING_MAX: usize = 256;
-
-/// The maximum number of scripts that a process remembers, and their maximum total size. The oldest
-/// are forgotten first.
+/// The maximum number of scripts that a process remembers, and their maximum total size.
 const SCRIPTS_MAX: usize = 1_000;
 const SCRIPT_BYTES_MAX: usize = 8 << 20;
+
+/// The maximum size of a script. The compiler cannot be stopped, and needs many times this memory.
+const SOURCE_BYTES_MAX: usize = 512 << 10;
+
+/// The SHA-1 of a script, in small hexadecimal digits.
+type Name = [u8; 40];
 
 /// A script with its arguments.
 #[derive(Clone, Debug)]
@@ -40,130 +37,90 @@ struct Script {
     arguments: Vec<Bytes>,
 }
 
-/// A script that waits for a thread.
-struct Job {
-    script: Script,
-    view: Overlay,
-    done: ReplySender<(Result<Value, Refusal>, Overlay)>,
-}
-
 /// `EVAL` and `EVALSHA`, on a view of the bucket.
-pub(super) async fn run(command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Refusal> {
+pub(super) async fn run<B: Backend>(
+    call: &Call<B>,
+    command: &str,
+    arguments: &[Bytes],
+    view: &mut Overlay,
+) -> Result<Value, Refusal> {
+    call.may_use_buckets()?;
     let source = match command {
-        "EVALSHA" => {
-            known_scripts().find(&arguments[0]).ok_or(Refusal::new("NOSCRIPT No matching script. Please use EVAL."))?
-        }
+        "EVALSHA" => find(call, &arguments[0]).ok_or(Refusal::new("NOSCRIPT No matching script. Please use EVAL."))?,
         _ => {
-            known_scripts().add(&arguments[0]);
+            check_size(&arguments[0])?;
+            remember(call, &arguments[0]);
             arguments[0].clone()
         }
     };
     let (keys, arguments) = arguments[2..].split_at(count_of_keys(arguments)?);
     let script = Script { source, keys: keys.to_vec(), arguments: arguments.to_vec() };
-    let (done, result) = reply();
-    let job = Job { script, view: std::mem::take(view), done };
-    if let Err(TrySendError::Full(job) | TrySendError::Disconnected(job)) = WORKERS.try_send(job) {
-        *view = job.view;
-        return Err(Refusal::new("BUSY too many scripts are running: try again later"));
-    }
-    // The thread only ends with the process.
-    let (reply, changed) = result.await.map_err(|_| Refusal::new("ERR the script's thread has ended"))?;
-    *view = changed;
-    reply
-}
-
-static WORKERS: LazyLock<SyncSender<Job>> = LazyLock::new(|| {
-    let (sender, jobs) = sync_channel(WAITING_MAX);
-    let jobs = Arc::new(Mutex::new(jobs));
-    for number in 0..THREADS {
-        let jobs = Arc::clone(&jobs);
-        let started = thread::Builder::new().name(format!("drey-script-{number}")).spawn(move || work(&jobs));
-        if let Err(error) = started {
-            tracing::error!(%error, "cannot start a thread for scripts");
-        }
-    }
-    sender
-});
-
-fn work(jobs: &Mutex<Receiver<Job>>) {
-    // Some functions do not check the time limit, such as a pattern match with much backtracking.
-    // They must not take CPU time from the executors.
-    if let Err(error) = rustix::process::nice(10) {
-        tracing::debug!(%error, "scripts run with the usual priority");
-    }
-    let mut interpreter = None;
-    loop {
-        let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok(Job { script, view, done }) = job else { return };
-        if !done.is_abandoned() {
-            // The client may have disconnected in the meantime.
-            let _ = done.send(lua::run(&mut interpreter, &script, view));
-        }
-    }
+    threads::run(call.owner(), view, move |interpreter, view| lua::run(interpreter, &script, view)).await
 }
 
 /// `SCRIPT`.
-pub(super) fn manage(subcommand: &Bytes, arguments: &[Bytes]) -> Result<Value, Refusal> {
+pub(super) async fn manage<B: Backend>(
+    call: &Call<B>,
+    subcommand: &Bytes,
+    arguments: &[Bytes],
+) -> Result<Value, Refusal> {
     match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
         (b"LOAD", [source]) => {
-            lua::check(source)?;
-            Ok(Value::text(known_scripts().add(source)))
+            call.may_use_buckets()?;
+            check_size(source)?;
+            let checked = source.clone();
+            threads::run(call.owner(), &mut (), move |_, ()| lua::check(&checked)).await?;
+            Ok(Value::Bytes(Bytes::copy_from_slice(&remember(call, source))))
         }
         (b"EXISTS", [_, ..]) => {
-            let known_scripts = known_scripts();
-            Ok(Value::Array(
-                arguments.iter().map(|name| Value::Integer(known_scripts.find(name).is_some().into())).collect(),
-            ))
+            Ok(Value::Array(arguments.iter().map(|name| Value::Integer(find(call, name).is_some().into())).collect()))
         }
-        (b"FLUSH", []) => {
-            *known_scripts() = Scripts::default();
-            Ok(Value::OK)
-        }
-        (b"FLUSH", [option]) if is(option, "SYNC") || is(option, "ASYNC") => {
-            *known_scripts() = Scripts::default();
-            Ok(Value::OK)
-        }
+        (b"FLUSH", []) => Ok(flush(call)),
+        (b"FLUSH", [option]) if is(option, "SYNC") || is(option, "ASYNC") => Ok(flush(call)),
         (b"FLUSH", _) => Err(Refusal::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
         (b"LOAD" | b"EXISTS", _) => Err(Refusal::arity("script")),
         _ => Err(Refusal::unknown_subcommand("SCRIPT", subcommand)),
     }
 }
 
-/// The scripts that were loaded or run, by their SHA-1 in hexadecimal digits.
-#[derive(Debug, Default)]
-struct Scripts {
-    by_name: HashMap<String, Bytes>,
-    /// The oldest first.
-    order: VecDeque<String>,
-    bytes: usize,
+fn check_size(source: &[u8]) -> Result<(), Refusal> {
+    match source.len() {
+        0..=SOURCE_BYTES_MAX => Ok(()),
+        bytes => Err(Refusal::error(format_args!(
+            "the script has {bytes} bytes; the maximum is {SOURCE_BYTES_MAX}: pass its data as arguments"
+        ))),
+    }
 }
 
-fn known_scripts() -> MutexGuard<'static, Scripts> {
-    static KNOWN: LazyLock<Mutex<Scripts>> = LazyLock::new(Mutex::default);
+/// Returns the scripts that were loaded or run.
+fn known_scripts() -> MutexGuard<'static, SharedCache<Name, Bytes>> {
+    static KNOWN: Mutex<SharedCache<Name, Bytes>> = Mutex::new(SharedCache::new(SCRIPTS_MAX, SCRIPT_BYTES_MAX));
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Scripts {
-    fn add(&mut self, source: &Bytes) -> String {
-        let name = sha1_hex(source);
-        if !self.by_name.contains_key(&name) {
-            // Copy the script, because the buffer in which it arrived may be larger.
-            self.by_name.insert(name.clone(), Bytes::copy_from_slice(source));
-            self.order.push_back(name.clone());
-            self.bytes += source.len();
-        }
-        while self.order.len() > SCRIPTS_MAX || self.bytes > SCRIPT_BYTES_MAX {
-            let Some(oldest) = self.order.pop_front().and_then(|oldest| self.by_name.remove(&oldest)) else { break };
-            self.bytes -= oldest.len();
-        }
-        name
-    }
-
-    fn find(&self, name: &[u8]) -> Option<Bytes> {
-        self.by_name.get(&std::str::from_utf8(name).ok()?.to_ascii_lowercase()).cloned()
-    }
+fn remember<B: Backend>(call: &Call<B>, source: &[u8]) -> Name {
+    let (owner, name) = (call.owner(), sha1_hex(source));
+    // Copy the script, because the buffer in which it arrived may be larger.
+    known_scripts().insert_with(owner, &name, source.len(), || Bytes::copy_from_slice(source));
+    name
 }
 
-fn sha1_hex(bytes: &[u8]) -> String {
-    Sha1::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+fn find<B: Backend>(call: &Call<B>, name: &[u8]) -> Option<Bytes> {
+    let name = Name::try_from(name).ok()?.map(|digit| digit.to_ascii_lowercase());
+    known_scripts().get(call.owner(), &name).cloned()
+}
+
+/// Forgets the scripts of the caller. An administrator removes those of everybody.
+fn flush<B: Backend>(call: &Call<B>) -> Value {
+    match call.is_administrator() {
+        true => known_scripts().clear(),
+        false => known_scripts().forget(call.owner()),
+    }
+    Value::OK
+}
+
+fn sha1_hex(bytes: &[u8]) -> Name {
+    let digest = Sha1::digest(bytes);
+    let nibble = |at: usize| if at.is_multiple_of(2) { digest[at / 2] >> 4 } else { digest[at / 2] & 0xf };
+    std::array::from_fn(|at| b"0123456789abcdef"[usize::from(nibble(at))])
 }

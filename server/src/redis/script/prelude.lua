@@ -67,7 +67,10 @@ for _, name in ipairs { 'coroutine', 'dofile', 'load', 'loadfile', 'loadstring',
 end
 collectgarbage, newproxy, string.dump = nil, nil, nil
 
-return function(script)
+-- Each script gets its own seed, so that no script chooses the random numbers of the next one.
+local randomseed = math.randomseed
+return function(script, seed)
+  randomseed(seed)
   local ok, result = pcall(script)
   if ok or type(result) == 'table' and result.err then
     return result

@@ -21,7 +21,6 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Change;
-use drey_io::runtime;
 use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::batch::Invocation;
@@ -30,7 +29,7 @@ use super::output::Connection;
 use super::pattern::Pattern;
 use super::refusal::Refusal;
 use super::value::{Protocol, Value};
-use crate::service::{Backend, Call};
+use crate::service::{Backend, Call, TimeSlice};
 use bucket_watch::BucketWatch;
 use changes::{Start, present};
 use channels::Subscription;
@@ -40,9 +39,6 @@ const SUBSCRIPTIONS_MAX: usize = 1_024;
 
 /// The maximum size of their names. Each change is compared with all of them.
 const NAME_BYTES_MAX: usize = 64 << 10;
-
-/// After this many comparisons of a change with a subscription, other clients get a turn.
-const COMPARED_MAX: usize = 1_024;
 
 /// Returns whether a command subscribes or unsubscribes.
 pub(super) fn is_about(command: &Command) -> bool {
@@ -147,7 +143,9 @@ impl<B: Backend> Subscriptions<B> {
         }
         let mut starts = BTreeMap::new();
         let mut interests = Vec::with_capacity(new.len());
+        let mut slice = TimeSlice::begin();
         for subscription in new {
+            slice.yield_if_used().await;
             let (before, mut denied) = (interests.len(), None);
             for source in subscription.sources()? {
                 let place = (source.bucket.clone(), source.with_previous);
@@ -201,8 +199,8 @@ impl<B: Backend> Subscriptions<B> {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut compared = 0;
         loop {
+            let mut slice = TimeSlice::begin();
             while let Some(unsent) = &mut self.unsent {
                 let watch = self.watches.iter().find(|watch| watch.bucket == unsent.bucket);
                 let (Some(change), Some(watch)) = (unsent.changes.next(), watch) else {
@@ -212,11 +210,7 @@ impl<B: Backend> Subscriptions<B> {
                 connection.reply(&unsent.call, protocol, &watch.messages(&change));
                 // There can be many messages about one change.
                 connection.wait_for_room().await;
-                compared += watch.interests.len();
-                if compared > COMPARED_MAX {
-                    compared = 0;
-                    runtime::yield_now().await;
-                }
+                slice.yield_if_used().await;
             }
             connection.wait_until_sent().await;
             match self.next().await {

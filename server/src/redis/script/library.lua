@@ -1,0 +1,127 @@
+-- Keeps the functions of the standard library within the time limit. Luau checks it in Lua code and
+-- between the steps of a pattern match. The functions here could work for hours without either.
+-- `find_text` searches in linear time.
+--
+-- A script can replace the environment of any function, so these use only local names.
+local find_text = ...
+local error, getmetatable, rawget, select = error, getmetatable, rawget, select
+local tonumber, tostring, type, unpack = tonumber, tostring, type, unpack
+local find, format, split = string.find, string.format, string.split
+local index_of, move, sort = table.find, table.move, table.sort
+
+-- The most comparisons of bytes that one step may take, and the most elements that one call moves.
+local COMPARED_MAX = 2 ^ 28
+local MOVED_MAX = 2 ^ 22
+-- Luau's own search is faster up to this many comparisons.
+local SMALL_SEARCH_MAX = 2 ^ 16
+local SPECIALS = '[%^%$%*%+%?%.%(%[%%%-]'
+
+-- A number counts as its text, which has at most 32 bytes.
+local function length(text)
+  return type(text) == 'string' and #text or 32
+end
+
+-- One step of a match can compare a whole set, or a whole capture, with each byte of the text.
+local function check_pattern(text, pattern)
+  if length(text) * length(pattern) > COMPARED_MAX and (find(pattern, '%[') or find(pattern, '%%%d')) then
+    error('the pattern is too long for a text of this size', 3)
+  end
+end
+
+for _, name in { 'gmatch', 'gsub', 'match' } do
+  local search = string[name]
+  string[name] = function(text, pattern, ...)
+    check_pattern(text, pattern)
+    return search(text, pattern, ...)
+  end
+end
+
+function string.find(text, pattern, first, is_plain)
+  if length(text) * length(pattern) > SMALL_SEARCH_MAX then
+    if is_plain or not find(pattern, SPECIALS) then
+      -- The empty text is found at the position where Luau would begin.
+      local start = find(text, '', first, true)
+      if not start then
+        return nil
+      end
+      local at, last = find_text(text, pattern, start)
+      if not at then
+        return nil
+      end
+      return at, last
+    end
+    check_pattern(text, pattern)
+  end
+  return find(text, pattern, first, is_plain)
+end
+
+function string.split(text, separator)
+  if separator and length(text) * length(separator) > COMPARED_MAX then
+    error('the separator is too long for a text of this size', 2)
+  end
+  return split(text, separator)
+end
+
+-- `%*` calls `__tostring`, which may be a slow function of the library.
+function string.format(pattern, ...)
+  local count = select('#', ...)
+  if count <= 8 then
+    return format(pattern, ...)
+  end
+  local values = { ... }
+  for at = 1, count do
+    if type(values[at]) == 'table' then
+      values[at] = tostring(values[at])
+    end
+  end
+  return format(pattern, unpack(values, 1, count))
+end
+
+-- Returns a Lua function that does the same as one that may be of the library.
+local function checked(callback)
+  if type(callback) ~= 'function' then
+    return callback
+  end
+  return function(a, b)
+    return callback(a, b)
+  end
+end
+
+local function is_less(a, b)
+  return a < b
+end
+
+function table.sort(values, comes_first)
+  sort(values, if comes_first == nil then is_less else checked(comes_first))
+end
+
+for _, name in { 'foreach', 'foreachi' } do
+  local each = table[name]
+  table[name] = function(values, callback)
+    return each(values, checked(callback))
+  end
+end
+
+-- Only the comparison of two tables with metatables calls `__eq`.
+function table.find(values, wanted, first)
+  if type(wanted) ~= 'table' or getmetatable(wanted) == nil then
+    return index_of(values, wanted, first)
+  end
+  local at = first or 1
+  while rawget(values, at) ~= nil do
+    if wanted == rawget(values, at) then
+      return at
+    end
+    at += 1
+  end
+  return nil
+end
+
+-- No script has the memory for more elements. Luau wraps larger positions around.
+function table.move(source, first, last, ...)
+  local from, to = tonumber(first), tonumber(last)
+  if from and to and not (to - from < MOVED_MAX and -2 ^ 31 < from and from < 2 ^ 31 and -2 ^ 31 < to and to < 2 ^ 31) then
+    error('too many elements to move', 2)
+  end
+  return move(source, first, last, ...)
+end
