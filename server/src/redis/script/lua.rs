@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mlua::chunk::ChunkMode;
+use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{IntoLua, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, VmState};
 
 use super::{Script, sha1_hex, steps};
@@ -67,7 +67,10 @@ fn compile(lua: &Lua, source: &[u8]) -> Result<mlua::Function, Refusal> {
     let first_line = source.iter().position(|byte| *byte == b'\n').unwrap_or(source.len());
     let source = if source.starts_with(b"#!lua") { &source[first_line..] } else { source };
     // Accept only text, because compiled code could do anything.
-    let function = lua.load(source).set_name("=user_script").set_mode(ChunkMode::Text).into_function();
+    let chunk = lua.load(source).set_name("=user_script").set_mode(ChunkMode::Text);
+    // No limit applies to the compiler. Its optimizer copies a constant string to each use of it,
+    // which can take minutes and gigabytes.
+    let function = chunk.set_compiler(Compiler::new().set_optimization_level(0)).into_function();
     function.map_err(|error| Refusal::error(format_args!("Error compiling script: {error}")))
 }
 
