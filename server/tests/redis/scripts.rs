@@ -102,6 +102,8 @@ fn the_guarded_functions_of_the_library_return_the_usual_results() {
         eval(&mut client, &format!("{LONG} return {expression}"), "");
         client.expect(expected);
     }
+    eval(&mut client, "local a = 1 \\n return string.format('%d', {})", "");
+    assert!(client.line().starts_with("-ERR user_script:2: invalid argument #2 to 'format'"));
 }
 
 #[test]

@@ -4,17 +4,36 @@
 --
 -- A script can replace the environment of any function, so these use only local names.
 local find_text = ...
-local error, getmetatable, rawget, select = error, getmetatable, rawget, select
+local error, getmetatable, pcall, rawget, select = error, getmetatable, pcall, rawget, select
 local tonumber, tostring, type, unpack = tonumber, tostring, type, unpack
 local find, format, split = string.find, string.format, string.split
-local index_of, move, sort = table.find, table.move, table.sort
+local abs, index_of, move, sort = math.abs, table.find, table.move, table.sort
 
 -- The most comparisons of bytes that one step may take, and the most elements that one call moves.
 local COMPARED_MAX = 2 ^ 28
 local MOVED_MAX = 2 ^ 22
 -- Luau's own search is faster up to this many comparisons.
 local SMALL_SEARCH_MAX = 2 ^ 16
-local SPECIALS = '[%^%$%*%+%?%.%(%[%%%-]'
+local SPECIALS = split('^ $ * + ? . ( [ % -', ' ')
+local SETS_AND_CAPTURES = split('[ %1 %2 %3 %4 %5 %6 %7 %8 %9', ' ')
+
+-- Searches for plain texts, which is many times faster than matching a set.
+local function contains_any(text, parts)
+  for _, part in parts do
+    if find(text, part, 1, true) then
+      return true
+    end
+  end
+  return false
+end
+
+-- Takes the results of `pcall`, so that an error names the script's line instead of one in this file.
+local function results(ok, ...)
+  if not ok then
+    error((...), 3)
+  end
+  return ...
+end
 
 -- A number counts as its text, which has at most 32 bytes.
 local function length(text)
@@ -23,7 +42,7 @@ end
 
 -- One step of a match can compare a whole set, or a whole capture, with each byte of the text.
 local function check_pattern(text, pattern)
-  if length(text) * length(pattern) > COMPARED_MAX and (find(pattern, '%[') or find(pattern, '%%%d')) then
+  if length(text) * length(pattern) > COMPARED_MAX and contains_any(pattern, SETS_AND_CAPTURES) then
     error('the pattern is too long for a text of this size', 3)
   end
 end
@@ -32,13 +51,17 @@ for _, name in { 'gmatch', 'gsub', 'match' } do
   local search = string[name]
   string[name] = function(text, pattern, ...)
     check_pattern(text, pattern)
-    return search(text, pattern, ...)
+    -- The errors of a callback have their line already.
+    if type((...)) == 'function' then
+      return search(text, pattern, ...)
+    end
+    return results(pcall(search, text, pattern, ...))
   end
 end
 
 function string.find(text, pattern, first, is_plain)
   if length(text) * length(pattern) > SMALL_SEARCH_MAX then
-    if is_plain or not find(pattern, SPECIALS) then
+    if is_plain or not contains_any(pattern, SPECIALS) then
       -- The empty text is found at the position where Luau would begin.
       local start = find(text, '', first, true)
       if not start then
@@ -52,21 +75,21 @@ function string.find(text, pattern, first, is_plain)
     end
     check_pattern(text, pattern)
   end
-  return find(text, pattern, first, is_plain)
+  return results(pcall(find, text, pattern, first, is_plain))
 end
 
 function string.split(text, separator)
   if separator and length(text) * length(separator) > COMPARED_MAX then
     error('the separator is too long for a text of this size', 2)
   end
-  return split(text, separator)
+  return results(pcall(split, text, separator))
 end
 
 -- `%*` calls `__tostring`, which may be a slow function of the library.
 function string.format(pattern, ...)
   local count = select('#', ...)
   if count <= 8 then
-    return format(pattern, ...)
+    return results(pcall(format, pattern, ...))
   end
   local values = { ... }
   for at = 1, count do
@@ -74,7 +97,7 @@ function string.format(pattern, ...)
       values[at] = tostring(values[at])
     end
   end
-  return format(pattern, unpack(values, 1, count))
+  return results(pcall(format, pattern, unpack(values, 1, count)))
 end
 
 -- Returns a Lua function that does the same as one that may be of the library.
@@ -120,8 +143,8 @@ end
 -- No script has the memory for more elements. Luau wraps larger positions around.
 function table.move(source, first, last, ...)
   local from, to = tonumber(first), tonumber(last)
-  if from and to and not (to - from < MOVED_MAX and -2 ^ 31 < from and from < 2 ^ 31 and -2 ^ 31 < to and to < 2 ^ 31) then
+  if from and to and not (to - from < MOVED_MAX and abs(from) < 2 ^ 31 and abs(to) < 2 ^ 31) then
     error('too many elements to move', 2)
   end
-  return move(source, first, last, ...)
+  return results(pcall(move, source, first, last, ...))
 end
