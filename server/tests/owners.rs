@@ -15,6 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A node with the buckets `hidden` and `app` in one group, and these tokens.
 struct Setup {
     cluster: Cluster,
+    /// A session from before the first token.
+    unowned_session: u64,
     root: String,
     other_root: String,
     app: String,
@@ -29,6 +31,7 @@ impl Setup {
         for bucket in ["hidden", "app"] {
             anonymous.create_bucket(bucket).await.unwrap();
         }
+        let unowned_session = anonymous.open_session("hidden").await.unwrap().session;
         let create = async |client: &Client, name: &str, admin, grants: &[&str]| {
             let grants = grants.iter().map(|grant| (*grant).to_owned()).collect();
             let request = CreateTokenRequest { name: name.to_owned(), admin, grants, ..CreateTokenRequest::default() };
@@ -42,6 +45,7 @@ impl Setup {
             other_app: create(&admin, "other-app", false, &["app:write"]).await,
             nobody: create(&admin, "nobody", false, &[]).await,
             cluster,
+            unowned_session,
             root,
         }
     }
@@ -120,6 +124,9 @@ async fn a_session_belongs_to_the_identity_that_opened_it() {
         assert_eq!(put(owner, bucket, session, 1).await, Ok(first), "a retry gets the same reply");
         assert_eq!(put(owner, bucket, session, 2).await, Ok(first + 1), "the next write is applied");
     }
+    let first = put(&setup.root, "hidden", setup.unowned_session, 1).await.unwrap();
+    assert_eq!(put(&setup.app, "app", setup.unowned_session, 1).await, Err(Code::SessionExpired));
+    assert_eq!(put(&setup.root, "hidden", setup.unowned_session, 1).await, Ok(first));
 }
 
 #[tokio::test]
