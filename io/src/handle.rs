@@ -106,6 +106,17 @@ impl NodeHandle {
         Ok(self.shared.status(shards))
     }
 
+    /// Returns the unique id of the cluster, or `None` until its founders have agreed on one.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.shared.cluster_id.agreed().map(|id| id.to_string())
+    }
+
+    /// Returns the id that the cluster was founded with, by which its members know it. Clusters
+    /// with the same initial members have the same one.
+    pub fn founding_id(&self) -> String {
+        self.shared.identity.cluster().to_string()
+    }
+
     /// Returns what the node did in the last five minutes, in steps of a second, the oldest first.
     /// Only includes steps that ended after `since_ms`, in milliseconds since 1970.
     pub fn activity(&self, since_ms: u64) -> Vec<ActivityStep> {
@@ -126,7 +137,7 @@ impl NodeHandle {
         if name.is_empty() || name == shared.identity.name {
             return Ok(None);
         }
-        shared.other_members.find(name, &shared.roster.members(), shared.trust.as_client(), token).map(Some)
+        shared.other_members.find(name, shared, token).map(Some)
     }
 
     /// Returns what the node has measured since it started. Does not send a request to the shards.

@@ -94,7 +94,7 @@ impl NodeFiles {
             FileCheck { part, found }
         };
         let identity = &self.identity;
-        let who = format!("{} (id {}) of cluster {}", identity.name, identity.node, identity.cluster());
+        let who = format!("{} (id {}) of cluster {}", identity.name, identity.node, identity.shown_cluster());
         let met = load_known_peers(&self.data_dir).map_err(StartError::from);
         let (log, store) = (self.check_log(), self.check_store());
         let both = match (&log, &store) {

@@ -16,6 +16,7 @@ use drey_core::printable::printable;
 use crate::handle::NodeHandle;
 use crate::invitation::Invitation;
 use crate::mailbox::reply;
+use crate::member_client::is_of_cluster;
 use crate::shard_handle::ShardHandle;
 
 /// The maximum number of nodes that a process invites at the same time. Each needs a thread.
@@ -48,10 +49,13 @@ impl NodeHandle {
     pub(crate) async fn invite(&self, offer: Invitation, within: Duration) -> Result<InvitedMember, Error> {
         let place = Place::take()?;
         let (credentials, insecure) = self.shared.trust.as_client();
+        // The node names the founding id when it asks to join.
+        let offer = Invitation { cluster: self.founding_id(), ..offer };
+        let unique_id = self.cluster_id();
         let (sender, answer) = reply();
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let invitation = Inviting { offer, credentials, insecure, until: Instant::now() + within };
+            let invitation = Inviting { offer, unique_id, credentials, insecure, until: Instant::now() + within };
             let outcome = match runtime {
                 Ok(runtime) => runtime.block_on(invitation.run()),
                 Err(error) => Err(Error::NotReady(format!("cannot start a client for the node: {error}"))),
@@ -99,6 +103,7 @@ impl Drop for Place {
 /// An invitation in progress.
 struct Inviting {
     offer: Invitation,
+    unique_id: Option<String>,
     credentials: Option<Credentials>,
     insecure: bool,
     until: Instant,
@@ -108,7 +113,7 @@ impl Inviting {
     async fn run(&self) -> Result<InvitedMember, Error> {
         let offer = &self.offer;
         let found = self.client()?.status().await.map_err(|error| no_answer(offer, &error))?;
-        if let Some(member) = existing_member(offer, &found)? {
+        if let Some(member) = existing_member(offer, self.unique_id.as_deref(), &found)? {
             return Ok(InvitedMember { id: member, already_member: true });
         }
         let Invitation { name, address, cluster, seeds } = offer.clone();
@@ -173,19 +178,20 @@ impl Inviting {
 
 /// Returns the node's id if it is already a member. Fails if it belongs to another cluster, or has
 /// another name.
-fn existing_member(offer: &Invitation, found: &StatusResponse) -> Result<Option<u64>, Error> {
+fn existing_member(offer: &Invitation, unique_id: Option<&str>, found: &StatusResponse) -> Result<Option<u64>, Error> {
     let Invitation { name, address, cluster, .. } = offer;
-    if found.cluster != *cluster && found.members.len() > 1 {
+    let is_of_cluster = is_of_cluster(found, cluster, unique_id);
+    if !is_of_cluster && found.members.len() > 1 {
         return Err(Error::Refused(format!(
             "the node at {address} is {}, one of {} members of another cluster ({}): run `drey leave --server \
              {address}` first, and {}",
             sanitize(&found.name),
             found.members.len(),
-            sanitize(&found.cluster),
+            sanitize(found.cluster_id()),
             start_command(offer)
         )));
     }
-    if found.cluster != *cluster {
+    if !is_of_cluster {
         return Ok(None);
     }
     if found.name != *name {

@@ -39,6 +39,7 @@ mod authentication;
 mod backup;
 pub mod calls;
 mod catch_up;
+mod cluster_id;
 mod config;
 pub mod cpus;
 mod critical_thread;

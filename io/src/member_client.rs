@@ -4,6 +4,7 @@ use std::future::Future;
 use std::thread;
 
 use drey_client::logic::RetryPolicy;
+use drey_client::proto::StatusResponse;
 use drey_client::{Client, Credentials};
 
 use crate::error::StartError;
@@ -42,6 +43,13 @@ pub(crate) fn cluster_client(addresses: &[String], proof: &Proof) -> Result<Clie
 /// Returns a client that only asks these members.
 pub(crate) fn client(addresses: &[String], proof: &Proof) -> Result<Client, JoinError> {
     connect(addresses, proof, false)
+}
+
+/// Returns whether a status is that of the cluster with this founding id and this unique id. Older
+/// versions, and members that have just joined, report only the founding id.
+pub(crate) fn is_of_cluster(status: &StatusResponse, founding_id: &str, unique_id: Option<&str>) -> bool {
+    let found = status.cluster_id();
+    status.cluster == founding_id && (found == founding_id || unique_id.is_none_or(|id| id == found))
 }
 
 /// Creates a client whose calls fail at once if no member can be reached.

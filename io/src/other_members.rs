@@ -9,14 +9,15 @@ use std::thread;
 use std::time::Duration;
 
 use drey_client::logic::RetryPolicy;
-use drey_client::{Client, Code, Credentials};
+use drey_client::proto::StatusResponse;
+use drey_client::{Client, Code};
 use drey_core::printable::printable;
-use drey_core::system::Members;
 use drey_core::{Error, NodeId};
 use futures_channel::oneshot;
 use tokio::runtime::{Builder, Handle};
 
 use crate::mailbox::reply;
+use crate::shared::Shared;
 
 /// The time limit of a request to another member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,9 +44,11 @@ struct Clients {
     _stop: oneshot::Sender<()>,
 }
 
-/// A client that can be reused while the member's address and the caller's token stay the same.
+/// A client that can be reused while the member's address, the id of the cluster and the caller's
+/// token stay the same.
 struct KnownClient {
     address: String,
+    cluster: Option<StatusResponse>,
     token: Option<String>,
     client: Client,
 }
@@ -66,16 +69,12 @@ impl Clients {
 impl OtherMembers {
     /// Returns the member with this name. See
     /// [`NodeHandle::other_member`](crate::NodeHandle::other_member).
-    pub fn find(
-        &self,
-        name: &str,
-        members: &Members,
-        (credentials, insecure): (Option<Credentials>, bool),
-        token: Option<&str>,
-    ) -> Result<OtherMember, Error> {
+    pub fn find(&self, name: &str, shared: &Shared, token: Option<&str>) -> Result<OtherMember, Error> {
+        let (members, (credentials, insecure)) = (shared.roster.members(), shared.trust.as_client());
         let member = members.iter().find(|member| member.name == name).ok_or_else(|| {
             Error::NotFound(format!("there is no member named {:?}", printable(name, TEXT_CHARS_MAX)))
         })?;
+        let cluster = cluster_as_told_by(member.id, shared);
         let token = token.filter(|_| credentials.is_none());
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = match &mut *clients {
@@ -85,7 +84,9 @@ impl OtherMembers {
             })?),
         };
         let known = clients.by_member.get(&member.id);
-        let known = known.filter(|known| known.address == member.address && known.token.as_deref() == token);
+        let known = known.filter(|known| {
+            known.address == member.address && known.cluster == cluster && known.token.as_deref() == token
+        });
         let client = match known {
             Some(known) => known.client.clone(),
             None => {
@@ -97,19 +98,30 @@ impl OtherMembers {
                     .timeout(ANSWER_TIMEOUT)
                     .discover(false)
                     .sessions(false);
+                if let Some(cluster) = &cluster {
+                    builder = builder.cluster_of(cluster);
+                }
                 if let Some(token) = token {
                     builder = builder.token(token).map_err(|error| Error::invalid(error.message))?;
                 }
                 let client = builder.connect().map_err(|error| Error::invalid(error.message))?;
                 clients.by_member.retain(|id, _| members.get(*id).is_some());
                 let (address, token) = (member.address.clone(), token.map(str::to_owned));
-                clients.by_member.insert(member.id, KnownClient { address, token, client: client.clone() });
+                clients.by_member.insert(member.id, KnownClient { address, cluster, token, client: client.clone() });
                 client
             }
         };
         let (runtime, requests) = (clients.runtime.clone(), Arc::clone(&self.requests));
         Ok(OtherMember { name: name.to_owned(), client, runtime, requests })
     }
+}
+
+/// Returns the ids that a member reports in its status. A node of another cluster may have taken
+/// its address. A cluster without an id has no tokens and no data yet.
+fn cluster_as_told_by(member: NodeId, shared: &Shared) -> Option<StatusResponse> {
+    let id = shared.cluster_id.agreed()?;
+    let unique_id = (!shared.cluster_id.is_unknown_to(member)).then(|| id.to_string());
+    Some(StatusResponse { cluster: shared.identity.cluster().to_string(), unique_id, ..StatusResponse::default() })
 }
 
 /// A member other than this node, to which requests can be forwarded.

@@ -16,7 +16,9 @@ use drey_core::placement::shard_of;
 use drey_core::system::Member;
 use drey_core::wire::Envelope;
 use drey_core::wire::frame::{self, FrameReader};
-use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration};
+use drey_core::wire::handshake::{
+    AnnouncedId, FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration,
+};
 use drey_core::wire::known_peers::Origin;
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
@@ -191,12 +193,24 @@ async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<L
     let shared = &handle.node.shared;
     let mut stream = open(shared, address).await?;
     let own = shared.hello(peer.id, handle.shard);
-    stream.write_all(&own.encode_with_version(VERSION)).await?;
+    stream.write_all(&own.encode_announcing(VERSION, shared.cluster_id.announced())).await?;
     stream.flush().await?;
-    let (answer, version) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    let (answer, version, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
+    shared.cluster_id.hear(peer.id, id, shared.roster.members().iter().count());
     shared.note_program(peer.id, Program { version: version.unwrap_or_default(), format: answer.format });
     Ok(Linked { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
+}
+
+/// Opens a link to a peer only for the handshakes. Returns whether the peer has accepted it.
+pub(crate) async fn exchange_handshakes(handle: &ShardHandle, peer: &Member) -> bool {
+    let others = handle.node.shared.peer_addresses.of(peer.id).await;
+    for address in std::iter::once(&peer.address).chain(&others) {
+        if connect(handle, peer, address).await.is_ok() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Connects with TLS if this node has credentials. If the peer does not use TLS, and this is
@@ -291,7 +305,7 @@ pub(crate) async fn receive(handle: Rc<ShardHandle>, stream: Stream, admission: 
 
 async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) -> Result<(), String> {
     let shared = &handle.node.shared;
-    let (hello, _) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    let (hello, _, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     let own = shared.hello(hello.from, handle.shard);
     let origin = Origin { dialed: false, authenticated: stream.is_authenticated() };
     let judged =
@@ -302,9 +316,13 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
         Ok(()) => own.clone(),
         Err(error) => own.refuse(&hello, refusal(error)),
     };
-    stream.write_all(&answer.encode_with_version(VERSION)).await.map_err(|error| error.to_string())?;
+    stream
+        .write_all(&answer.encode_announcing(VERSION, shared.cluster_id.announced()))
+        .await
+        .map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
     judged.map_err(|error| error.to_string())?;
+    shared.cluster_id.hear(hello.from, id, shared.roster.members().iter().count());
     shared.peer_addresses.report(hello.from, &hello.address);
     let (read, write) = runtime::split(stream);
     let stop = Notify::new();
@@ -399,7 +417,7 @@ async fn deliver(handle: &ShardHandle, from: NodeId, envelopes: Vec<Envelope>) {
 }
 
 /// Reads a peer's handshake, and the version of its program.
-async fn read_hello(stream: &mut Stream) -> Result<(Hello, Option<String>), String> {
+async fn read_hello(stream: &mut Stream) -> Result<(Hello, Option<String>, AnnouncedId), String> {
     let mut fixed = [0; FIXED_BYTES];
     let read = stream.read_exact(&mut fixed).await;
     read.map_err(|error| stream.explain(&error))?;
@@ -407,8 +425,8 @@ async fn read_hello(stream: &mut Stream) -> Result<(Hello, Option<String>), Stri
     let mut bytes = fixed.to_vec();
     bytes.resize(length, 0);
     stream.read_exact(&mut bytes[FIXED_BYTES..]).await.map_err(|error| error.to_string())?;
-    let hello = Hello::decode(&bytes).map_err(|error| error.to_string())?;
-    Ok((hello, Hello::version(&bytes)))
+    let (hello, id) = Hello::decode_announced(&bytes).map_err(|error| error.to_string())?;
+    Ok((hello, Hello::version(&bytes), id))
 }
 
 async fn with_time_limit<T>(limit: Duration, future: impl Future<Output = Result<T, String>>) -> Result<T, String> {

@@ -98,7 +98,10 @@ pub enum RepairAttempt {
 pub struct Repair {
     /// The damage.
     pub reason: String,
+    /// The founding id of the cluster.
     cluster: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unique_id: Option<String>,
     /// The id of the old member.
     node: u64,
     name: String,
@@ -148,6 +151,7 @@ impl Repair {
         let repair = Repair {
             reason: reason.to_owned(),
             cluster: remains.cluster,
+            unique_id: remains.unique_id,
             node: remains.node,
             name: own.name.clone(),
             address: own.address.clone(),
@@ -162,7 +166,7 @@ impl Repair {
     /// Begins to replace a member that lost its disk. This node has none of its files.
     pub(crate) fn replace_member(
         config: &Config,
-        cluster: String,
+        status: &proto::StatusResponse,
         former: &proto::Member,
         seeds: Vec<String>,
     ) -> Result<Repair, RepairError> {
@@ -170,7 +174,8 @@ impl Repair {
         let address = config.advertise.clone().or_else(|| founder.map(|founder| founder.address.clone()));
         let repair = Repair {
             reason: "its data directory is empty".to_owned(),
-            cluster,
+            cluster: status.cluster.clone(),
+            unique_id: status.unique_id.clone().filter(|id| !id.is_empty()),
             node: former.id,
             name: former.name.clone(),
             address: address.unwrap_or_default(),
@@ -244,8 +249,9 @@ impl Repair {
             Ok(status) => status,
             Err(error) => return Ok(Err(error.message)),
         };
-        if status.cluster != self.cluster {
-            let (found, own) = (status.cluster, self.cluster.clone());
+        if !member_client::is_of_cluster(&status, &self.cluster, self.unique_id.as_deref()) {
+            let (found, own) =
+                (status.cluster_id().to_owned(), self.unique_id.as_ref().unwrap_or(&self.cluster).clone());
             return Err(RepairError::AnotherCluster { seeds: self.seeds.join(","), found, own });
         }
         match client.remove(RemoveRequest { id: self.node, name: String::new() }).await {
@@ -309,6 +315,7 @@ mod tests {
             let repair = Repair {
                 reason: reason.to_owned(),
                 cluster: "7".to_owned(),
+                unique_id: None,
                 node: 1,
                 name: "n1".to_owned(),
                 address: "h:1".to_owned(),

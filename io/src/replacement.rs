@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::identity::Identity;
 use crate::initial_members;
 use crate::join::JoinError;
-use crate::member_client::{self, Proof};
+use crate::member_client::{self, Proof, is_of_cluster};
 use crate::repair::{Repair, RepairError};
 
 /// How long to look for a running cluster. All members may be starting.
@@ -42,34 +42,40 @@ impl Repair {
         let founders = founders.map(|founder| &founder.address);
         let others: Vec<String> = config.join.iter().chain(&config.peers).chain(founders).cloned().collect();
         let proof = (authentication::credentials(config).map_err(JoinError::from)?, config.insecure);
-        let Some((cluster, former)) = member_client::run(|| find(others.clone(), name, &proof))? else {
+        let Some((status, former)) = member_client::run(|| find(others.clone(), name, &proof))? else {
             return Ok(None);
         };
-        Ok(Some(Repair::replace_member(config, cluster, &former, others)?))
+        Ok(Some(Repair::replace_member(config, &status, &former, others)?))
     }
 }
 
-/// Returns the id of the cluster, and its member with this name, once all agree that it does not
+/// Returns the status of the cluster, and its member with this name, once all agree that it does not
 /// run.
-async fn find(seeds: Vec<String>, name: &str, proof: &Proof) -> Result<Option<(String, Member)>, JoinError> {
+async fn find(seeds: Vec<String>, name: &str, proof: &Proof) -> Result<Option<(StatusResponse, Member)>, JoinError> {
     let begun = Instant::now();
-    let mut others = seeds;
+    let mut learned: Vec<String> = Vec::new();
     loop {
-        let answers = ask_each(&others, proof).await?;
+        let mut answers = ask_each(&seeds, proof).await?;
+        // An address that a member has reported may belong to another cluster by now.
+        let mut more = ask_each(&learned, proof).await?;
+        more.retain(|other| answers.iter().any(|seed| is_of_cluster(other, &seed.cluster, Some(seed.cluster_id()))));
+        answers.extend(more);
         let members = answers.iter().flat_map(|status| &status.members).filter(|member| member.name != name);
-        let unasked: Vec<String> =
-            members.map(|member| member.address.clone()).filter(|address| !others.contains(address)).collect();
+        let unasked: Vec<String> = members
+            .map(|member| member.address.clone())
+            .filter(|address| !seeds.contains(address) && !learned.contains(address))
+            .collect();
         if !unasked.is_empty() {
-            others.extend(unasked);
+            learned.extend(unasked);
             continue;
         }
         // Without a leader, there is no cluster yet, or it could not remove the member.
         let has_leader = |status: &&StatusResponse| status.groups.iter().any(|group| group.id == 0 && group.leader > 0);
-        let former = answers.iter().find(has_leader).map(|status| (&status.cluster, member(status, name)));
+        let former = answers.iter().find(has_leader).map(|status| (status, member(status, name)));
         let running = answers.iter().filter_map(|status| member(status, name)).find(|former| former.reachable);
         match (former, running) {
             (Some((_, None)), _) => return Ok(None),
-            (Some((cluster, Some(former))), None) => return Ok(Some((cluster.clone(), former.clone()))),
+            (Some((status, Some(former))), None) => return Ok(Some((status.clone(), former.clone()))),
             (None, _) if begun.elapsed() >= ASK_FOR => return Ok(None),
             (_, Some(running)) if begun.elapsed() >= STOPS_WITHIN => {
                 let address = &running.address;

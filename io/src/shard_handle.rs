@@ -130,7 +130,10 @@ impl ShardHandle {
 
     /// Returns what this node can serve now. This is cheap.
     pub fn readiness(&self) -> Readiness {
-        self.node.shared.readiness.now(self.groups())
+        let (shared, groups) = (&self.node.shared, self.groups());
+        let served = shared.readiness.now(groups);
+        // Whoever waits for a node then sees the final id of its cluster.
+        Readiness { cluster: served.cluster && shared.cluster_id.agreed().is_some(), ..served }
     }
 
     /// Returns the metrics of this executor.

@@ -13,6 +13,7 @@ use drey_core::{Incarnation, NodeId, ShardId};
 use crate::activity::Activity;
 use crate::admission::Admissions;
 use crate::backup::Archives;
+use crate::cluster_id::KnownId;
 use crate::identity::{self, Identity};
 use crate::metrics::{BucketSizes, ExecutorMetrics};
 #[cfg(feature = "join")]
@@ -30,6 +31,7 @@ use crate::usage::Usage;
 /// The shared state of one node.
 pub(crate) struct Shared {
     pub identity: Identity,
+    pub cluster_id: KnownId,
     /// Whether the identity was created at this start.
     pub is_new: bool,
     pub roster: Roster,
@@ -259,7 +261,7 @@ impl Shared {
             tracing::info!("this node has left its cluster");
             // If this fails, the node gets the same refusal at its next start.
             if let Some(directories) = &self.directories
-                && let Err(error) = self.identity.leave(&directories.data)
+                && let Err(error) = Identity::leave(&directories.data)
             {
                 tracing::warn!(%error, "cannot save that this node has left");
             }

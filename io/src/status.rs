@@ -22,7 +22,8 @@ pub struct NodeStatus {
     pub node: NodeId,
     /// Its name.
     pub name: String,
-    /// The cluster's id, 32 hexadecimal digits.
+    /// The cluster's id, 32 hexadecimal digits. Several founders agree on it when they first have a
+    /// majority. Until then, this is the [founding id](crate::NodeHandle::founding_id).
     pub cluster: String,
     /// All members, including this one.
     pub members: Vec<Member>,
@@ -159,7 +160,7 @@ impl Shared {
         NodeStatus {
             node,
             name: self.identity.name.clone(),
-            cluster: self.identity.cluster().to_string(),
+            cluster: self.cluster_id.shown().to_string(),
             member_changes: members.changes(),
             members: members.iter().cloned().collect(),
             programs: self.programs_of(node, &reachable),

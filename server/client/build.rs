@@ -15,6 +15,7 @@ fn generate() {
         .build_server(false)
         .build_transport(false)
         .bytes(".")
+        .codec_path("crate::codec::Codec")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)
         .expect("the generated code can be written to OUT_DIR");

@@ -23,6 +23,7 @@ use super::access::Access;
 use super::coalesce::coalesce;
 use super::frame::{ANSWER_LENGTH_MAX, read_message, write_message};
 use super::pipeline::Pipeline;
+use super::same_cluster::ClusterIds;
 use super::status::CallError;
 use super::stream::Messages;
 
@@ -99,6 +100,16 @@ impl Connection {
         read_message(message)
     }
 
+    /// Makes a single call that is not part of the load.
+    pub(super) async fn ask<A: Message + Default>(
+        &mut self,
+        request: Request<()>,
+        question: &impl Message,
+    ) -> Result<A, CallError> {
+        let answer = self.call(request, write_message(question, &mut BytesMut::new())).await?;
+        A::decode(answer).map_err(|error| CallError::Malformed(error.to_string()))
+    }
+
     /// Makes a call that returns a stream of messages. Otherwise as [`Connection::call`].
     pub(crate) async fn stream(&mut self, request: Request<()>, body: Bytes) -> Result<Messages, CallError> {
         let (head, body) = self.send(request, body).await?;
@@ -150,6 +161,8 @@ pub(crate) struct Link {
     endpoint: Authority,
     current: Arc<Mutex<Connection>>,
     access: Access,
+    /// The cluster that each connection must reach, if the user did not give the endpoint.
+    cluster: Option<Arc<ClusterIds>>,
 }
 
 impl Link {
@@ -158,7 +171,23 @@ impl Link {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidInput, error);
         let endpoint = Authority::from_str(endpoint).map_err(invalid)?;
         let connection = Connection::open(endpoint.as_str(), access, 0).await?;
-        Ok(Self { endpoint, current: Arc::new(Mutex::new(connection)), access: access.clone() })
+        Ok(Self { endpoint, current: Arc::new(Mutex::new(connection)), access: access.clone(), cluster: None })
+    }
+
+    /// Connects to an endpoint that a node of this cluster has reported.
+    pub(crate) async fn connect_within(cluster: ClusterIds, endpoint: &str, access: &Access) -> io::Result<Self> {
+        let link = Self { cluster: Some(Arc::new(cluster)), ..Self::connect(endpoint, access).await? };
+        link.checked(link.connection().await).await?;
+        Ok(link)
+    }
+
+    /// Returns a new connection, unless it reaches another cluster.
+    async fn checked(&self, mut connection: Connection) -> io::Result<Connection> {
+        let Some(cluster) = &self.cluster else { return Ok(connection) };
+        match timeout(CONNECT_TIMEOUT, cluster.answers_on(&mut connection, self)).await?.map_err(io::Error::other)? {
+            true => Ok(connection),
+            false => Err(io::Error::other("it belongs to another cluster")),
+        }
     }
 
     /// Returns a handle to the current connection.
@@ -171,7 +200,8 @@ impl Link {
     pub(crate) async fn replace(&self, broken: &Connection) -> io::Result<Connection> {
         let mut current = self.current.lock().await;
         if current.generation == broken.generation {
-            *current = Connection::open(self.endpoint.as_str(), &self.access, broken.generation + 1).await?;
+            let opened = Connection::open(self.endpoint.as_str(), &self.access, broken.generation + 1).await?;
+            *current = self.checked(opened).await?;
         }
         Ok(current.clone())
     }
@@ -198,8 +228,6 @@ impl Link {
         method: &'static str,
         question: &impl Message,
     ) -> Result<A, CallError> {
-        let body = write_message(question, &mut BytesMut::new());
-        let answer = self.connection().await.call(self.request(method), body).await?;
-        A::decode(answer).map_err(|error| CallError::Malformed(error.to_string()))
+        self.connection().await.ask(self.request(method), question).await
     }
 }

@@ -10,11 +10,13 @@ mod coalesce;
 mod connection;
 mod frame;
 mod pipeline;
+mod same_cluster;
 mod status;
 mod stream;
 
 pub use access::Access;
 pub(crate) use connection::{Connection, Link};
 pub(crate) use frame::write_message;
+pub(crate) use same_cluster::ClusterIds;
 pub use status::CallError;
 pub(crate) use stream::Messages;

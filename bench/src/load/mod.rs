@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::grpc::Link;
 use crate::machine;
 use crate::report::Report;
-use crate::target::endpoints_in_use;
+use crate::target::links_in_use;
 
 /// How long outstanding operations may take after the measurement. Later ones are aborted and
 /// counted as unfinished.
@@ -82,16 +82,10 @@ pub(crate) async fn run_on_this_thread(args: &LoadArgs) -> Result<Summary, Error
 
 /// Opens the connections, spread evenly over the endpoints.
 async fn connect(args: &LoadArgs) -> Result<Vec<Link>, Error> {
-    let endpoints = endpoints_in_use(args.target, args.to, &args.bucket, &args.endpoints, &args.access).await?;
     // The default number of connections is the same with `--to leader`, which uses only one
     // endpoint.
     let count = args.connection_count(args.endpoints.len());
-    let mut links = Vec::with_capacity(count);
-    for endpoint in endpoints.iter().cycle().take(count) {
-        let link = Link::connect(endpoint, &args.access).await;
-        links.push(link.map_err(|source| Error::Connect { endpoint: endpoint.clone(), source })?);
-    }
-    Ok(links)
+    links_in_use((args.target, args.to), &args.bucket, &args.endpoints, &args.access, count).await
 }
 
 /// Creates the clients, spread evenly over the connections.

@@ -8,7 +8,7 @@ mod route;
 
 pub(crate) use messages::Messages;
 pub(crate) use progress::Progress;
-pub(crate) use route::{endpoints_in_use, knows_leader, leader_of, progress_of};
+pub(crate) use route::{knows_leader, leader_of, links_in_use, progress_of};
 
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize, serde::Deserialize)]

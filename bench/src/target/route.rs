@@ -2,32 +2,63 @@
 
 use super::{Progress, Route, Target, drey, etcd};
 use crate::error::Error;
-use crate::grpc::{Access, Link};
+use crate::grpc::{Access, ClusterIds, Link};
 
-/// Returns the endpoints for a run: all of them, or only the leader of `bucket`.
-pub(crate) async fn endpoints_in_use(
-    target: Target,
-    route: Route,
+/// Opens `count` connections for a run: to all endpoints in turn, or only to the leader of `bucket`.
+pub(crate) async fn links_in_use(
+    (target, route): (Target, Route),
     bucket: &str,
     endpoints: &[String],
     access: &Access,
-) -> Result<Vec<String>, Error> {
-    if route == Route::All {
-        return Ok(endpoints.to_vec());
+    count: usize,
+) -> Result<Vec<Link>, Error> {
+    let mut given = endpoints.to_vec();
+    if route == Route::Leader {
+        let (leader, asked) = leader_for(target, bucket, endpoints, access).await?;
+        if endpoints.contains(&leader) {
+            given = vec![leader];
+        } else {
+            match links_to_reported(&leader, asked, access, count).await {
+                Ok(links) => return Ok(links),
+                Err(error) => eprintln!("warning: the operations go to the given nodes, not to the leader: {error}"),
+            }
+        }
     }
-    Ok(vec![leader_for(target, bucket, endpoints, access).await?])
+    let mut links = Vec::with_capacity(count);
+    for endpoint in given.iter().cycle().take(count) {
+        links.push(connect(endpoint, access).await?);
+    }
+    Ok(links)
+}
+
+/// Opens connections to an address that the node at `asked` has reported.
+async fn links_to_reported(address: &str, asked: &str, access: &Access, count: usize) -> Result<Vec<Link>, Error> {
+    let cluster = connect(asked, access).await?.ask::<ClusterIds>(drey::STATUS, &drey::StatusRequest {}).await;
+    let cluster = cluster.map_err(|source| Error::Call { endpoint: asked.to_owned(), what: drey::STATUS, source })?;
+    let mut links = Vec::with_capacity(count);
+    for _ in 0..count {
+        let link = Link::connect_within(cluster.clone(), address, access).await;
+        links.push(link.map_err(|source| Error::Connect { endpoint: address.to_owned(), source })?);
+    }
+    Ok(links)
 }
 
 /// Returns the endpoint of the leader of `bucket`. Asks the endpoints in turn until one knows it,
 /// and fails if an earlier one does not answer.
 pub(crate) async fn leader_of(target: Target, bucket: &str, endpoints: &[String]) -> Result<String, Error> {
-    leader_for(target, bucket, endpoints, &Access::default()).await
+    leader_for(target, bucket, endpoints, &Access::default()).await.map(|(leader, _)| leader)
 }
 
-async fn leader_for(target: Target, bucket: &str, endpoints: &[String], access: &Access) -> Result<String, Error> {
+/// Also returns the endpoint that knew the leader.
+async fn leader_for<'a>(
+    target: Target,
+    bucket: &str,
+    endpoints: &'a [String],
+    access: &Access,
+) -> Result<(String, &'a str), Error> {
     for endpoint in endpoints {
         if let Some(leader) = leader_seen_by(target, bucket, endpoint, access).await? {
-            return Ok(leader);
+            return Ok((leader, endpoint));
         }
     }
     Err(Error::NoLeader(format!("bucket `{bucket}`")))

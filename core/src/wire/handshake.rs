@@ -34,6 +34,7 @@ const VERSION_BYTES_MAX: usize = 64;
 
 const FIELD_PROCESS: u8 = 1;
 const FIELD_ADDRESS: u8 = 2;
+const FIELD_CLUSTER: u8 = 3;
 
 /// The handshake of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +68,18 @@ pub struct Hello {
     pub address: String,
     /// None: the sender accepts the link. Otherwise, it refuses the link.
     pub refused: Option<Refusal>,
+}
+
+/// What a node says about the id of its cluster that clients see. [`Hello::cluster`] is the id that
+/// the cluster was founded with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnnouncedId {
+    /// Nothing: its version knows only the founding id.
+    Unsupported,
+    /// It is a founder, and has not agreed with the others yet.
+    Pending,
+    /// The id.
+    Agreed(ClusterId),
 }
 
 /// Why a node refuses a link to another one.
@@ -156,7 +169,12 @@ impl Hello {
     /// Returns the bytes to send, with the version of the sender's program, which is shown to
     /// people. A refusal has no space for it.
     pub fn encode_with_version(&self, version: &str) -> Vec<u8> {
-        let text = self.text(version);
+        self.encode_announcing(version, AnnouncedId::Unsupported)
+    }
+
+    /// Like [`Hello::encode_with_version`], and also announces the id of the cluster.
+    pub fn encode_announcing(&self, version: &str, id: AnnouncedId) -> Vec<u8> {
+        let text = self.text(version, id);
         let mut out = Vec::with_capacity(FIXED_BYTES + text.len() + 4);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&self.format.to_le_bytes());
@@ -182,7 +200,7 @@ impl Hello {
         out
     }
 
-    fn text(&self, version: &str) -> Vec<u8> {
+    fn text(&self, version: &str, id: AnnouncedId) -> Vec<u8> {
         if let Some(refusal) = &self.refused {
             return cut(&refusal.reason, TEXT_BYTES_MAX).as_bytes().to_vec();
         }
@@ -191,12 +209,16 @@ impl Hello {
             return text;
         }
         text.push(0);
-        for (kind, field) in [
-            (FIELD_PROCESS, self.process.to_le_bytes().as_slice()),
-            (FIELD_ADDRESS, cut(&self.address, usize::from(u8::MAX)).as_bytes()),
-        ] {
+        let mut put = |kind, field: &[u8]| {
             text.extend_from_slice(&[kind, field.len() as u8]);
             text.extend_from_slice(field);
+        };
+        put(FIELD_PROCESS, &self.process.to_le_bytes());
+        put(FIELD_ADDRESS, cut(&self.address, usize::from(u8::MAX)).as_bytes());
+        match id {
+            AnnouncedId::Unsupported => {}
+            AnnouncedId::Pending => put(FIELD_CLUSTER, &[]),
+            AnnouncedId::Agreed(id) => put(FIELD_CLUSTER, &id.0.to_le_bytes()),
         }
         text
     }
@@ -251,6 +273,11 @@ impl Hello {
 
     /// Decodes a complete handshake.
     pub fn decode(bytes: &[u8]) -> Result<Hello, HandshakeError> {
+        Hello::decode_announced(bytes).map(|(hello, _)| hello)
+    }
+
+    /// Decodes a complete handshake, and what it says about the id of the cluster.
+    pub fn decode_announced(bytes: &[u8]) -> Result<(Hello, AnnouncedId), HandshakeError> {
         let fixed = bytes.first_chunk::<FIXED_BYTES>().ok_or(HandshakeError::Malformed("cut short"))?;
         if Hello::length(fixed)? != bytes.len() {
             return Err(HandshakeError::Malformed("wrong length"));
@@ -284,20 +311,21 @@ impl Hello {
         take_u16(&mut rest)?;
         let duration = match kind {
             ACCEPTS => {
-                hello.take_fields(rest)?;
-                return Ok(hello);
+                let id = hello.take_fields(rest)?;
+                return Ok((hello, id));
             }
             REFUSES_PERMANENTLY => RefusalDuration::Permanent,
             REFUSES_UNTIL_DIALED => RefusalDuration::UntilDialed,
             _ => RefusalDuration::Temporary,
         };
         hello.refused = Some(Refusal { reason: text_of(rest), duration });
-        Ok(hello)
+        Ok((hello, AnnouncedId::Unsupported))
     }
 
     /// Reads the fields after the version.
-    fn take_fields(&mut self, text: &[u8]) -> Result<(), HandshakeError> {
-        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok(()) };
+    fn take_fields(&mut self, text: &[u8]) -> Result<AnnouncedId, HandshakeError> {
+        let mut id = AnnouncedId::Unsupported;
+        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok(id) };
         let mut rest = &text[end + 1..];
         while !rest.is_empty() {
             let [kind, length] = take::<2>(&mut rest)?;
@@ -307,10 +335,12 @@ impl Hello {
             match kind {
                 FIELD_PROCESS => self.process = take(&mut { field }).map(u64::from_le_bytes)?,
                 FIELD_ADDRESS => self.address = text_of(field),
+                FIELD_CLUSTER if field.is_empty() => id = AnnouncedId::Pending,
+                FIELD_CLUSTER => id = AnnouncedId::Agreed(ClusterId(u128::from_le_bytes(take(&mut { field })?))),
                 _ => {}
             }
         }
-        Ok(())
+        Ok(id)
     }
 }
 

@@ -82,7 +82,7 @@ async fn write(
     let send = |part| parts.send(Ok(Some(part))).map_err(stopped);
     let source = Source {
         written_ms: runtime::now().wall_ms,
-        cluster: node.shared.identity.cluster().to_string(),
+        cluster: node.shared.cluster_id.shown().to_string(),
         program: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let (mut archive, start) = Writer::start(&source);

@@ -87,6 +87,7 @@ pub(crate) fn was_founded_with(data_dir: &Path, addresses: &[String]) -> Result<
 #[cfg(feature = "join")]
 pub(crate) struct Remains {
     pub cluster: String,
+    pub unique_id: Option<String>,
     pub node: u64,
     pub engine: Option<Engine>,
     /// All members, including this node.
@@ -107,8 +108,9 @@ impl Remains {
         };
         let known = load_members(data_dir);
         let members = known.or_else(|| identity.as_ref().map(|identity| identity.members.clone()))?;
+        let unique_id = identity.as_ref().and_then(|identity| identity.unique_id.clone());
         let engine = identity.map(|identity| identity.engine);
-        Some(Remains { cluster, node, engine, members })
+        Some(Remains { cluster, unique_id, node, engine, members })
     }
 }
 

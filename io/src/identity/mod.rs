@@ -14,6 +14,7 @@ mod origin;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use drey_core::system::Founder;
 use drey_core::wire::known_peers::KnownPeers;
@@ -47,7 +48,14 @@ pub(crate) const REPAIR_FILE: &str = "repair.json";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
+    /// The id that the cluster was founded with. Logs and handshakes have it.
     cluster: String,
+    /// The id that the founders have agreed on, if it is another one: see [`crate::cluster_id`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unique_id: Option<String>,
+    /// Whether this node is a founder that has not learned yet what they have agreed on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    awaits_id: bool,
     /// This node's id.
     pub node: u64,
     /// This node's name.
@@ -91,6 +99,8 @@ impl Identity {
         Ok(Identity {
             format: FORMAT,
             cluster: joined.cluster.clone(),
+            unique_id: None,
+            awaits_id: false,
             node: joined.node,
             name,
             incarnation: joined.incarnation,
@@ -107,7 +117,7 @@ impl Identity {
     }
 
     /// Returns the identity of a node that founds a cluster. `founders` are all founding members,
-    /// sorted by name, and `own` is the index of this node. All founders compute the same cluster
+    /// sorted by name, and `own` is the index of this node. All founders compute the same founding
     /// id from the same list.
     pub(crate) fn found(
         founders: Vec<FoundingMember>,
@@ -124,10 +134,13 @@ impl Identity {
             }
         };
         let name = founders[own].name.clone();
+        let awaits_id = founders.len() > 1;
         let members = founders.into_iter().zip(1..);
         Ok(Identity {
             format: FORMAT,
             cluster: ClusterId(cluster).to_string(),
+            unique_id: None,
+            awaits_id,
             node: own as u64 + 1,
             name,
             incarnation: random_u64()?,
@@ -159,9 +172,25 @@ impl Identity {
         json_file::save(&data_dir.join(IDENTITY_FILE), self)
     }
 
+    /// Changes the saved identity of a running node, durably.
+    fn change(data_dir: &Path, change: impl FnOnce(Identity) -> Identity) -> Result<(), IdentityError> {
+        static CHANGING: Mutex<()> = Mutex::new(());
+        let _alone = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = || IdentityError::Lost(format!("{} is missing", data_dir.join(IDENTITY_FILE).display()));
+        change(Identity::of(data_dir)?.ok_or_else(lost)?).save(data_dir)
+    }
+
+    /// Saves the id that the founders have agreed on, durably.
+    pub(crate) fn save_agreed_cluster(data_dir: &Path, id: ClusterId) -> Result<(), IdentityError> {
+        Identity::change(data_dir, |saved| {
+            let unique_id = (id != saved.cluster()).then(|| id.to_string());
+            Identity { unique_id, awaits_id: false, ..saved }
+        })
+    }
+
     /// Saves that the node has left its cluster, durably.
-    pub(crate) fn leave(&self, data_dir: &Path) -> Result<(), IdentityError> {
-        Identity { left: true, ..self.clone() }.save(data_dir)
+    pub(crate) fn leave(data_dir: &Path) -> Result<(), IdentityError> {
+        Identity::change(data_dir, |saved| Identity { left: true, ..saved })
     }
 
     /// Saves that the node continues in a later epoch as the only member, durably.
@@ -169,7 +198,7 @@ impl Identity {
         let own: Vec<&Member> = self.members.iter().filter(|member| member.id == self.node).collect();
         json_file::save(&data_dir.join(members::MEMBERS_FILE), &own)?;
         save_known_peers(data_dir, &KnownPeers::default())?;
-        Identity { epoch, continued_alone: true, ..self.clone() }.save(data_dir)
+        Identity { epoch, continued_alone: true, awaits_id: false, ..self.clone() }.save(data_dir)
     }
 
     /// Checks that the node can still start: it has not left its cluster, and has not accepted an
@@ -188,11 +217,22 @@ impl Identity {
             directory: data_dir.to_owned(),
             name: self.name.clone(),
             node: self.node,
-            cluster: self.cluster.clone(),
+            cluster: self.shown_cluster().to_string(),
         })
     }
 
-    /// Returns the cluster's id.
+    /// Returns the id of the cluster that clients see, unless this node has not learned it yet.
+    pub(crate) fn agreed_cluster(&self) -> Option<ClusterId> {
+        (!self.awaits_id).then(|| self.shown_cluster())
+    }
+
+    /// Returns the id of the cluster to show: the unique one, or else the founding id.
+    pub(crate) fn shown_cluster(&self) -> ClusterId {
+        let unique = self.unique_id.as_ref().and_then(|id| u128::from_str_radix(id, 16).ok());
+        unique.map_or(self.cluster(), ClusterId)
+    }
+
+    /// Returns the id that the cluster was founded with.
     pub fn cluster(&self) -> ClusterId {
         ClusterId(u128::from_str_radix(&self.cluster, 16).unwrap_or_default())
     }

@@ -19,6 +19,7 @@ use drey_core::{NodeId, RecoverError, Shard, ShardId, start_shard};
 
 use crate::address_updates::update_own_address;
 use crate::catch_up::CatchUp;
+use crate::cluster_id;
 use crate::config::{Config, ConnectionHandler};
 use crate::effects::ShardEffects;
 use crate::error::{EndError, StartError};
@@ -193,7 +194,10 @@ pub(super) fn run(
             effects.link(&handle.node.shared.roster.members());
             if shard.0 == 0 {
                 let handle = Rc::clone(&handle);
-                runtime::spawn(async move { update_own_address(&handle).await });
+                runtime::spawn(async move {
+                    cluster_id::agree(&handle).await;
+                    update_own_address(&handle).await;
+                });
             }
             runtime::spawn(shard_loop::take_mail(handle, ready.mailbox, ready.on_connection));
             shard_loop::run(ready.shard, effects, ready.tick_ms).await

@@ -16,6 +16,7 @@ use super::{Node, Running, founding, shards};
 use crate::activity::Activity;
 use crate::admission::Admissions;
 use crate::backup::Archives;
+use crate::cluster_id::KnownId;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::handle::NodeHandle;
@@ -92,6 +93,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let known_peers = directories.as_ref().map(|directories| identity::load_known_peers(&directories.data));
     let shared = Shared {
+        cluster_id: KnownId::new(&identity, data_dir.map(Path::to_owned)),
         trust,
         known_peers: Mutex::new(known_peers.transpose()?.unwrap_or_default()),
         process: identity::random_u64()?.max(1),

@@ -18,6 +18,7 @@ use crate::proto::{
     OpenSessionResponse, ReloadConfigRequest, RemoveRequest, RemoveResponse, RevokeTokenRequest, SettingChange,
     StatusResponse, Token, TransferLeaderRequest,
 };
+use crate::same_cluster::ExpectedCluster;
 use crate::sessions::{HasRequestId, Sessions};
 use crate::tls::Connector;
 use crate::transport::Stubs;
@@ -32,6 +33,9 @@ use tonic::metadata::AsciiMetadataValue;
 /// A client of one cluster.
 ///
 /// Clones are cheap. They share their connections and the known leaders.
+///
+/// The client learns the addresses of the other members. It uses a connection to such an address
+/// only if the same cluster answers there, and otherwise works through the given addresses.
 ///
 /// # Errors
 /// Each method lists the errors that are specific to it. In addition, every call can fail with the
@@ -67,6 +71,10 @@ struct State {
     pools: Vec<Option<Pool>>,
     connections_max: usize,
     connector: Connector,
+    /// The cluster that learned addresses must belong to. It is known before any of them.
+    cluster: Option<Arc<ExpectedCluster>>,
+    /// Whether the given addresses must belong to it, too.
+    checks_given: bool,
 }
 
 impl Client {

@@ -45,6 +45,8 @@ mod client;
 #[cfg(feature = "transport")]
 mod clock;
 #[cfg(feature = "transport")]
+mod codec;
+#[cfg(feature = "transport")]
 mod election;
 #[cfg(feature = "transport")]
 mod live;
@@ -58,6 +60,8 @@ mod pipeline;
 mod pool;
 #[cfg(feature = "transport")]
 mod requests;
+#[cfg(feature = "transport")]
+mod same_cluster;
 #[cfg(feature = "transport")]
 mod scan;
 #[cfg(feature = "transport")]
@@ -104,6 +108,10 @@ pub use watch::{Change, ChangeKind, Changes, Watch, WatchStream};
 /// How fresh a read must be.
 #[cfg(feature = "transport")]
 pub use proto::ReadMode;
+
+/// With the id of a cluster after it, the name of a service of `grpc.health.v1.Health` that only
+/// the members of that cluster serve.
+pub const CLUSTER_SERVICE_PREFIX: &str = "drey.cluster/";
 
 /// The maximum size of a request in `Kv.Pipeline`.
 pub const PIPELINED_BYTES_MAX: usize = 16 << 10;

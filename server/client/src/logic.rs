@@ -340,6 +340,12 @@ impl Router {
         self.endpoints.address(endpoint)
     }
 
+    /// Returns whether the user gave the address of an endpoint. Otherwise a member has reported
+    /// it, and it may mean another node on the client's side.
+    pub fn is_given(&self, endpoint: EndpointId) -> bool {
+        self.endpoints.is_given(endpoint)
+    }
+
     /// Returns the endpoint that leads the group of `bucket`, if it is known.
     pub fn leader_of(&self, bucket: &str) -> Option<EndpointId> {
         self.routes.leader(bucket_hash(bucket))

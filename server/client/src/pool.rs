@@ -4,7 +4,6 @@
 //! existing ones are busy.
 
 use crate::Error;
-use crate::tls::Connector;
 use crate::transport::Stubs;
 use std::sync::Arc;
 
@@ -42,14 +41,19 @@ impl Pool {
 
     /// Returns the connection with the fewest calls in progress. If it is busy, opens another one,
     /// up to `connections_max`, which is at least 1.
-    pub(crate) fn take(&mut self, connector: &Connector, connections_max: usize) -> Result<(Stubs, Lease), Error> {
+    pub(crate) fn take(
+        &mut self,
+        connections_max: usize,
+        open: impl FnOnce(&str) -> Result<Stubs, Error>,
+    ) -> Result<(Stubs, Lease), Error> {
+        self.connections.retain(|(stubs, _)| !stubs.check.as_ref().is_some_and(|check| check.is_useless()));
         let least_busy = self.connections.iter().min_by_key(|(_, lease)| lease.calls());
         match least_busy {
             Some(found) if found.1.calls() < BUSY_CALLS || self.connections.len() >= connections_max => {
                 Ok(found.clone())
             }
             _ => {
-                let opened = (Stubs::lazy(&self.address, connector)?, Lease::default());
+                let opened = (open(&self.address)?, Lease::default());
                 self.connections.push(opened.clone());
                 Ok(opened)
             }
@@ -63,13 +67,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_client_opens_more_connections_and_spreads_its_calls() {
-        let connector = Connector::default();
+        let open = |address: &str| Stubs::lazy(address, &crate::tls::Connector::default());
         let mut pool = Pool::new("127.0.0.1:1");
         for _ in 0..100 {
-            drop(pool.take(&connector, 3).unwrap());
+            drop(pool.take(3, open).unwrap());
         }
         assert_eq!(pool.connections.len(), 1, "calls in sequence share a connection");
-        let calls: Vec<_> = (0..90).map(|_| pool.take(&connector, 3).unwrap()).collect();
+        let calls: Vec<_> = (0..90).map(|_| pool.take(3, open).unwrap()).collect();
         let busy = |pool: &Pool| pool.connections.iter().map(|(_, lease)| lease.calls()).collect::<Vec<_>>();
         assert_eq!(busy(&pool), [30, 30, 30]);
         drop(calls);

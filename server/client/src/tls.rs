@@ -1,9 +1,11 @@
 //! Connections to nodes, with TLS if the client has credentials.
 
+use crate::same_cluster::Check;
 use drey_tls::{Credentials, is_without_tls};
 use hyper_util::rt::TokioIo;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -22,21 +24,28 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// Returns a channel that connects on its first use.
-    pub(crate) fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
-        let Some(credentials) = self.credentials.clone() else { return endpoint.connect_lazy() };
-        let insecure = self.insecure;
-        let connect = move |uri: Uri| connect(uri, credentials.clone(), insecure);
+    /// Returns a channel that connects on its first use. With a check, it never connects again.
+    pub(crate) fn connect_lazy(&self, endpoint: &Endpoint, check: Option<Arc<Check>>) -> Channel {
+        if self.credentials.is_none() && check.is_none() {
+            return endpoint.connect_lazy();
+        }
+        let Connector { credentials, insecure } = self.clone();
+        let connect = move |uri: Uri| {
+            let is_allowed = check.as_ref().is_none_or(|check| check.allow_connect());
+            let connecting = is_allowed.then(|| connect(uri, credentials.clone(), insecure));
+            async move { connecting.ok_or_else(|| io::Error::other("the connection has closed"))?.await }
+        };
         endpoint.connect_with_connector_lazy(tower::service_fn(connect))
     }
 }
 
 async fn connect(
     uri: Uri,
-    credentials: Credentials,
+    credentials: Option<Credentials>,
     insecure: bool,
 ) -> io::Result<TokioIo<Either<SecureStream, TcpStream>>> {
     let address = uri.authority().ok_or(io::ErrorKind::InvalidInput)?.as_str();
+    let Some(credentials) = credentials else { return Ok(TokioIo::new(Either::Right(dial(address).await?))) };
     // If the files cannot be read because they are being replaced, the earlier credentials still
     // work.
     let _ = credentials.refresh();

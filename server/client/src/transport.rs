@@ -4,10 +4,13 @@
 use crate::logic::{ClusterView, GroupView, Outcome};
 use crate::pipeline::Pipeline;
 use crate::proto::{self, buckets_client::BucketsClient, cluster_client::ClusterClient, kv_client::KvClient};
+use crate::same_cluster::{Check, ExpectedCluster, Probe};
 use crate::tls::{self, Connector};
 use crate::{Code, ERROR_METADATA_KEY, Error};
 use std::error::Error as _;
+use std::sync::Arc;
 use std::time::Duration;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Status, TimeoutExpired};
 
@@ -35,20 +38,39 @@ pub(crate) struct Stubs {
     pub(crate) buckets: BucketsClient<Channel>,
     pub(crate) cluster: ClusterClient<Channel>,
     pub(crate) pipeline: Pipeline,
+    /// No call may use the connection before this check has passed.
+    pub(crate) check: Option<Arc<Check>>,
 }
 
 impl Stubs {
     /// Creates stubs without a connection. The first call connects through `connector`, and so does
     /// the first call after the connection broke.
     pub(crate) fn lazy(address: &str, connector: &Connector) -> Result<Stubs, Error> {
-        let endpoint = endpoint(address)?;
-        let channel = connector.connect_lazy(&endpoint);
-        Ok(Stubs {
+        Ok(Stubs::of(connector.connect_lazy(&endpoint(address)?, None), None))
+    }
+
+    /// Creates stubs for a single connection, and begins to check which cluster it reaches.
+    pub(crate) fn checked(
+        address: &str,
+        connector: &Connector,
+        expected: Arc<ExpectedCluster>,
+        token: Option<AsciiMetadataValue>,
+    ) -> Result<Stubs, Error> {
+        let check = Arc::<Check>::default();
+        let channel = connector.connect_lazy(&endpoint(address)?, Some(Arc::clone(&check)));
+        let stubs = Stubs::of(channel.clone(), Some(Arc::clone(&check)));
+        check.begin(Probe { address: address.to_owned(), channel, stubs: stubs.clone(), expected, token });
+        Ok(stubs)
+    }
+
+    fn of(channel: Channel, check: Option<Arc<Check>>) -> Stubs {
+        Stubs {
             kv: KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             buckets: BucketsClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             cluster: ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
             pipeline: Pipeline::default(),
-        })
+            check,
+        }
     }
 }
 

@@ -182,7 +182,7 @@ pub(crate) fn node_view(status: &StatusResponse) -> NodeView<'_> {
         leader_count: leader_count(&status.groups, status.node),
         groups: status.groups.len(),
         metadata: Metadata {
-            cluster: &status.cluster,
+            cluster: status.cluster_id(),
             version: &status.version,
             engine: &status.engine,
             runtime: &status.runtime,
@@ -263,7 +263,7 @@ pub(crate) fn cluster_view(status: &StatusResponse) -> ClusterView<'_> {
         .collect();
     groups.sort_by_key(|group| group.id);
     ClusterView {
-        cluster: &status.cluster,
+        cluster: status.cluster_id(),
         seen_by: &status.name,
         format: status.format,
         next_format: status.next_format,

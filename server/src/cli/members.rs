@@ -5,6 +5,7 @@ use super::output::shell_word;
 use super::spinner::Spinner;
 use super::{Context, Exit, Failure, cluster, tokens};
 use clap::{Args, Subcommand};
+use drey_client::logic::RetryPolicy;
 use drey_client::proto::{
     JoinRequest, Member, RemoveRequest, RemoveResponse, StatusResponse, TransferLeaderRequest, member::Role,
 };
@@ -129,13 +130,14 @@ pub(super) async fn leave(context: &mut Context, args: &LeaveArgs) -> Result<(),
     let left = RemoveRequest { id: status.node, name: String::new() };
     let answer = context.client.remove(left).await;
     let answer = answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
-    let remaining_members = remaining_members(context, what, &answer)?;
+    let remaining_members = remaining_members(context, what, &status, &answer)?;
     wait_until_gone(context, &remaining_members, status.node, &name, "left").await
 }
 
 pub(super) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(), Failure> {
     let request = RemoveRequest { id: 0, name: args.name.clone() };
     let what = format!("cannot remove {}", args.name);
+    let status = status(context, &what).await?;
     let answer = context.client.remove(request).await;
     let answer = answer.map_err(|error| {
         Failure::of_call(&what, &error, |code| match code {
@@ -143,17 +145,24 @@ pub(super) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(
             code => context.suggest_for(code),
         })
     })?;
-    let remaining_members = remaining_members(context, &what, &answer)?;
+    let remaining_members = remaining_members(context, &what, &status, &answer)?;
     wait_until_gone(context, &remaining_members, answer.id, &args.name, "removed").await
 }
 
 /// Creates a client for the remaining members. The leaving node stops, so it cannot report that it
 /// has left.
-fn remaining_members(context: &Context, what: &str, answer: &RemoveResponse) -> Result<Client, Failure> {
+fn remaining_members(
+    context: &Context,
+    what: &str,
+    status: &StatusResponse,
+    answer: &RemoveResponse,
+) -> Result<Client, Failure> {
     let stay = answer.members.iter().filter(|member| member.id != answer.id && member.role() != Role::Leaving);
     context
         .login
         .client(stay.map(|member| member.address.clone()))?
+        .cluster_of(status)
+        .retry_policy(RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() })
         .timeout(context.client.timeout())
         .discover(false)
         .sessions(false)
@@ -172,9 +181,14 @@ async fn wait_until_gone(
     let until = Instant::now() + WAIT_MAX;
     let spinner = Spinner::new(format!("waiting for {name} to hand over its groups"));
     loop {
-        // After an error, the next call may reach another member.
+        // After an error, the next call may reach another member. The addresses of the members may
+        // mean nothing on this side of a tunnel.
         let gone = |status: &StatusResponse| !status.members.iter().any(|member| member.id == id);
-        if client.status().await.is_ok_and(|status| gone(&status)) {
+        let status = match client.status().await {
+            Err(_) => context.client.status().await,
+            status => status,
+        };
+        if status.is_ok_and(|status| gone(&status)) {
             break;
         }
         if Instant::now() >= until {

@@ -6,7 +6,7 @@ use drey_client::proto::{
 };
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, Incarnation, NodeId};
-use drey_io::Invitation;
+use drey_io::{Invitation, NodeHandle};
 
 use crate::config::Change;
 use crate::service::members::{MemberRef, NewMember};
@@ -18,14 +18,21 @@ const FORMAT_UNREPORTED: u16 = 5;
 /// `Cluster.Join`.
 pub(super) async fn join<B: Backend>(call: &Call<B>, request: JoinRequest) -> Result<JoinResponse, Error> {
     let JoinRequest { name, address, cluster, incarnation, non_voting, format } = request;
-    let cluster = Some(cluster).filter(|cluster| !cluster.is_empty());
+    // Nodes know their cluster by its founding id.
+    let node = call.backend().node().ok();
+    let founding_id = node.map(NodeHandle::founding_id);
+    let cluster = Some(cluster).filter(|cluster| !cluster.is_empty() && Some(cluster) != founding_id.as_ref());
     let incarnation = (incarnation != 0).then_some(Incarnation(incarnation));
     let format = if format == 0 { FORMAT_UNREPORTED } else { u16::try_from(format).unwrap_or(u16::MAX) };
     let new = NewMember { name, address, cluster, incarnation, non_voting, format };
     let joined = call.administration().await?.join(new).await?;
+    // The new member learns the unique id when it connects. It repeats the request.
+    if incarnation.is_some() && node.is_some_and(|node| node.cluster_id().is_none()) {
+        return Err(Error::NotReady("the founders have not agreed on the id of the cluster yet".to_owned()));
+    }
     Ok(JoinResponse {
         id: joined.id.0,
-        cluster: joined.cluster,
+        cluster: founding_id.unwrap_or(joined.cluster),
         members: members(&joined.members),
         groups: joined.groups,
         epoch: joined.epoch,

@@ -3,9 +3,12 @@
 //! Most service names mean *readiness*: whether the node can serve clients now, which takes a
 //! quorum. The name `liveness` means that the process responds. An orchestrator that restarts nodes
 //! must check `liveness`, because a restart does not help a node that waits for the others.
+//!
+//! The name `drey.cluster/ID` means that the node belongs to the cluster with this id.
 
 use std::time::Duration;
 
+use drey_client::CLUSTER_SERVICE_PREFIX;
 use drey_io::runtime;
 use futures_lite::{StreamExt, stream};
 
@@ -60,7 +63,10 @@ fn status<B: Backend>(backend: &B, service: &str) -> ServingStatus {
         "drey.v1.Kv" | "drey.v1.Buckets" => ready.buckets,
         "drey.v1.Cluster" => ready.cluster,
         "liveness" | "grpc.health.v1.Health" => true,
-        _ => return ServingStatus::ServiceUnknown,
+        _ => match (service.strip_prefix(CLUSTER_SERVICE_PREFIX), backend.node()) {
+            (Some(id), Ok(node)) => node.cluster_id().as_deref() == Some(id),
+            _ => return ServingStatus::ServiceUnknown,
+        },
     };
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }

@@ -12,7 +12,17 @@ use crate::service::{self, Backend, Call};
 pub(crate) async fn status<B: Backend>(call: &Call<B>, request: StatusRequest) -> Result<StatusResponse, Error> {
     match call.other_member(&request.member)? {
         Some(other) => other.ask(|client| async move { client.status().await }).await,
-        None => service::status::status(call).await.map(response),
+        None => {
+            let status = response(service::status::status(call).await?);
+            // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
+            Ok(match call.backend().node() {
+                Ok(node) => {
+                    let unique_id = Some(node.cluster_id().unwrap_or_default());
+                    StatusResponse { cluster: node.founding_id(), unique_id, ..status }
+                }
+                Err(_) => status,
+            })
+        }
     }
 }
 
@@ -33,6 +43,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         disk_bytes: node.disk_bytes,
         memory_bytes: node.memory_bytes,
         cluster: node.cluster,
+        unique_id: None,
         name: node.name,
         engine: node.engine,
         runtime: node.runtime,

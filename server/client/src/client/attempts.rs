@@ -3,7 +3,8 @@
 use super::{Client, Shared, State};
 use crate::logic::{Call, ClusterView, EndpointId, Kind, Outcome, Step, Verdict, WatchPosition};
 use crate::pool::{Lease, Pool};
-use crate::proto::StatusRequest;
+use crate::proto::{StatusRequest, StatusResponse};
+use crate::same_cluster::ExpectedCluster;
 use crate::transport::{self, Stubs};
 use crate::{Code, Error, MEMBERS_METADATA_KEY};
 use std::future::Future;
@@ -14,6 +15,9 @@ use tonic::metadata::MetadataMap;
 
 /// The time limit of a `Cluster.Status` request that runs in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest time that a call waits for the check of a learned address, before it tries another.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The answer to a call, and where it came from.
 pub(crate) struct Answered<Answer> {
@@ -89,21 +93,15 @@ impl Client {
             };
             let (address, (stubs, lease)) = self.shared.connection(endpoint)?;
             self.discover();
-            let (outcome, answer) = match tokio::time::timeout(timeout, attempt(stubs, timeout)).await {
-                Ok(Ok(response)) => {
-                    self.check_member_changes(endpoint, response.metadata());
-                    (Outcome::Answered, Ok(response.into_inner()))
-                }
-                Ok(Err(status)) => {
-                    self.check_member_changes(endpoint, status.metadata());
-                    let (outcome, error) = transport::classify(&status, &address);
-                    (outcome, Err(error))
-                }
-                Err(_) => {
-                    let (outcome, error) = transport::timed_out(&address);
-                    (outcome, Err(error))
-                }
+            let passed_check = stubs.check.clone().filter(|check| check.has_passed());
+            let (outcome, answer) = match self.shared.wait_for_check(endpoint, &address, &stubs, timeout).await {
+                Ok(left) => self.send(endpoint, &address, left, attempt(stubs, left)).await,
+                Err(error) => (Outcome::NotSent, Err(error)),
             };
+            // The connection has closed since its check. That says nothing against the node.
+            if outcome == Outcome::NotSent && passed_check.is_some_and(|check| check.is_useless()) {
+                continue;
+            }
             let answer = answer.map_err(|error| match outcome {
                 // The error of an earlier attempt may say why the connection closed.
                 Outcome::NotSent if transport::is_without_reason(&error) => last.take().unwrap_or(error),
@@ -136,6 +134,28 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Makes one attempt.
+    async fn send<Answer>(
+        &self,
+        endpoint: EndpointId,
+        address: &str,
+        timeout: Duration,
+        attempt: impl Future<Output = Result<tonic::Response<Answer>, Status>>,
+    ) -> (Outcome, Result<Answer, Error>) {
+        let (outcome, error) = match tokio::time::timeout(timeout, attempt).await {
+            Ok(Ok(response)) => {
+                self.check_member_changes(endpoint, response.metadata());
+                return (Outcome::Answered, Ok(response.into_inner()));
+            }
+            Ok(Err(status)) => {
+                self.check_member_changes(endpoint, status.metadata());
+                transport::classify(&status, address)
+            }
+            Err(_) => transport::timed_out(address),
+        };
+        (outcome, Err(error))
     }
 
     /// Reads how many membership changes a node reports with its reply. If the number is new,
@@ -173,22 +193,33 @@ impl Client {
         let Some(endpoint) = self.shared.state().router.poll_refresh(now_ms) else { return };
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
-            let answer = match shared.connection(endpoint) {
-                Ok((_, (mut stubs, _lease))) => {
-                    let mut request = shared.request(StatusRequest::default());
-                    request.set_timeout(REFRESH_TIMEOUT);
-                    tokio::time::timeout(REFRESH_TIMEOUT, stubs.cluster.status(request)).await.ok()
-                }
-                Err(_) => None,
-            };
+            let status = shared.ask_for_status(endpoint).await;
             let now_ms = shared.now_ms();
             let mut state = shared.state();
-            match answer {
-                // The router itself excludes endpoints of other clusters.
-                Some(Ok(status)) => drop(state.router.learn(now_ms, endpoint, &ClusterView::from(status.get_ref()))),
-                _ => state.router.refresh_failed(now_ms, endpoint),
+            match status {
+                Some(status) => state.learn(now_ms, endpoint, &status),
+                None => state.router.refresh_failed(now_ms, endpoint),
             }
         });
+    }
+}
+
+impl State {
+    /// Takes the reply to a refresh.
+    fn learn(&mut self, now_ms: u64, from: EndpointId, status: &StatusResponse) {
+        let mut view = ClusterView::from(status);
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.contradicts(status)) {
+            // The router excludes the endpoint if it sees another id.
+            status.cluster_id().clone_into(&mut view.cluster);
+        }
+        if status.awaits_id() && self.cluster.is_none() {
+            // Nothing can tell yet who answers at the addresses of the members.
+            view.members.clear();
+        }
+        let is_news = !status.awaits_id() && self.cluster.as_ref().is_none_or(|cluster| cluster.is_refined_by(status));
+        if self.router.learn(now_ms, from, &view).is_ok() && is_news {
+            self.cluster = Some(Arc::new(ExpectedCluster::of(status)));
+        }
     }
 }
 
@@ -215,10 +246,35 @@ impl Shared {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    async fn ask_for_status(&self, endpoint: EndpointId) -> Option<StatusResponse> {
+        let (address, (mut stubs, _lease)) = self.connection(endpoint).ok()?;
+        let left = self.wait_for_check(endpoint, &address, &stubs, REFRESH_TIMEOUT).await.ok()?;
+        let mut request = self.request(StatusRequest::default());
+        request.set_timeout(left);
+        Some(tokio::time::timeout(left, stubs.cluster.status(request)).await.ok()?.ok()?.into_inner())
+    }
+
+    /// Waits until a connection is known to reach this cluster. Returns the rest of `timeout`.
+    async fn wait_for_check(
+        &self,
+        endpoint: EndpointId,
+        address: &str,
+        stubs: &Stubs,
+        timeout: Duration,
+    ) -> Result<Duration, Error> {
+        let Some(check) = stubs.check.as_ref().filter(|check| !check.has_passed()) else { return Ok(timeout) };
+        // A silent stranger at a learned address must leave time for the given ones.
+        let within = if self.state().router.is_given(endpoint) { timeout } else { CHECK_WAIT_MAX.min(timeout / 2) };
+        let begun = tokio::time::Instant::now();
+        // Boxed, because it would make the future of every call larger.
+        Box::pin(check.wait(within, address)).await?;
+        Ok(timeout.saturating_sub(begun.elapsed()))
+    }
+
     /// Returns the address of an endpoint, and one of its connections.
     fn connection(&self, endpoint: EndpointId) -> Result<(String, (Stubs, Lease)), Error> {
         let mut state = self.state();
-        let State { router, pools, connections_max, connector } = &mut *state;
+        let State { router, pools, connections_max, connector, cluster, checks_given } = &mut *state;
         let address = router.address(endpoint);
         if pools.len() <= endpoint.index() {
             pools.resize_with(endpoint.index() + 1, || None);
@@ -229,6 +285,10 @@ impl Shared {
             Some(pool) if pool.address() == address => slot.insert(pool),
             _ => slot.insert(Pool::new(address)),
         };
-        Ok((address.to_owned(), pool.take(connector, *connections_max)?))
+        let open = |address: &str| match cluster.as_ref().filter(|_| *checks_given || !router.is_given(endpoint)) {
+            Some(cluster) => Stubs::checked(address, connector, Arc::clone(cluster), self.token.clone()),
+            None => Stubs::lazy(address, connector),
+        };
+        Ok((address.to_owned(), pool.take(*connections_max, open)?))
     }
 }

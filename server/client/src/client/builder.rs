@@ -3,6 +3,8 @@
 use super::{Client, Shared, State};
 use crate::logic::{RetryPolicy, Router};
 use crate::pool::CONNECTIONS_DEFAULT;
+use crate::proto::StatusResponse;
+use crate::same_cluster::ExpectedCluster;
 use crate::sessions::Sessions;
 use crate::tls::Connector;
 use crate::{Code, Error, transport};
@@ -29,6 +31,7 @@ pub struct Builder {
     connections: usize,
     connector: Connector,
     token: Option<AsciiMetadataValue>,
+    cluster: Option<Arc<ExpectedCluster>>,
 }
 
 impl Builder {
@@ -45,6 +48,7 @@ impl Builder {
             connections: CONNECTIONS_DEFAULT,
             connector: Connector::default(),
             token: None,
+            cluster: None,
         }
     }
 
@@ -84,6 +88,15 @@ impl Builder {
         header.set_sensitive(true);
         self.token = Some(header);
         Ok(self)
+    }
+
+    /// Uses a given address only if the cluster that sent this status answers there. This is for
+    /// addresses from the status: on your side of a tunnel or a NAT, they may mean other nodes. An
+    /// address of another cluster counts as unreachable, and gets no token and no request.
+    #[must_use]
+    pub fn cluster_of(mut self, status: &StatusResponse) -> Builder {
+        self.cluster = Some(Arc::new(ExpectedCluster::of(status)));
+        self
     }
 
     /// Sets whether the client, although it has credentials, also connects to nodes that do not use
@@ -166,7 +179,14 @@ impl Builder {
         let seed = self.seed.unwrap_or_else(|| RandomState::new().hash_one("jitter"));
         let router = Router::new(self.policy, self.endpoints, seed);
         let connections_max = self.connections;
-        let state = Mutex::new(State { router, pools: Vec::new(), connections_max, connector: self.connector });
+        let state = Mutex::new(State {
+            router,
+            pools: Vec::new(),
+            connections_max,
+            connector: self.connector,
+            checks_given: self.cluster.is_some(),
+            cluster: self.cluster,
+        });
         let sessions = self.sessions.then(Sessions::default);
         let shared = Shared {
             state,

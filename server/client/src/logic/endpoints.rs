@@ -92,6 +92,10 @@ impl Endpoints {
         &self.all[endpoint.index()].address
     }
 
+    pub(super) fn is_given(&self, endpoint: EndpointId) -> bool {
+        self.all[endpoint.index()].given
+    }
+
     fn with_address(&self, address: &str) -> Option<usize> {
         self.all.iter().position(|endpoint| endpoint.address == address)
     }

@@ -97,7 +97,7 @@ fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
     lines.extend(long("runtime", &format!("{} shards on {}{reason}", view.shards, view.runtime), width));
     lines.push(fact("engine", &view.engine));
     lines.push(fact("leader changes", format_count(view.leader_changes)));
-    lines.push(fact("cluster", &view.cluster));
+    lines.push(fact("cluster", view.cluster_id()));
     let used = |limit: &&Limit| limit.refused > 0 || limit.used * 100 > limit.max.saturating_mul(USED_PERCENT_MIN);
     let limits: Vec<&Limit> = view.limits.iter().filter(used).collect();
     if !limits.is_empty() {
