@@ -14,15 +14,17 @@ FROM rust:1-bookworm AS build
 WORKDIR /drey
 COPY . .
 RUN CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist --bin drey \
- && mkdir -p /image/data \
+ && mkdir -p /image/root \
+ && mkdir -m 700 /image/root/data \
  && cp target/dist/drey /image/ \
  && deploy/notices >/image/THIRD-PARTY-NOTICES
 
 FROM ${BASE}
 COPY --from=build /image/drey /usr/local/bin/drey
 COPY --from=build /image/THIRD-PARTY-NOTICES /usr/share/doc/drey/
-# A new volume takes its owner from this directory.
-COPY --from=build --chown=65532:65532 /image/data /data
+# A new volume takes its owner and its mode from /data. COPY keeps the mode only of what is inside
+# the source.
+COPY --from=build --chown=65532:65532 /image/root /
 USER 65532:65532
 VOLUME /data
 EXPOSE 9000

@@ -89,7 +89,7 @@ fn print_table(
 /// and stops the nodes that it has started. Otherwise they would outlive this process.
 fn watch_for_signals() -> Result<Arc<AtomicBool>, Error> {
     let flag = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
+    for signal in drey_process::unless_ignored([SIGINT, SIGTERM]) {
         // A second signal ends the process at once.
         signal_hook::flag::register_conditional_default(signal, flag.clone())
             .and_then(|_| signal_hook::flag::register(signal, flag.clone()))

@@ -5,12 +5,15 @@ mod keys;
 mod load;
 mod nodes;
 
+use std::fs::Permissions;
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use drey_bench::grouped;
+use drey_io::private_files;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tempfile::TempDir;
@@ -67,7 +70,8 @@ pub fn run(args: &DemoArgs) -> Exit {
 fn run_demo(args: &DemoArgs) -> Result<bool, String> {
     let to_text = |error: io::Error| error.to_string();
     let (sender, events) = mpsc::channel();
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP, SIGQUIT]).map_err(to_text)?;
+    let mut signals =
+        Signals::new(drey_process::unless_ignored([SIGINT, SIGTERM, SIGHUP, SIGQUIT])).map_err(to_text)?;
     let interrupts = sender.clone();
     std::thread::spawn(move || {
         for _ in signals.forever() {
@@ -123,10 +127,14 @@ fn summary(result: &Verification) -> String {
 /// temporary.
 fn directory(args: &DemoArgs) -> Result<(PathBuf, Option<TempDir>), String> {
     let Some(directory) = &args.dir else {
-        let temporary = tempfile::Builder::new().prefix("drey-demo-").tempdir().map_err(|error| error.to_string())?;
+        let temporary = tempfile::Builder::new()
+            .prefix("drey-demo-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()
+            .map_err(|error| error.to_string())?;
         return Ok((temporary.path().to_owned(), Some(temporary)));
     };
-    std::fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    private_files::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     Ok((directory.clone(), None))
 }
 

@@ -17,6 +17,7 @@ mod dashboard;
 pub mod demo;
 pub mod grpc;
 pub mod json;
+mod limited_input;
 pub mod listen;
 mod live;
 pub mod logging;

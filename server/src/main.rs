@@ -4,6 +4,8 @@ mod allocator;
 
 use drey_server::cli::{self, Command};
 use drey_server::{demo, start};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -11,6 +13,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
     };
+    if matches!(cli.command, Command::Start(_) | Command::Check(_) | Command::Recover(_)) {
+        // The storage engines choose no modes for their files.
+        umask(umask(Mode::empty()) | Mode::RWXG | Mode::RWXO);
+    }
     match cli.command {
         Command::Client(command) => cli::run(&cli.common, command),
         Command::Shell => cli::shell(&cli.common).into(),

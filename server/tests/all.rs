@@ -21,6 +21,8 @@ mod client;
 mod cluster_events;
 #[path = "earlier_versions.rs"]
 mod earlier_versions;
+#[path = "endless_input.rs"]
+mod endless_input;
 #[path = "files.rs"]
 mod files;
 #[path = "former_members.rs"]
@@ -39,8 +41,14 @@ mod locks;
 mod membership;
 #[path = "moved_nodes.rs"]
 mod moved_nodes;
+#[path = "other_clusters.rs"]
+mod other_clusters;
 #[path = "owners.rs"]
 mod owners;
+#[path = "private_files.rs"]
+mod private_files;
+#[path = "process_trees.rs"]
+mod process_trees;
 #[path = "quorum.rs"]
 mod quorum;
 #[path = "read_replicas.rs"]

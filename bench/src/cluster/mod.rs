@@ -46,6 +46,7 @@ impl Cluster {
     pub(crate) fn start(system: &System, logs: Option<&Path>, place: &Place) -> Result<Self, Error> {
         let directory = tempfile::Builder::new()
             .prefix(&format!("drey-bench-{}-", system.name))
+            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
             .tempdir_in(&place.directory)
             .map_err(|source| Error::io(format!("making a directory in {:?}", place.directory), source))?;
         let logs = logs.unwrap_or(directory.path());
@@ -121,7 +122,7 @@ impl Cluster {
 
     /// Ends all nodes and removes their data.
     pub(crate) fn stop(mut self) -> Result<(), Error> {
-        for node in &self.nodes {
+        for node in &mut self.nodes {
             node.terminate();
         }
         for node in &mut self.nodes {

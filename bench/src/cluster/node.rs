@@ -1,12 +1,15 @@
-//! One process of a cluster. Dropping it kills the process.
+//! One process of a cluster. Dropping it kills the process, and all that it has started: the program
+//! may be a script around the node.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use drey_process::Tree;
+use rustix::process::{Pid, Signal};
 
 use crate::error::Error;
 
@@ -23,6 +26,7 @@ const LOG_TAIL_BYTES: u64 = 2_000;
 pub(super) struct Node {
     command: Command,
     child: Child,
+    tree: Tree,
     log: PathBuf,
 }
 
@@ -30,18 +34,24 @@ impl Node {
     /// Starts a process that appends its output to `log`.
     pub(super) fn start(mut command: Command, log: PathBuf) -> Result<Self, Error> {
         let failed = |what: String| move |source| Error::io(what, source);
-        let output =
-            File::options().create(true).append(true).open(&log).map_err(failed(format!("creating {log:?}")))?;
+        let output = File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&log)
+            .map_err(failed(format!("creating {log:?}")))?;
         let errors = output.try_clone().map_err(failed(format!("opening {log:?} again")))?;
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
+        drey_process::kill_with_parent(&mut command);
         let child = spawn(&mut command)?;
-        Ok(Self { command, child, log })
+        Ok(Self { command, tree: Tree::of(Pid::from_child(&child)), child, log })
     }
 
     /// Waits for the killed process to exit, and starts it again with the same arguments.
     pub(super) fn restart(&mut self) -> Result<(), Error> {
-        self.child.wait().map_err(|source| Error::io("waiting for a killed node to end", source))?;
+        self.kill_and_wait().map_err(|source| Error::io("waiting for a killed node to end", source))?;
         self.child = spawn(&mut self.command)?;
+        self.tree = Tree::of(Pid::from_child(&self.child));
         Ok(())
     }
 
@@ -61,12 +71,8 @@ impl Node {
     }
 
     /// Sends SIGTERM.
-    pub(super) fn terminate(&self) {
-        if let Some(pid) = i32::try_from(self.pid()).ok().and_then(Pid::from_raw) {
-            // Fails if the process has exited. Its id is not reused before the process is waited
-            // for.
-            let _ = kill_process(pid, Signal::TERM);
-        }
+    pub(super) fn terminate(&mut self) {
+        self.tree.signal(Signal::TERM);
     }
 
     /// Waits for the process to exit, and kills it after [`STOP_TIMEOUT`].
@@ -74,8 +80,8 @@ impl Node {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
             match self.child.try_wait() {
-                Ok(Some(_)) => return Ok(()),
-                Ok(None) => std::thread::sleep(STOP_POLL),
+                Ok(Some(_)) if self.tree.running().is_empty() => return Ok(()),
+                Ok(_) => std::thread::sleep(STOP_POLL),
                 Err(source) => return Err(Error::io("waiting for a node to end", source)),
             }
         }
@@ -84,11 +90,13 @@ impl Node {
 
     /// Sends SIGKILL without waiting for the process to exit.
     pub(super) fn kill(&mut self) -> std::io::Result<()> {
+        self.tree.signal(Signal::KILL);
         self.child.kill()
     }
 
     fn kill_and_wait(&mut self) -> std::io::Result<()> {
         self.kill()?;
+        self.tree.kill_and_wait();
         self.child.wait().map(drop)
     }
 }

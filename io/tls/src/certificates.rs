@@ -15,6 +15,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::holder::Holder;
 use crate::keyring::{PEER_PROTOCOL, TlsError, provider};
+use crate::small_file;
 
 /// The maximum size of the list of CA names that clients get, in bytes.
 const CA_NAMES_BYTES_MAX: usize = 16 << 10;
@@ -144,7 +145,7 @@ impl CertificateFiles {
     fn fingerprint(&self) -> Result<Fingerprint, TlsError> {
         let mut context = digest::Context::new(&digest::SHA256);
         for path in [&self.certificate, &self.key, &self.ca].into_iter().flatten() {
-            let bytes = std::fs::read(path).map_err(|error| unreadable(path, &error))?;
+            let bytes = read_file(path)?;
             context.update(&(bytes.len() as u64).to_le_bytes());
             context.update(&bytes);
         }
@@ -154,7 +155,7 @@ impl CertificateFiles {
     fn read(&self) -> Result<Contents, TlsError> {
         let own = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => {
-                let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
+                let private = PrivateKeyDer::from_pem_slice(&read_file(key)?).map_err(|error| unusable(key, &error))?;
                 Some((read_certificates(certificate)?, private))
             }
             _ => None,
@@ -170,8 +171,12 @@ impl CertificateFiles {
     }
 }
 
+fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
+    small_file::read(path).map_err(|error| unreadable(path, &error))
+}
+
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let read = CertificateDer::pem_slice_iter(&read_file(path)?).collect::<Result<Vec<_>, _>>();
     match read {
         Ok(certificates) if certificates.is_empty() => Err(unreadable(path, &"it has no certificate")),
         Ok(certificates) => Ok(certificates),

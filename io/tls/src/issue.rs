@@ -59,7 +59,7 @@ impl Ca {
     /// Reads an authority from its files.
     pub fn open(certificate: &Path, key: &Path) -> Result<Ca, TlsError> {
         let read = |path: &Path| {
-            std::fs::read_to_string(path)
+            crate::small_file::read_to_string(path)
                 .map_err(|error| TlsError::Files(format!("cannot read {}: {error}", path.display())))
         };
         let unusable =

@@ -16,6 +16,7 @@ mod holder;
 mod issue;
 mod keyring;
 mod secret;
+mod small_file;
 mod token;
 
 pub use certificates::{CertificateFiles, Certificates};

@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 use drey_client::proto::{Member, RestoreOptions, RestoreResponse, member::Role};
 use drey_client::{Client, Code, Error};
 use drey_core::archive::ArchiveError;
+use drey_io::private_files;
 use futures_lite::stream;
 use serde::Serialize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -191,12 +192,21 @@ async fn reader(context: &Context, name: Option<&str>) -> Result<Client, Failure
         }
         (Some(member), _) if member.id != status.node => {
             let client = context.login.client([member.address.as_str()])?.timeout(context.client.timeout());
-            let client = client.discover(false).sessions(false).connect();
+            let client = client.cluster_of(&status).discover(false).sessions(false).connect();
             let client = client.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
-            // The members' addresses may be reachable only from inside the cluster's network. Then
-            // read from the node that the command is connected to.
-            let is_reached = name.is_some() || client.with_timeout(Duration::from_secs(1)).status().await.is_ok();
-            Ok(if is_reached { client } else { context.client.clone() })
+            // The members' addresses may mean nothing, or other nodes, outside the cluster's network.
+            // Then read from the node that the command is connected to.
+            let within = if name.is_some() { client.timeout() } else { Duration::from_secs(1) };
+            let why = match client.with_timeout(within).status().await {
+                Ok(found) if found.node == member.id => return Ok(client),
+                Ok(found) => format!("{} answers at {}", found.name, member.address),
+                Err(error) => error.message,
+            };
+            let next = "drey backup save FILE without --from, or with --server and an address that reaches it";
+            match name {
+                Some(name) => Err(Failure::new(Exit::Unavailable, format!("cannot read from {name}"), why, next)),
+                None => Ok(context.client.clone()),
+            }
         }
         _ => Ok(context.client.clone()),
     }
@@ -239,45 +249,48 @@ impl Target {
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Ok(Target { file: File::options().write(true).open(path)?, names: None });
         }
+        let path = private_files::follow_links(path)?;
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(".new");
         let unfinished = PathBuf::from(unfinished);
         let file = create_alone(&unfinished)?;
-        let target = Target { file, names: Some((unfinished.clone(), path.to_owned())) };
+        let target = Target { file, names: Some((unfinished.clone(), path)) };
         remove_after_signal(unfinished)?;
         Ok(target)
     }
 
     fn complete(mut self) -> io::Result<()> {
         let Some((unfinished, path)) = self.names.take() else { return Ok(()) };
+        private_files::keep_permissions(&self.file, &path);
         self.file.sync_all()?;
         std::fs::rename(unfinished, path)
     }
 }
 
-/// Creates a file, or truncates the one that a killed process has left. Fails while another process
-/// writes to it.
+/// Creates a file. Fails while another process writes to it. A file that a killed process has left
+/// is removed first, because others may have access to it.
 fn create_alone(path: &Path) -> io::Result<File> {
     let busy = || io::Error::other(format!("another process is writing {}", path.display()));
-    let file = File::options().write(true).create(true).truncate(false).open(path)?;
-    // Some file systems have no locks.
-    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-        return Err(busy());
+    let lock = |file: File| {
+        // Some file systems have no locks.
+        let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        // The other process may have renamed the file to its final name in the meantime.
+        let is_there = path.metadata().and_then(|there| Ok(there.ino() == file.metadata()?.ino()));
+        if !is_taken && is_there.unwrap_or(false) { Ok(file) } else { Err(busy()) }
+    };
+    if let Ok(left) = path.symlink_metadata() {
+        let _locked = left.is_file().then(|| File::options().write(true).open(path).and_then(lock)).transpose()?;
+        std::fs::remove_file(path)?;
     }
-    // The other process may have renamed the file to its final name in the meantime.
-    let is_there = path.metadata().and_then(|there| Ok(there.ino() == file.metadata()?.ino()));
-    if !is_there.unwrap_or(false) {
-        return Err(busy());
+    match private_files::options().write(true).create_new(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(busy()),
+        created => lock(created?),
     }
-    file.set_len(0)?;
-    Ok(file)
 }
 
 /// Removes the unfinished file if a signal ends this process.
 fn remove_after_signal(unfinished: PathBuf) -> io::Result<()> {
-    let ignored = ignored_signals();
-    let handled = [SIGHUP, SIGINT, SIGTERM].into_iter().filter(|signal| (ignored >> (signal - 1)) & 1 == 0);
-    let mut signals = Signals::new(handled)?;
+    let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
     thread::Builder::new().name("drey-signals".to_owned()).spawn(move || {
         if let Some(signal) = signals.forever().next() {
             drop(std::fs::remove_file(unfinished));
@@ -285,14 +298,6 @@ fn remove_after_signal(unfinished: PathBuf) -> io::Result<()> {
         }
     })?;
     Ok(())
-}
-
-/// Returns a bit for each signal that this process ignores, for example SIGHUP under `nohup`. All
-/// bits are set if the system does not tell.
-fn ignored_signals() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
 }
 
 impl Drop for Target {

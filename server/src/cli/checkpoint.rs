@@ -3,11 +3,16 @@
 //! The file exists while the command runs, and remains if the command is interrupted or killed.
 
 use super::Failure;
+use crate::limited_input;
+use drey_io::private_files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// The maximum size of a progress file, which has a key at most.
+const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the path of the progress file: `FILE.progress`.
 pub(super) fn path_of(file: &Path) -> PathBuf {
@@ -23,8 +28,8 @@ pub(super) fn load<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Failur
         let what = format!("cannot continue from {}", path.display());
         Failure::usage(&what, why, "the same command without --resume")
     };
-    match fs::read(&path) {
-        Ok(json) => serde_json::from_slice(&json).map(Some).map_err(|error| failed(&error.to_string())),
+    match limited_input::read_text(&path, BYTES_MAX) {
+        Ok(json) => serde_json::from_str(&json).map(Some).map_err(|error| failed(&error.to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed(&error.to_string())),
     }
@@ -34,10 +39,8 @@ pub(super) fn load<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Failur
 /// time.
 pub(super) fn save<T: Serialize>(file: &Path, state: &T) -> Result<(), Failure> {
     let path = path_of(file);
-    let mut draft = path.clone().into_os_string();
-    draft.push(".new");
-    let written = serde_json::to_vec(state).map_err(io::Error::from).and_then(|json| fs::write(&draft, json));
-    let replaced = written.and_then(|()| fs::rename(&draft, &path));
+    let replaced = private_files::follow_links(&path)
+        .and_then(|path| private_files::replace(&path, &path.with_added_extension("new"), &serde_json::to_vec(state)?));
     replaced.map_err(|error| Failure::local(&format!("cannot write {}", path.display()), &error))
 }
 

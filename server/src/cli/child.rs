@@ -1,28 +1,24 @@
-//! Runs the commands of `drey lock` and `drey watch --exec`.
-//!
-//! The kernel kills such a command if `drey` itself is killed.
+//! Runs the commands of `drey lock` and `drey watch --exec`, each below a [`supervisor`] process.
 
-use super::output::printable;
-use super::{Exit, Failure};
-use clap::Args;
-use rustix::process::{Pid, Signal, getppid, kill_process};
+mod supervisor;
+
+pub(super) use supervisor::Order;
+pub use supervisor::{RunWithParentArgs, run_with_parent};
+
+use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-use signal_hook::iterator::Signals;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitCode, ExitStatus};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// The exit code that shells use for a command that cannot run.
-const EXIT_CANNOT_RUN: u8 = 127;
-
-/// Returns a command that ends with this process.
-pub(super) fn command(words: &[OsString]) -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["run-with-parent", &std::process::id().to_string(), "--"]).args(words);
-    Ok(command)
-}
+/// The signals that ask a process to end.
+const ENDING_SIGNALS: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 
 /// Converts an exit status like a shell: 128 plus the signal for a killed command.
 pub(super) fn exit_code(status: ExitStatus) -> ExitCode {
@@ -30,48 +26,94 @@ pub(super) fn exit_code(status: ExitStatus) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
 }
 
-/// Sends a signal to the command. The child has not been waited for, so no other process can have
-/// its id.
-pub(super) fn send(child: &Child, signal: Signal) {
-    // This fails if the child has already ended.
-    let _ = kill_process(Pid::from_child(child), signal);
+/// The signals that ask this process to end, except those that it ignores.
+pub(super) struct Signals {
+    received: mpsc::UnboundedReceiver<i32>,
+    /// The last one, or 0. The handler itself sets it, so it is there before the news that the same
+    /// Ctrl-C has ended the command.
+    last: Arc<AtomicUsize>,
 }
 
-/// Starts a thread that receives the signals of this process. From now on, none of them ends the
-/// process.
-pub(super) fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
-    let mut signals = Signals::new([SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
-    let (sender, receiver) = mpsc::unbounded_channel();
-    std::thread::Builder::new().name("drey-signals".into()).spawn(move || {
-        // The receiver is gone when the process is about to end.
-        for signal in signals.forever() {
-            let _ = sender.send(signal);
+impl Signals {
+    /// Starts a thread that receives the signals. From now on, none of them ends the process.
+    pub(super) fn listen() -> io::Result<Signals> {
+        let handled: Vec<i32> = drey_process::unless_ignored(ENDING_SIGNALS).collect();
+        let last = Arc::new(AtomicUsize::new(0));
+        for &signal in &handled {
+            signal_hook::flag::register_usize(signal, Arc::clone(&last), signal as usize)?;
         }
-    })?;
-    Ok(receiver)
-}
-
-/// Arguments of the hidden command `drey run-with-parent`.
-#[derive(Debug, Args)]
-pub struct RunWithParentArgs {
-    parent: i32,
-    #[arg(required = true, last = true)]
-    command: Vec<OsString>,
-}
-
-/// Replaces this process with the command, which the kernel kills when the parent ends.
-///
-/// [`command`] starts this program for it, because only the process itself can request the signal.
-pub fn run_with_parent(args: &RunWithParentArgs) -> ExitCode {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
-    // The parent may have ended before the request.
-    if getppid().is_none_or(|parent| parent.as_raw_nonzero().get() != args.parent) {
-        return Exit::Unavailable.into();
+        // A process that ignores SIGCHLD does not get the exit status of its children.
+        signal_hook::flag::register(SIGCHLD, Arc::default())?;
+        let mut signals = signal_hook::iterator::Signals::new(handled)?;
+        let (sender, received) = mpsc::unbounded_channel();
+        std::thread::Builder::new().name("drey-signals".into()).spawn(move || {
+            // The receiver is gone when the process is about to end.
+            for signal in signals.forever() {
+                let _ = sender.send(signal);
+            }
+        })?;
+        Ok(Signals { received, last })
     }
-    let (program, arguments) = args.command.split_first().expect("clap requires one");
-    let error = Command::new(program).args(arguments).exec();
-    let program = printable(program.as_encoded_bytes());
-    Failure::new(Exit::Usage, format!("cannot run `{program}`"), error.to_string(), "drey help").report();
-    EXIT_CANNOT_RUN.into()
+
+    /// Waits for the next signal.
+    pub(super) async fn next(&mut self) -> i32 {
+        match self.received.recv().await {
+            Some(signal) => signal,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns the last signal, if there was one.
+    pub(super) fn last(&self) -> Option<i32> {
+        Some(self.last.load(Ordering::SeqCst) as i32).filter(|signal| *signal != 0)
+    }
+}
+
+/// A running command with all processes that it has started. Dropping it kills them.
+pub(super) struct Job {
+    supervisor: Child,
+    socket: UnixStream,
+}
+
+impl Job {
+    /// Starts a command. `prepare` sets its variables and its input.
+    pub(super) fn start(words: &[OsString], prepare: impl FnOnce(&mut Command)) -> io::Result<Job> {
+        let (socket, inherited) = std::os::unix::net::UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        let socket = UnixStream::from_std(socket)?;
+        fcntl_setfd(&inherited, FdFlags::empty())?;
+        // On Linux, this path works even if the program file was replaced since the start.
+        let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
+        let mut command = Command::new(program);
+        command.arg0("drey").args(["run-with-parent", &inherited.as_raw_fd().to_string(), "--"]).args(words);
+        prepare(&mut command);
+        Ok(Job { supervisor: command.spawn()?, socket })
+    }
+
+    /// Sends an order to the supervisor.
+    pub(super) fn order(&self, order: Order) {
+        // This fails if the supervisor has ended, which `wait` notices.
+        let _ = rustix::io::write(&self.socket, &order.encode());
+    }
+
+    /// Passes on the signals of this process until the job has ended. Can be cancelled. The status
+    /// has a signal only if the supervisor was killed.
+    pub(super) async fn wait(&mut self, signals: &mut Signals) -> io::Result<ExitStatus> {
+        loop {
+            tokio::select! {
+                signal = signals.next() => match signal {
+                    SIGTERM => self.order(Order::Terminate),
+                    SIGHUP => self.order(Order::HangUp),
+                    // The terminal sends SIGINT and SIGQUIT to the command, too.
+                    _ => {}
+                },
+                ready = self.socket.readable() => match ready.and_then(|()| self.socket.try_read(&mut [0])) {
+                    // The command has ended by itself, and has left processes behind.
+                    Ok(1) => self.order(if signals.last().is_some() { Order::Terminate } else { Order::Leave }),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    _ => return self.supervisor.wait(),
+                },
+            }
+        }
+    }
 }

@@ -6,10 +6,14 @@ use clap::Args;
 use drey_client::{Builder, CertificateFiles, Certificates, Client, Credentials};
 
 use super::{CommonArgs, Failure};
+use crate::limited_input;
 
 /// The environment variable that holds a token itself. There is no such option, because every user
 /// of a machine can see the arguments of its processes.
 const VARIABLE: &str = "DREY_TOKEN";
+
+/// The maximum size of a file with a token. No request can have a larger header.
+const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// The files for TLS. They mean the same for a node and for the commands that ask one.
 #[derive(Debug, Clone, Default, Args)]
@@ -59,7 +63,8 @@ impl TokenArgs {
 
 /// Reads a file that holds one token.
 pub(crate) fn read_token(path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = limited_input::read_text(path, TOKEN_BYTES_MAX)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     match text.trim() {
         "" => Err(format!("{} is empty", path.display())),
         token if token.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(token.to_owned()),

@@ -8,6 +8,7 @@ use super::{Context, Exit, Failure, checkpoint};
 use crate::json;
 use clap::Args;
 use drey_client::{Code, Error, Scan};
+use drey_io::private_files;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
@@ -159,7 +160,7 @@ impl Target {
             let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
             return Ok(Target { file, bytes: 0, is_file: false, gzip: None });
         }
-        let mut file = File::options().write(true).create(true).truncate(bytes == 0).open(path)?;
+        let mut file = private_files::options().write(true).create(true).truncate(bytes == 0).open(path)?;
         let metadata = file.metadata()?;
         if metadata.len() < bytes {
             return Err(io::Error::other("the file is shorter than when the export was interrupted"));

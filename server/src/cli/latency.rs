@@ -79,8 +79,10 @@ struct LatencyLine {
 impl LatencyArgs {
     pub(super) async fn run(self, context: &mut Context) -> Result<(), Failure> {
         let is_over = Arc::new(AtomicBool::new(false));
-        let registered = signal_hook::flag::register(SIGINT, Arc::clone(&is_over));
-        registered.map_err(|error| Failure::local("cannot wait for Ctrl-C", &error))?;
+        if !drey_process::is_ignored(SIGINT) {
+            let registered = signal_hook::flag::register(SIGINT, Arc::clone(&is_over));
+            registered.map_err(|error| Failure::local("cannot wait for Ctrl-C", &error))?;
+        }
         let began = Instant::now();
         let is_live = context.output.is_terminal() && !context.output.is_json();
         let mut measured = Vec::new();

@@ -1,8 +1,9 @@
 //! `drey lock`: runs a command while it holds a lock.
 //!
 //! The command must not run without the lock. Therefore it is stopped before the lock expires, and
-//! the kernel kills it if `drey lock` itself is killed.
+//! killed if `drey lock` itself is killed. The same holds for all processes that it has started.
 
+use super::child::{Job, Order, Signals};
 use super::key_path::BUCKET_DEFAULT;
 use super::output::printable;
 use super::{Context, Exit, Failure, child, duration};
@@ -10,13 +11,14 @@ use bytes::Bytes;
 use clap::Args;
 use drey_client::proto::Entry;
 use drey_client::{Code, Error, Lock, LockRequest};
-use rustix::process::Signal;
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGTERM};
+use drey_process::Tree;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
+use tokio::time::MissedTickBehavior;
 
 /// The shortest time to live. The lock must survive a leader election, which takes about a second.
 const TTL_MIN: Duration = Duration::from_secs(3);
@@ -128,31 +130,33 @@ enum Outcome {
 /// Runs the command until it ends or the lock is lost. `grace` before the lock expires, the command
 /// gets SIGTERM. It is killed when the lock has expired.
 async fn run(lock: &Lock, command: &[OsString], grace: Duration) -> io::Result<Outcome> {
-    let mut signals = child::signals()?;
-    let mut child = child::command(command)?.env("DREY_LOCK_VERSION", lock.version().to_string()).spawn()?;
-    let mut is_stopping = false;
-    loop {
+    let mut signals = Signals::listen()?;
+    // If the supervisor is killed, the processes of the command come to this one.
+    drey_process::adopt_orphans();
+    let mut orphans = Tree::of_later_children();
+    let mut job = Job::start(command, |command| {
+        command.env("DREY_LOCK_VERSION", lock.version().to_string());
+    })?;
+    // The supervisor knows when the lock expires, because this process may be frozen then.
+    let mut reports = tokio::time::interval(grace / 2);
+    reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut is_stopping, mut is_lost) = (false, false);
+    let status = loop {
         tokio::select! {
-            signal = signals.recv() => match signal {
-                Some(SIGCHLD) => {
-                    if let Some(status) = child.try_wait()? {
-                        return Ok(if is_stopping { Outcome::Stopped } else { Outcome::Exited(status) });
-                    }
-                }
-                Some(SIGTERM) => child::send(&child, Signal::TERM),
-                Some(SIGHUP) => child::send(&child, Signal::HUP),
-                // The terminal sends SIGINT and SIGQUIT to the command, too.
-                _ => {}
-            },
+            status = job.wait(&mut signals) => break status?,
+            _ = reports.tick() => job.order(Order::KillIn(lock.left())),
             () = lock.expires_within(grace), if !is_stopping => {
                 is_stopping = true;
-                child::send(&child, Signal::TERM);
+                job.order(Order::Terminate);
             }
-            () = lock.lost(), if is_stopping => {
-                child.kill()?;
-                child.wait()?;
-                return Ok(Outcome::Stopped);
+            () = lock.lost(), if is_stopping && !is_lost => {
+                is_lost = true;
+                job.order(Order::KillIn(Duration::ZERO));
             }
         }
+    };
+    if status.signal().is_some() {
+        orphans.kill_and_wait();
     }
+    Ok(if is_stopping || !lock.is_held() { Outcome::Stopped } else { Outcome::Exited(status) })
 }

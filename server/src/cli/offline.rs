@@ -1,6 +1,5 @@
 //! `drey check`, `drey recover` and `drey log`: the commands that read the files of a stopped node.
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_core::log::DumpLine;
 use drey_core::recovery::salvage::Salvaged;
-use drey_io::{NodeFiles, SalvagedEntry, StartError};
+use drey_io::{NodeFiles, SalvagedEntry, StartError, private_files};
 use serde::Serialize;
 
 use super::output::{JsonBytes, Output, format_bytes, printable};
@@ -194,7 +193,13 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
         Failure::new(Exit::Refused, what, error.to_string(), "drey recover --save FILE with a new file")
     };
     let mut file = match &args.save {
-        Some(path) => Some(BufWriter::new(File::create_new(path).map_err(|error| cannot_save(path, &error))?)),
+        Some(path) => Some(BufWriter::new(
+            private_files::options()
+                .write(true)
+                .create_new(true)
+                .open(path)
+                .map_err(|error| cannot_save(path, &error))?,
+        )),
         None => None,
     };
     let mut failed = None;

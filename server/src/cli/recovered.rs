@@ -12,7 +12,8 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::Entry;
 use serde::Deserialize;
 
-use crate::json;
+use super::rows::ROW_BYTES_MAX;
+use crate::{json, limited_input};
 
 /// The size of the entries in one block.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -67,9 +68,10 @@ impl<R: BufRead> RecoveredFile<R> {
     fn row(&mut self) -> Result<Option<Row>, String> {
         loop {
             self.number += 1;
-            let mut line = Vec::new();
             let at = |why: String| format!("line {}: {why}", self.number);
-            if self.lines.read_until(b'\n', &mut line).map_err(|error| at(error.to_string()))? == 0 {
+            let line =
+                limited_input::read_line(&mut self.lines, ROW_BYTES_MAX).map_err(|error| at(error.to_string()))?;
+            if line.is_empty() {
                 return Ok(None);
             }
             let row: Row = json::parse(&line).map_err(at)?;

@@ -1,7 +1,6 @@
 //! `drey recover plan`: compares the surviving nodes after a majority was lost for good. It
 //! recommends the one that should continue, and shows which data would be missing.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -106,6 +105,9 @@ pub(super) fn run(common: &CommonArgs, args: &PlanArgs) -> Result<(), Failure> {
     Ok(output.finish()?)
 }
 
+/// The maximum size of a file with surveys: those of all members, with all groups.
+const FILE_BYTES_MAX: usize = 32 << 20;
+
 fn read(args: &PlanArgs) -> Result<Vec<Survivor>, Failure> {
     let mut survivors: Vec<Survivor> = Vec::new();
     for path in &args.files {
@@ -113,7 +115,7 @@ fn read(args: &PlanArgs) -> Result<Vec<Survivor>, Failure> {
             let what = format!("cannot use {}", path.display());
             Failure::new(Exit::Refused, what, why, "drey recover plan --data-dir DIR --output json > FILE")
         };
-        let text = fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+        let text = crate::limited_input::read_text(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
         if text.trim().is_empty() {
             return Err(failed("it is empty".to_owned()));
         }

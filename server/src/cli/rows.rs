@@ -19,7 +19,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 /// The most bytes of one row: the largest value with each byte escaped, and its key.
-const ROW_BYTES_MAX: usize = 8 * VALUE_BYTES_MAX;
+pub(super) const ROW_BYTES_MAX: usize = 8 * VALUE_BYTES_MAX;
 
 /// The start of a CSV field that has base64.
 const BASE64_START: &str = "{\"base64\":";

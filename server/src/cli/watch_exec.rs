@@ -1,16 +1,14 @@
 //! `drey watch --exec`: runs a command for each change.
 
+use super::child::{Job, Signals};
 use super::output::{JsonBytes, shell_word};
 use super::watch::ChangeLine;
 use super::{Context, Exit, Failure, child};
-use rustix::process::Signal;
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGTERM};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, ExitCode, ExitStatus};
-use tokio::sync::mpsc::UnboundedReceiver;
 
 /// The maximum size of a variable. Linux allows twice as much.
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
@@ -19,26 +17,19 @@ const VARIABLE_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Runner {
     bucket: String,
     command: [OsString; 3],
-    signals: UnboundedReceiver<i32>,
+    signals: Signals,
 }
 
 impl Runner {
     /// From now on, signals no longer end this process: see [`Runner::interrupted`].
     pub(super) fn new(bucket: &str, command: OsString) -> io::Result<Runner> {
         let command = ["/bin/sh".into(), "-c".into(), command];
-        Ok(Runner { bucket: bucket.to_owned(), command, signals: child::signals()? })
+        Ok(Runner { bucket: bucket.to_owned(), command, signals: Signals::listen()? })
     }
 
     /// Waits for a signal that must end this process, and returns the exit code.
     pub(super) async fn interrupted(&mut self) -> ExitCode {
-        loop {
-            match self.signals.recv().await {
-                Some(SIGCHLD) => {}
-                Some(signal) => return exit_code_of_signal(signal),
-                // The thread that receives the signals never ends.
-                None => return Exit::Refused.into(),
-            }
-        }
+        exit_code_of_signal(self.signals.next().await)
     }
 
     /// Runs the command for a change, and waits until it ends. Returns the exit code of this
@@ -49,8 +40,8 @@ impl Runner {
         change: &ChangeLine<'_>,
     ) -> Result<Option<ExitCode>, Failure> {
         let ended = self.run_command(change).await;
-        let (status, signal) = ended.map_err(|error| Failure::local("cannot run the command", &error))?;
-        if let Some(signal) = signal {
+        let status = ended.map_err(|error| Failure::local("cannot run the command", &error))?;
+        if let Some(signal) = self.signals.last() {
             return Ok(Some(exit_code_of_signal(signal)));
         }
         if status.success() {
@@ -63,34 +54,15 @@ impl Runner {
         Ok(Some(child::exit_code(status)))
     }
 
-    /// Runs the command. Also returns the signal that this process has received in the meantime.
-    async fn run_command(&mut self, change: &ChangeLine<'_>) -> io::Result<(ExitStatus, Option<i32>)> {
-        let mut command = child::command(&self.command)?;
-        command.stdin(json_file(change)?).env("DREY_BUCKET", &self.bucket).env("DREY_KIND", change.kind);
-        command.env("DREY_VERSION", change.version.to_string());
-        set_variable(&mut command, "DREY_KEY", change.key.as_ref());
-        set_variable(&mut command, "DREY_VALUE", change.value.as_ref());
-        let mut child = command.spawn()?;
-        let mut received = None;
-        loop {
-            match self.signals.recv().await {
-                Some(SIGCHLD) => {
-                    if let Some(status) = child.try_wait()? {
-                        return Ok((status, received));
-                    }
-                }
-                Some(signal) => {
-                    received = Some(signal);
-                    match signal {
-                        SIGTERM => child::send(&child, Signal::TERM),
-                        SIGHUP => child::send(&child, Signal::HUP),
-                        // The terminal sends SIGINT and SIGQUIT to the command, too.
-                        _ => {}
-                    }
-                }
-                None => return Ok((child.wait()?, received)),
-            }
-        }
+    async fn run_command(&mut self, change: &ChangeLine<'_>) -> io::Result<ExitStatus> {
+        let input = json_file(change)?;
+        let mut job = Job::start(&self.command, |command| {
+            command.stdin(input).env("DREY_BUCKET", &self.bucket).env("DREY_KIND", change.kind);
+            command.env("DREY_VERSION", change.version.to_string());
+            set_variable(command, "DREY_KEY", change.key.as_ref());
+            set_variable(command, "DREY_VALUE", change.value.as_ref());
+        })?;
+        job.wait(&mut self.signals).await
     }
 }
 

@@ -1,8 +1,6 @@
 //! A configuration file, in TOML or YAML.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Command;
@@ -12,9 +10,18 @@ use figment::{Figment, Provider};
 use serde::de::DeserializeOwned;
 
 use super::Table;
+use crate::limited_input;
 
 /// The maximum size of a file. All settings with their explanations take a tenth of this.
-const BYTES_MAX: u64 = 1 << 20;
+const BYTES_MAX: usize = 1 << 20;
+
+/// The maximum number of settings, and of values after YAML's aliases are expanded.
+const SETTINGS_MAX: usize = 1_000;
+const YAML_NODES_MAX: usize = 10_000;
+
+/// The maximum length of a setting's name, with its groups. Each setting of a group repeats the
+/// group's name.
+const NAME_BYTES_MAX: usize = 256;
 
 /// The settings in a configuration file.
 #[derive(Clone, Debug)]
@@ -33,9 +40,10 @@ pub struct FileError(pub Vec<String>);
 impl ConfigFile {
     /// Reads a file, and checks each value.
     pub fn read(path: &Path, table: &Table) -> Result<ConfigFile, FileError> {
-        let content = parse(path).map_err(|why| FileError(vec![why]))?;
+        let mut settings = Vec::new();
+        parse(path).and_then(|content| flatten("", content, &mut settings)).map_err(|why| FileError(vec![why]))?;
         let (mut values, mut errors) = (BTreeMap::new(), Vec::new());
-        for (name, value) in flatten(String::new(), content) {
+        for (name, value) in settings {
             let Some(setting) = table.find(&name.replace(['.', '_'], "-")) else {
                 let nearest = table.nearest(&name.replace(['.', '_'], "-"));
                 errors.push(format!("there is no setting `{name}`: did you mean `{nearest}`?"));
@@ -72,12 +80,7 @@ impl ConfigFile {
 
 /// Parses a file. The error does not quote any line, because it might be a secret.
 fn parse(path: &Path) -> Result<Dict, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
-    read.map_err(|error| error.to_string())?;
-    if text.len() as u64 > BYTES_MAX {
-        return Err(format!("the file has more than {BYTES_MAX} bytes"));
-    }
+    let text = limited_input::read_text(path, BYTES_MAX).map_err(|error| error.to_string())?;
     match path.extension().and_then(|extension| extension.to_str()) {
         Some("toml") => extract(Toml::string(&text)),
         Some("yaml" | "yml") => extract(Yaml::string(&text)),
@@ -108,21 +111,32 @@ impl Format for Yaml {
             strict_booleans: true,
             leading_zero_numbers_as_strings: true,
             with_snippet: false,
+            budget: serde_saphyr::budget! {
+                max_nodes: YAML_NODES_MAX,
+                max_total_scalar_bytes: 2 * BYTES_MAX,
+                max_recorded_anchor_bytes: 2 * BYTES_MAX,
+            },
         };
         serde_saphyr::from_str_with_options(text, options)
     }
 }
 
-/// Returns the values in all groups with their paths: `tls.cert` is `cert` in the group `tls`.
-fn flatten(group: String, content: Dict) -> Vec<(String, Value)> {
-    let entries = content.into_iter().flat_map(|(key, value)| {
+/// Collects the values in all groups with their paths: `tls.cert` is `cert` in the group `tls`.
+fn flatten(group: &str, content: Dict, settings: &mut Vec<(String, Value)>) -> Result<(), String> {
+    for (key, value) in content {
         let path = if group.is_empty() { key } else { format!("{group}.{key}") };
-        match value {
-            Value::Dict(_, content) => flatten(path, content),
-            value => vec![(path, value)],
+        if path.len() > NAME_BYTES_MAX {
+            return Err(format!("the name of a setting has more than {NAME_BYTES_MAX} bytes"));
         }
-    });
-    entries.collect()
+        match value {
+            Value::Dict(_, content) => flatten(&path, content, settings)?,
+            _ if settings.len() == SETTINGS_MAX => {
+                return Err(format!("the file has more than {SETTINGS_MAX} settings"));
+            }
+            value => settings.push((path, value)),
+        }
+    }
+    Ok(())
 }
 
 /// Converts a value to the texts that an option would have. A list has several.

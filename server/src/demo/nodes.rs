@@ -2,13 +2,14 @@
 //! alone.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use drey_io::private_files;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The number of nodes.
@@ -104,7 +105,8 @@ impl Drop for Node {
         if self.state == State::Dead {
             return;
         }
-        self.signal(Signal::TERM);
+        // The node has inherited the signals that the demo ignores.
+        self.signal(if drey_process::is_ignored(Signal::TERM.as_raw()) { Signal::KILL } else { Signal::TERM });
         self.signal(Signal::CONT);
         let deadline = Instant::now() + STOP_WITHIN;
         while matches!(self.process.try_wait(), Ok(None)) {
@@ -160,7 +162,7 @@ fn start(arguments: &[String], log: &Path) -> io::Result<Child> {
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(File::options().create(true).append(true).open(log)?)
+        .stderr(private_files::options().create(true).append(true).open(log)?)
         // A process group of its own, so that Ctrl-C reaches only the demo, which then stops the
         // nodes.
         .process_group(0)
@@ -184,6 +186,6 @@ fn choose_ports(directory: &Path) -> io::Result<Vec<u16>> {
         listeners.iter().map(|listener| listener.local_addr().map(|address| address.port())).collect();
     let ports = ports?;
     let text: Vec<String> = ports.iter().map(u16::to_string).collect();
-    std::fs::write(ports_file, text.join(" "))?;
+    private_files::create_anew(&ports_file)?.write_all(text.join(" ").as_bytes())?;
     Ok(ports)
 }

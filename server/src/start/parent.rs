@@ -12,6 +12,11 @@ pub fn stop_with_parent(parent: u32) -> Result<(), String> {
     }
 }
 
+/// Returns SIGTERM, unless this process ignores it.
+fn stop_signal() -> Signal {
+    if drey_process::is_ignored(Signal::TERM.as_raw()) { Signal::KILL } else { Signal::TERM }
+}
+
 fn is_parent(parent: u32) -> bool {
     getppid().is_some_and(|present| present.as_raw_nonzero().get() as u32 == parent)
 }
@@ -19,7 +24,7 @@ fn is_parent(parent: u32) -> bool {
 /// Asks the kernel to send SIGTERM when the parent ends.
 #[cfg(target_os = "linux")]
 fn watch(parent: u32) -> Result<(), String> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::TERM))
+    rustix::process::set_parent_process_death_signal(Some(stop_signal()))
         .map_err(|error| format!("--parent {parent}: {error}"))
 }
 
@@ -30,7 +35,7 @@ fn watch(parent: u32) -> Result<(), String> {
         while is_parent(parent) {
             std::thread::sleep(std::time::Duration::from_millis(500));
         }
-        let _ = rustix::process::kill_process(rustix::process::getpid(), Signal::TERM);
+        let _ = rustix::process::kill_process(rustix::process::getpid(), stop_signal());
     });
     Ok(())
 }

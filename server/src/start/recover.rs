@@ -1,7 +1,7 @@
 //! `drey start --recover`: lets a node continue alone after the majority was lost for good. The
 //! operator must confirm it.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 
 use drey_core::printable::printable;
 use drey_io::{Config, NodeFiles, RunningMember, StartError, Survivor, quorum_loss};
@@ -79,11 +79,13 @@ fn describe_others(survivor: &Survivor, running: &[RunningMember]) -> Vec<String
     lines
 }
 
+/// The longest answer that is read.
+const ANSWER_BYTES_MAX: usize = 1 << 10;
+
 fn confirm(survivor: &Survivor) -> Result<(), Refusal> {
-    let mut answer = String::new();
     print_lines(&[String::new(), format!("Type `{CONFIRMATION}` to continue with {} alone:", survivor.name)]);
-    let read = io::stdin().lock().read_line(&mut answer);
-    if read.is_ok() && answer.trim() == CONFIRMATION {
+    let answer = crate::limited_input::read_line(io::stdin().lock(), ANSWER_BYTES_MAX);
+    if answer.is_ok_and(|answer| answer.trim_ascii() == CONFIRMATION.as_bytes()) {
         return Ok(());
     }
     let why = match io::stdin().is_terminal() {

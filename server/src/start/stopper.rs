@@ -29,7 +29,7 @@ impl Stopper {
     /// The second ends the process, and so does the first if there is nothing to stop. If the
     /// terminal that started the node was closed, SIGHUP stops the node, too.
     pub fn start() -> io::Result<Stopper> {
-        let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
+        let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
         let has_terminal = is_at_terminal();
         let stopper = Stopper::default();
         let requests = stopper.clone();

@@ -79,7 +79,7 @@ pub(super) enum Input {
 /// Starts the threads that receive keys and signals.
 pub(super) fn listen() -> io::Result<mpsc::Receiver<Input>> {
     let (sender, inputs) = mpsc::channel(KEYS_WAITING_MAX);
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
+    let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGQUIT, SIGTERM]))?;
     let interrupts = sender.clone();
     let on_signal = move || {
         if signals.forever().next().is_some() {

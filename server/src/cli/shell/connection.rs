@@ -2,20 +2,17 @@
 
 use super::super::credentials::Login;
 use super::super::{Exit, Failure};
+use super::reply;
 use bytes::Bytes;
-use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 use rustls::{ClientConnection, StreamOwned};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 /// How long to wait for a reply. The node's own timeout is shorter, so it can report an error
 /// first.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The size of one read.
-const READ_BYTES: usize = 1 << 20;
 
 /// The connection failed, or could not be made.
 pub(super) struct Lost(pub(super) Failure);
@@ -131,18 +128,18 @@ impl Connection {
 /// A plain or TLS stream.
 trait ReadWrite: Read + Write {}
 impl<T: Read + Write> ReadWrite for T {}
-type Stream = Box<dyn ReadWrite>;
+type Stream = BufReader<Box<dyn ReadWrite>>;
 
 fn connect(server: &str, login: &Login, timeout: Duration) -> io::Result<Stream> {
     let stream = dial(server, timeout)?;
-    let Some(credentials) = &login.credentials else { return Ok(Box::new(stream)) };
+    let Some(credentials) = &login.credentials else { return Ok(BufReader::new(Box::new(stream))) };
     let (config, name) = credentials.client(server).map_err(io::Error::other)?;
     let mut stream = StreamOwned::new(ClientConnection::new(config, name).map_err(io::Error::other)?, stream);
     while stream.conn.is_handshaking() {
         let shaken = stream.conn.complete_io(&mut stream.sock);
         shaken.map_err(|error| io::Error::new(error.kind(), credentials.explain_handshake(&error)))?;
     }
-    Ok(Box::new(stream))
+    Ok(BufReader::new(Box::new(stream)))
 }
 
 fn dial(server: &str, timeout: Duration) -> io::Result<TcpStream> {
@@ -167,18 +164,6 @@ fn ask(stream: &mut Stream, words: &[Bytes]) -> io::Result<OwnedFrame> {
         request.extend_from_slice(word);
         request.extend_from_slice(b"\r\n");
     }
-    stream.write_all(&request)?;
-    let mut received = Vec::new();
-    loop {
-        let start = received.len();
-        received.resize(start + READ_BYTES, 0);
-        let read = stream.read(&mut received[start..])?;
-        received.truncate(start + read);
-        if read == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed it"));
-        }
-        if let Some((reply, _)) = decode(&received).map_err(|error| io::Error::other(error.to_string()))? {
-            return Ok(reply);
-        }
-    }
+    stream.get_mut().write_all(&request)?;
+    reply::receive(stream)
 }

@@ -4,6 +4,7 @@ use super::super::output::{printable, shell_word};
 use super::super::{CommonArgs, Failure};
 use super::commands::Commands;
 use drey_client::{Client, ReadMode, Scan};
+use drey_io::private_files;
 use nu_ansi_term::{Color, Style};
 use reedline::{
     ColumnarMenu, Completer, DefaultPrompt, DefaultPromptSegment, Emacs, FileBackedHistory, Hinter, History, KeyCode,
@@ -11,7 +12,6 @@ use reedline::{
     Validator, default_emacs_keybindings,
 };
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -80,15 +80,19 @@ impl Editor {
 fn history() -> Option<Box<dyn History>> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let directory = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?.join("drey");
-    std::fs::create_dir_all(&directory).ok()?;
+    private_files::create_dir_all(&directory).ok()?;
     let file = directory.join("history");
-    std::fs::File::options().create(true).append(true).mode(0o600).open(&file).ok()?;
+    private_files::options().create(true).append(true).open(&file).ok()?;
     Some(Box::new(FileBackedHistory::with_file(HISTORY_LINES_MAX, file).ok()?))
 }
 
 /// Returns whether a quote is not closed yet, so that the command continues in the next line.
 pub(super) fn has_open_quote(line: &str) -> bool {
-    let mut quote = None;
+    open_quote(None, line).is_some()
+}
+
+/// Returns the quote that is open after a line, given the one that was open before it.
+pub(super) fn open_quote(mut quote: Option<char>, line: &str) -> Option<char> {
     let mut before = ' ';
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
@@ -100,7 +104,7 @@ pub(super) fn has_open_quote(line: &str) -> bool {
         }
         before = character;
     }
-    quote.is_some()
+    quote
 }
 
 /// Allows quoted words with several lines.

@@ -6,6 +6,7 @@
 mod commands;
 mod connection;
 mod editor;
+mod reply;
 mod show;
 
 use super::{CommonArgs, Exit, Failure};
@@ -14,7 +15,7 @@ use commands::Commands;
 use connection::{Connection, Lost};
 use editor::Editor;
 use redis_protocol::resp2::types::OwnedFrame;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 /// The longest command that is read from a pipe.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
@@ -95,17 +96,22 @@ fn interactive(common: &CommonArgs, connection: &mut Connection) -> Result<Exit,
 fn piped(connection: &mut Connection) -> Result<Exit, Failure> {
     let mut exit = Exit::Success;
     let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
-    let mut command = String::new();
+    let (mut command, mut quote) = (Vec::new(), None);
     loop {
-        let is_end = input.read_line(&mut command).map_err(|error| Failure::local("cannot read stdin", &error))? == 0;
+        let start = command.len();
+        let read = input.by_ref().take((COMMAND_BYTES_MAX + 1 - start) as u64).read_until(b'\n', &mut command);
+        let is_end = read.map_err(|error| Failure::local("cannot read stdin", &error))? == 0;
         if command.len() > COMMAND_BYTES_MAX {
             let why = format!("it has more than {COMMAND_BYTES_MAX} bytes");
             return Err(Failure::new(Exit::Usage, "cannot run a command", why, "drey shell --help"));
         }
-        if !is_end && editor::has_open_quote(&command) {
+        quote = editor::open_quote(quote, &String::from_utf8_lossy(&command[start..]));
+        if !is_end && quote.is_some() {
             continue;
         }
-        match parse_line(command.trim_end_matches(['\r', '\n'])) {
+        let text = std::str::from_utf8(&command);
+        let text = text.map_err(|error| Failure::local("cannot read stdin", &io::Error::other(error)))?;
+        match parse_line(text.trim_end_matches(['\r', '\n'])) {
             Line::Exit => return Ok(exit),
             Line::Nothing => {}
             Line::Invalid(why) => {
