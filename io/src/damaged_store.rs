@@ -38,7 +38,7 @@ pub(crate) fn set_aside(data_dir: &Path) -> io::Result<()> {
 /// Deletes the store and the damaged one, because the node leaves the cluster that they belong to.
 #[cfg(feature = "join")]
 pub(crate) fn discard(data_dir: &Path) -> io::Result<()> {
-    remove(&data_dir.join("store")).and_then(|()| remove(&path(data_dir)))
+    crate::store::remove_store(&data_dir.join("store")).and_then(|()| remove(&path(data_dir)))
 }
 
 fn has_space(store: &Path) -> bool {

@@ -2,11 +2,17 @@
 //! This is the first step of a start, so that a wrong directory is reported as such, and not as a
 //! full disk.
 
+pub(crate) mod ballast;
+pub(crate) mod environment;
+mod leftovers;
+
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use crate::config::Config;
+use crate::identity::Identity;
+use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::{disk_space, private_files};
 
 /// The file that is written and deleted to test a directory.
@@ -46,9 +52,7 @@ impl DirectoryError {
     /// Returns whether the directory may work once the disk has free space.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            DirectoryError::Unusable { source, .. } => {
-                matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-            }
+            DirectoryError::Unusable { source, .. } => environment::is_disk_full(source),
             DirectoryError::TooSmall { .. } => false,
         }
     }
@@ -71,11 +75,12 @@ pub fn prepare(config: &Config) -> Result<(), DirectoryError> {
     if config.in_memory {
         return Ok(());
     }
+    make_room(config);
     prepare_one("--data-dir", &config.data_dir, config.min_free_disk)?;
     match &config.log_dir {
         // If the log directory of an existing node is missing, its disk may not be mounted. The
         // check of the identity reports that.
-        Some(log_dir) if log_dir.exists() || is_empty(&config.data_dir) => {
+        Some(log_dir) if log_dir.exists() || has_no_node(&config.data_dir) => {
             prepare_one("--log-dir", log_dir, config.min_free_disk)
         }
         _ => Ok(()),
@@ -93,6 +98,18 @@ pub(crate) fn warn_if_exposed(config: &Config) {
     }
 }
 
+/// Frees the disk space that a start needs, as far as the node's own files hold it.
+fn make_room(config: &Config) {
+    if !config.data_dir.join(LOCK_FILE).exists() {
+        return;
+    }
+    // Otherwise the node runs already, or its directory cannot be used. The start reports that.
+    if let Ok(_lock) = DirectoryLock::acquire(&config.data_dir) {
+        leftovers::remove(&config.data_dir);
+        ballast::Ballast::of(config).release_for_start(config.min_free_disk);
+    }
+}
+
 fn prepare_one(option: &'static str, path: &Path, reserve_bytes: u64) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Unusable { option, path: path.to_owned(), source };
     private_files::create_dir_all(path).and_then(|()| write_probe(path)).map_err(failed)?;
@@ -104,8 +121,8 @@ fn prepare_one(option: &'static str, path: &Path, reserve_bytes: u64) -> Result<
     }
 }
 
-fn is_empty(directory: &Path) -> bool {
-    fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
+fn has_no_node(directory: &Path) -> bool {
+    fs::read_dir(directory).is_ok() && matches!(Identity::of(directory), Ok(None))
 }
 
 fn write_probe(directory: &Path) -> io::Result<()> {

@@ -6,7 +6,7 @@ use drey_core::RecoverError;
 use drey_core::log::Damage;
 use thiserror::Error;
 
-use crate::directories::DirectoryError;
+use crate::directories::{DirectoryError, environment};
 use crate::identity::IdentityError;
 use crate::listener::BindError;
 use crate::lock::LockError;
@@ -62,7 +62,7 @@ pub enum StartError {
     Invalid(String),
     #[error("{0}")]
     NotJoined(String),
-    #[error("cannot {operation}: {source}")]
+    #[error("cannot {operation}: {}", environment::explain(.source))]
     Io { operation: String, source: std::io::Error },
 }
 
@@ -96,6 +96,19 @@ impl StartError {
             | StartError::Invalid(_)
             | StartError::NotJoined(_)
             | StartError::Io { .. } => false,
+        }
+    }
+
+    /// Returns what the operator can do if the cause lies around the node's files: their owner, a
+    /// read-only or full file system, or the limit of open files.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            StartError::Identity(IdentityError::Io { source, .. })
+            | StartError::Locked(LockError::Io { source, .. })
+            | StartError::LogFile(LogFileError { source, .. })
+            | StartError::Directory(DirectoryError::Unusable { source, .. })
+            | StartError::Io { source, .. } => environment::remedy(source),
+            _ => None,
         }
     }
 

@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
 use drey_core::log::{DumpLine, RecoveredLog, SegmentId, dump};
-use drey_core::store::MemoryStore;
+use drey_core::store::{MemoryStore, StoreError};
 use drey_core::{NodeId, ShardId, Tick, start_shard};
 
 use crate::error::StartError;
 use crate::identity::{Identity, load_known_peers};
 use crate::lock::DirectoryLock;
 use crate::recovery;
-use crate::store::{AnyStore, Engine, StoreCopy, cut_broken_tail, is_absent_or_empty, without_panic};
+use crate::store::{
+    AnyStore, Engine, LsmOptions, StoreCopy, Verify, cut_broken_tail, is_absent_or_empty, without_panic,
+};
 
 /// The files of a node.
 #[derive(Debug)]
@@ -86,17 +88,17 @@ impl NodeFiles {
     /// hard links.
     ///
     /// # Errors
-    /// If the node runs.
+    /// If the node runs, or the files cannot be read or copied for a reason that is no damage.
     pub fn check(&self) -> Result<Vec<FileCheck>, StartError> {
         let _lock = DirectoryLock::acquire(&self.data_dir)?;
-        let finding = |part, found: Result<String, StartError>| {
-            let found = found.map_err(|error| error.to_string());
-            FileCheck { part, found }
+        let finding = |part, found: Result<String, StartError>| match found {
+            Err(error) if error.remedy().is_some() => Err(error),
+            found => Ok(FileCheck { part, found: found.map_err(|error| error.to_string()) }),
         };
         let identity = &self.identity;
         let who = format!("{} (id {}) of cluster {}", identity.name, identity.node, identity.shown_cluster());
         let met = load_known_peers(&self.data_dir).map_err(StartError::from);
-        let (log, store) = (self.check_log(), self.check_store());
+        let (log, store) = (self.check_log(), self.check_store()?);
         let both = match (&log, &store) {
             (Ok((_, log)), Ok((_, opened))) => Some(self.check_both(log, &opened.store)),
             _ => None,
@@ -108,7 +110,7 @@ impl NodeFiles {
             finding("store", store.map(|(found, _)| found)),
         ];
         findings.extend(both.map(|found| finding("both", found)));
-        Ok(findings)
+        findings.into_iter().collect()
     }
 
     fn check_log(&self) -> Result<(String, RecoveredLog), StartError> {
@@ -123,26 +125,38 @@ impl NodeFiles {
         Ok((found, log))
     }
 
-    fn check_store(&self) -> Result<(String, Opened), StartError> {
+    /// The outer error says why the store cannot be examined, and the inner one how it is damaged.
+    fn check_store(&self) -> Result<Result<(String, Opened), StartError>, StartError> {
         let (engine, path) = (self.identity.engine, self.data_dir.join("store"));
-        let failed = |reason: String| StartError::Store { path: path.display().to_string(), reason };
-        let none = |why: &str| Ok((why.to_owned(), Opened { store: AnyStore::Memory, _copy: None }));
+        let io_failed = |operation| {
+            let operation = format!("{operation} {}", path.display());
+            |source| StartError::Io { operation, source }
+        };
+        let none = |why: &str| Ok(Ok((why.to_owned(), Opened { store: AnyStore::Memory, _copy: None })));
         if engine == Engine::Memory {
             return none("the engine memory has no files");
         }
-        if is_absent_or_empty(&path).map_err(|error| failed(error.to_string()))? {
+        if is_absent_or_empty(&path).map_err(io_failed("list"))? {
             return none("there is none: the next start creates it from the log");
         }
-        let copy = StoreCopy::of(&path).map_err(|error| failed(format!("cannot create a temporary copy: {error}")))?;
-        let cut = match engine {
-            Engine::Lsm => cut_broken_tail(copy.path()).map_err(|error| failed(error.to_string()))?,
-            Engine::Btree | Engine::Memory => 0,
+        let copy = StoreCopy::of(&path).map_err(io_failed("create a temporary copy of"))?;
+        let (original, copied) = (path.display().to_string(), copy.path().display().to_string());
+        let failed = |error: StoreError| StartError::Store {
+            path: original.clone(),
+            reason: error.to_string().replace(&copied, &original),
         };
-        let verified = without_panic(|| {
-            let mut store = AnyStore::open(engine, copy.path())?;
-            Ok((store.verify()?, store))
-        });
-        let (pairs, store) = verified.flatten().map_err(|error| failed(error.to_string()))?;
+        match self.check_copy(copy) {
+            Err(error @ StoreError::Failed(_)) => Err(failed(error)),
+            checked => Ok(checked.map_err(failed)),
+        }
+    }
+
+    fn check_copy(&self, copy: StoreCopy) -> Result<(String, Opened), StoreError> {
+        let engine = self.identity.engine;
+        // Opening the store reports any error of this.
+        let cut = if engine == Engine::Lsm { cut_broken_tail(copy.path()).unwrap_or(0) } else { 0 };
+        let store = AnyStore::open_verified(engine, copy.path(), LsmOptions::default(), Verify::Everything)?;
+        let pairs = without_panic(|| store.verify()).flatten()?;
         let cut = match cut {
             0 => String::new(),
             bytes => format!(

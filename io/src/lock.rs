@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::directories::environment;
 use crate::private_files;
 
 /// The lock's file in the data directory.
@@ -36,7 +37,7 @@ pub enum LockError {
         process: Option<u32>,
     },
     /// The file cannot be created or locked.
-    #[error("cannot lock the data directory {}: {source}", .directory.display())]
+    #[error("cannot lock the data directory {}: {}", .directory.display(), environment::explain(.source))]
     Io {
         /// The directory.
         directory: PathBuf,
@@ -63,7 +64,8 @@ impl DirectoryLock {
             Err(TryLockError::Error(source)) => return Err(failed(source)),
         }
         file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
-        writeln!(file, "{}", std::process::id()).map_err(failed)?;
+        // The lock also works on a full disk.
+        let _ = writeln!(file, "{}", std::process::id());
         Ok(DirectoryLock { _file: file })
     }
 }

@@ -27,6 +27,7 @@ use std::{
 };
 
 use crate::{
+    directories::environment,
     mailbox::{Reply, reply},
     private_files,
     runtime::{self, AlignedBuffer, AlignedFile, BLOCK},
@@ -48,7 +49,7 @@ const FILL_BYTES: usize = 1 << 20;
 /// A failed operation on a log file. It must not be repeated, because the state of the disk is
 /// unknown.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {operation} {}: {source}", .path.display())]
+#[error("cannot {operation} {}: {}", .path.display(), environment::explain(.source))]
 pub struct LogFileError {
     /// The operation.
     pub operation: &'static str,
@@ -105,14 +106,14 @@ impl LogDirectory {
         let found = entries(path)?;
         // A log without segments starts again with the first epoch. Old records in a released
         // segment could then pass for its own, so none is reused.
-        let spares_max_now = if found.iter().any(|(name, _)| name.ends_with(SEGMENT_SUFFIX)) { spares_max } else { 0 };
+        let spares_max_now = if found.iter().any(|(name, _)| is_segment(name)) { spares_max } else { 0 };
         let mut spares = Vec::new();
         for (name, entry) in found {
-            let spare = name.ends_with(SPARE_SUFFIX);
+            let spare = name.strip_suffix(SPARE_SUFFIX).is_some_and(is_segment);
             if spare && spares.len() < spares_max_now && entry.metadata().is_ok_and(|data| data.len() == segment_bytes)
             {
                 spares.push(entry.path());
-            } else if spare || name.ends_with(UNFINISHED_SUFFIX) {
+            } else if spare || name.strip_suffix(UNFINISHED_SUFFIX).is_some_and(is_number) {
                 fs::remove_file(entry.path()).map_err(failed("delete", &entry.path()))?;
             }
         }
@@ -147,7 +148,7 @@ impl LogDirectory {
     /// Returns the names of all segments, sorted. Blocks.
     pub fn segments(&self) -> Result<Vec<String>, LogFileError> {
         let names = entries(&self.inner.path)?.into_iter().map(|(name, _)| name);
-        let mut segments: Vec<String> = names.filter(|name| name.ends_with(SEGMENT_SUFFIX)).collect();
+        let mut segments: Vec<String> = names.filter(|name| is_segment(name)).collect();
         segments.sort_unstable();
         Ok(segments)
     }
@@ -260,6 +261,21 @@ impl LogDirectory {
         self.spare_list().push(spare);
         Ok(())
     }
+}
+
+/// Returns whether a file belongs to a log. Other programs may keep theirs in the same directory.
+#[cfg(feature = "join")]
+pub(crate) fn is_own(name: &str) -> bool {
+    is_segment(name.strip_suffix(SPARE_SUFFIX).unwrap_or(name))
+        || name.strip_suffix(UNFINISHED_SUFFIX).is_some_and(is_number)
+}
+
+fn is_segment(name: &str) -> bool {
+    name.strip_suffix(SEGMENT_SUFFIX).is_some_and(|id| id.split('-').all(is_number))
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 /// Returns the files of a directory by name. No file of the log has a name that is not UTF-8.

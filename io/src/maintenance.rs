@@ -1,15 +1,16 @@
 //! The periodic work of a node outside of its shards. It measures the free disk space and the
-//! resource usage, reloads changed secrets and certificates, saves the list of members, passes
-//! changed settings to the shards, and verifies the log.
+//! resource usage, keeps the ballast, reloads changed secrets and certificates, saves the list of
+//! members, passes changed settings to the shards, and verifies the log.
 
 use std::sync::{PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_core::DiskSpace;
 
 use crate::activity::Recorder;
 use crate::config::Config;
+use crate::directories::ballast::{Ballast, Disk};
 use crate::disk_space;
 use crate::handle::NodeHandle;
 use crate::identity;
@@ -19,8 +20,13 @@ use crate::settings::LiveSettings;
 use crate::shared::Ending;
 use crate::usage::Usage;
 
-/// The interval of the work. Within it, writes cannot use up a reserve of some hundred MiB.
+/// The interval of the work.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval of measuring the free space while writes could reach the reserve within
+/// [`INTERVAL`]. They must stop before they have used much of it.
+const NEAR_RESERVE_INTERVAL: Duration = Duration::from_millis(25);
+/// More than a node writes within [`INTERVAL`].
+const NEAR_RESERVE_BYTES: u64 = 1 << 30;
 
 /// Runs the work on a separate thread, because even a query of the free space can block if a disk
 /// does not respond. The thread ends when this is dropped.
@@ -33,7 +39,8 @@ pub(crate) struct Maintenance {
 impl Maintenance {
     /// Does the work once, and starts the thread that repeats it.
     pub fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
-        let mut done = Done { members: None, settings: vec![config.live(); node.mailboxes.len()] };
+        let settings = vec![config.live(); node.mailboxes.len()];
+        let mut done = Done { members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
         let interval = Duration::from_millis(config.scrub.interval_ms);
         let owner = (node.shared.identity.cluster(), node.shared.node());
         let directories = node.shared.directories.as_ref();
@@ -42,7 +49,7 @@ impl Maintenance {
         let mut activity = Recorder::new(&node.shared.metrics, node.shared.usage());
         let (stop, stopped) = mpsc::channel();
         let work = move || {
-            while let Err(mpsc::RecvTimeoutError::Timeout) = stopped.recv_timeout(INTERVAL) {
+            while wait_and_watch_space(&stopped, &config, &node, done.space) {
                 let usage = maintain(&config, &node, &mut done);
                 activity.record(&node.shared.activity, &node.shared.metrics, usage);
                 log_scrub.iter_mut().for_each(|scrub| verify_log(scrub, &node));
@@ -67,6 +74,41 @@ struct Done {
     members: Option<u64>,
     /// The settings that each shard has received.
     settings: Vec<LiveSettings>,
+    /// The disk space that the shards were told.
+    space: DiskSpace,
+    ballast: Ballast,
+}
+
+/// Waits for the next round, and tells the shards at once if the free space falls below the reserve
+/// meanwhile. Returns false if the node stops.
+fn wait_and_watch_space(
+    stopped: &mpsc::Receiver<()>,
+    config: &Config,
+    node: &NodeHandle,
+    mut space: DiskSpace,
+) -> bool {
+    let until = Instant::now() + INTERVAL;
+    while let Some(left) = until.checked_duration_since(Instant::now()) {
+        let above_reserve = space.free_bytes.checked_sub(space.reserve_bytes).filter(|_| space.reserve_bytes > 0);
+        let is_near = above_reserve.is_some_and(|bytes| bytes < NEAR_RESERVE_BYTES);
+        if stopped.recv_timeout(if is_near { left.min(NEAR_RESERVE_INTERVAL) } else { left })
+            != Err(mpsc::RecvTimeoutError::Timeout)
+        {
+            return false;
+        }
+        if is_near {
+            space.free_bytes = disk_space::disk_space(config).free_bytes;
+            if space.free_bytes < space.reserve_bytes {
+                tell_space(node, space);
+            }
+        }
+    }
+    true
+}
+
+/// A shard whose mailbox is full gets the next measurement.
+fn tell_space(node: &NodeHandle, space: DiskSpace) {
+    node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::DiskSpace(space))));
 }
 
 /// Verifies the next part of the log. Damage does not affect a running node, which has these
@@ -96,9 +138,8 @@ fn maintain(config: &Config, node: &NodeHandle, done: &mut Done) -> Usage {
             *has = settings;
         }
     }
-    let space = DiskSpace { reserve_bytes: settings.min_free_disk, ..disk_space::disk_space(config) };
-    // A shard whose mailbox is full gets the next measurement.
-    node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::DiskSpace(space))));
+    done.space = DiskSpace { reserve_bytes: settings.min_free_disk, ..disk_space::disk_space(config) };
+    tell_space(node, done.space);
     node.shared.trust.refresh();
     let members = node.shared.roster.members();
     let directories = node.shared.directories.as_ref();
@@ -112,6 +153,9 @@ fn maintain(config: &Config, node: &NodeHandle, done: &mut Done) -> Usage {
         }
     }
     let usage = Usage::measure(directories);
+    if let Some(free_bytes) = directories.and_then(|directories| disk_space::free_bytes(&directories.data)) {
+        done.ballast.update(Disk { free_bytes, reserve_bytes: settings.min_free_disk, own_bytes: usage.disk_bytes });
+    }
     *node.shared.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
     usage
 }

@@ -9,7 +9,6 @@ use drey_core::log::{LogScan, RecoveredLog, SegmentId};
 
 use crate::error::StartError;
 use crate::identity::Identity;
-use crate::log_files::SEGMENT_SUFFIX;
 
 /// Returns the segments in a directory, in order.
 pub(crate) fn segments(directory: &Path) -> Result<Vec<(SegmentId, PathBuf)>, StartError> {
@@ -17,15 +16,9 @@ pub(crate) fn segments(directory: &Path) -> Result<Vec<(SegmentId, PathBuf)>, St
     let mut segments = Vec::new();
     for entry in fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        // No file of the log has a name that is not UTF-8.
-        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-        if !name.ends_with(SEGMENT_SUFFIX) {
-            continue;
-        }
-        let segment = SegmentId::parse(name).ok_or_else(|| {
-            StartError::Invalid(format!("{} contains {name}, which is not a log segment", directory.display()))
-        })?;
-        segments.push((segment, path));
+        // Other files do no harm. If one was a segment, the scan finds the gap.
+        let segment = path.file_name().and_then(|name| SegmentId::parse(name.to_str()?));
+        segments.extend(segment.map(|segment| (segment, path)));
     }
     segments.sort_unstable();
     Ok(segments)

@@ -286,7 +286,7 @@ fn log_dir(config: &Config) -> PathBuf {
     config.log_dir.clone().unwrap_or_else(|| config.data_dir.join("log"))
 }
 
-/// Returns all files in the directory of a log, including released segments.
+/// Returns the segments of a log, including released and unfinished ones.
 fn log_files(log_dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
     let failed = |source| RepairError::Io { operation: "list", path: log_dir.to_owned(), source };
     let entries = match fs::read_dir(log_dir) {
@@ -296,7 +296,7 @@ fn log_files(log_dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
     let mut files = Vec::new();
     for entry in entries {
         let path = entry.map_err(failed)?.path();
-        if path.is_file() {
+        if path.file_name().and_then(|name| name.to_str()).is_some_and(crate::log_files::is_own) {
             files.push(path);
         }
     }

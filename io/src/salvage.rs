@@ -21,7 +21,7 @@ use crate::damaged_store;
 use crate::error::StartError;
 use crate::inspect::NodeFiles;
 use crate::lock::DirectoryLock;
-use crate::store::{AnyStore, Engine, StoreCopy, cut_behind_damage, without_panic};
+use crate::store::{AnyStore, Engine, LsmOptions, StoreCopy, Verify, cut_behind_damage, without_panic};
 
 /// An entry that could be read from the files of a node.
 #[derive(Clone, Debug)]
@@ -205,7 +205,7 @@ fn open(engine: Engine, path: &Path) -> Result<(AnyStore, u64), StoreError> {
         Engine::Lsm => cut_behind_damage(path).map_err(|error| StoreError::Failed(error.to_string()))?,
         Engine::Btree | Engine::Memory => 0,
     };
-    Ok((without_panic(|| AnyStore::open(engine, path)).flatten()?, cut))
+    Ok((AnyStore::open_verified(engine, path, LsmOptions::default(), Verify::Needed)?, cut))
 }
 
 /// A store whose engine may panic on damaged files. Its panics are returned as errors.
@@ -287,7 +287,7 @@ mod tests {
         drop(store);
         assert_eq!(salvaged(data_dir), (vec![Bytes::from("k")], Vec::new()));
 
-        fs::write(data_dir.join("store/version"), "?").unwrap();
+        fs::write(data_dir.join("store/keyspaces/1/current"), "?").unwrap();
         let (keys, lost) = salvaged(data_dir);
         assert_eq!((keys, lost.len()), (vec![Bytes::from("k")], 1), "{lost:?}");
 

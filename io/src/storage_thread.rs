@@ -16,6 +16,7 @@ use crate::mail::Mail;
 use crate::mailbox::Sender;
 use crate::metrics::ExecutorMetrics;
 use crate::positions::PositionsFile;
+use crate::runtime;
 use crate::storage_jobs::{AtOnce, StorageJobs};
 use crate::store::without_panic;
 
@@ -59,7 +60,7 @@ impl<S: Store> Storage<S> {
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
                 Some(Err(RecvTimeoutError::Timeout)) | None => {
                     maintain_at = Instant::now() + MAINTAIN_EVERY;
-                    let failure = without_panic(|| self.worker().maintain()).flatten().err();
+                    let failure = without_panic(|| self.maintain()).flatten().err();
                     failure.map(|error| Mail::Stored(vec![StorageDone::Failed(error)]))
                 }
             };
@@ -73,6 +74,12 @@ impl<S: Store> Storage<S> {
         if let StorageDone::Failed(error) = self.keep_positions(persisted) {
             tracing::warn!(%error, "cannot sync the store at shutdown");
         }
+    }
+
+    fn maintain(&self) -> Result<(), StoreError> {
+        let mut worker = self.worker();
+        worker.close_idle_views(runtime::now().mono_ms);
+        worker.maintain()
     }
 
     fn run(&self, job: StorageJob) -> StorageDone {

@@ -121,12 +121,13 @@ fn what_cannot_be_restored_changes_nothing() {
 fn a_node_keeps_its_snapshots() {
     block_on(async {
         let directory = tempfile::tempdir().unwrap();
-        let node = Node::start(Config::new(directory.path())).await.unwrap();
+        Node::start(Config::new(directory.path())).await.unwrap().close().await.unwrap();
         // A killed process has left an unfinished file, and a listed file can disappear.
         let files = directory.path().join("snapshots");
         std::fs::create_dir(&files).unwrap();
         std::fs::write(files.join("unfinished.new"), "x").unwrap();
         symlink("nowhere", files.join("deleted.drey")).unwrap();
+        let node = Node::start(Config::new(directory.path())).await.unwrap();
         assert_eq!(node.snapshots().unwrap(), []);
         assert!(!files.join("unfinished.new").exists());
         let bucket = node.bucket("default");

@@ -9,7 +9,7 @@ mod stopper;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use drey_io::runtime::{RuntimeChoice, RuntimeKind};
 use drey_io::{
@@ -35,6 +35,8 @@ const JOIN_WITHIN: Duration = Duration::from_secs(60);
 const ATTEMPT_CHARS_MAX: usize = 1_024;
 /// The most repairs of one process. More damage means a bad disk, which needs an operator.
 const REPAIRS_MAX: usize = 3;
+/// The longest time between two starts on a full disk.
+const FULL_DISK_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Runs a node until it stops.
 pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
@@ -77,6 +79,7 @@ fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
         }
     };
     let mut repairs = 0;
+    let mut full_disk_pause = Duration::ZERO;
     loop {
         config.set_live(reloader.live_settings());
         let ended = run_node(config.clone(), args, admin_token.as_deref(), &stopper, reloader);
@@ -89,12 +92,18 @@ fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
         };
         if failure.may_be_disk_full && is_disk_space_low(&config) {
             // The full disk explains the failed writes. The files are in the same state as after a
-            // power cut, so the node can start again.
+            // power cut, so the node can start again. A start frees some space itself, and needs
+            // far less than the reserve. A repair needs space for a second store.
             tracing::error!(why = failure.why, "the disk is full: the node starts again when there is space");
-            if !stopper.wait_until(|| has_space_to_start(&config)) {
+            let until = Instant::now() + full_disk_pause;
+            full_disk_pause = (full_disk_pause * 2).clamp(Duration::from_secs(1), FULL_DISK_PAUSE_MAX);
+            if !stopper.wait_until(|| has_space_to_start(&config) || (!failure.is_damage && Instant::now() >= until)) {
                 return Exit::Success;
             }
-            tracing::warn!("the disk has space again: the node starts");
+            if has_space_to_start(&config) {
+                full_disk_pause = Duration::ZERO;
+                tracing::warn!("the disk has space again: the node starts");
+            }
             continue;
         }
         repairs += 1;

@@ -134,7 +134,7 @@ fn damage_in_a_b_tree_is_found_and_nothing_is_changed() {
 }
 
 #[test]
-fn a_node_whose_engine_panics_fills_a_new_store_from_its_log() {
+fn a_node_with_a_damaged_page_fills_a_new_store_from_its_log() {
     let (mut cluster, _data, file, at) = stopped_b_tree();
     // Damages the offsets of the pairs in the page, after the number of pairs.
     let page = at / 4096 * 4096;
@@ -142,7 +142,6 @@ fn a_node_whose_engine_panics_fills_a_new_store_from_its_log() {
     bytes[page + 4..page + 64].fill(0xff);
     fs::write(&file, bytes).unwrap();
     cluster.start_node(0);
-    // If the node starts, the first read of this page makes the engine panic.
     let get = ["--server", cluster.address(0), "--timeout", "2s", "get", "last"].map(str::to_owned);
     let read = || Command::new(env!("CARGO_BIN_EXE_drey")).args(&get).output().unwrap();
     let until = Instant::now() + Duration::from_secs(20);
@@ -150,5 +149,107 @@ fn a_node_whose_engine_panics_fills_a_new_store_from_its_log() {
         assert!(Instant::now() < until, "{}", cluster.logs());
         thread::sleep(Duration::from_millis(50));
     }
-    assert!(cluster.log(0).contains("the engine panicked"), "{}", cluster.logs());
+    assert!(cluster.log(0).contains("btree.redb"), "{}", cluster.logs());
+}
+
+/// Returns a node that was stopped cleanly, so that its store has tables.
+fn stopped_cleanly(engine: &str) -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::start_single_with(&["--engine", engine, "--shards", "1", "--groups", "1"]);
+    cluster.command(0, &["set", "k", "v"]);
+    cluster.stop(0);
+    let data = cluster.data_dir(0);
+    (cluster, data)
+}
+
+/// Returns all files and directories below a directory.
+fn below(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| below(&path).into_iter().chain([path])).collect()
+}
+
+#[test]
+fn files_of_other_programs_are_ignored_and_leftovers_are_deleted() {
+    const STRAYS: [&str; 5] = [".DS_Store", "drey.log", "notes.new", "a.spare", "backup.jnl"];
+    for engine in ["lsm", "btree"] {
+        let (mut cluster, data) = stopped_cleanly(engine);
+        for directory in below(&data).iter().filter(|path| path.is_dir()).chain([&data]) {
+            STRAYS.iter().for_each(|name| fs::write(directory.join(name), "stray").unwrap());
+            fs::create_dir(directory.join("lost+found")).unwrap();
+        }
+        let strays = || below(&data).iter().filter(|path| fs::read(path).is_ok_and(|bytes| bytes == b"stray")).count();
+        let before = strays();
+        assert_eq!(damaged(&data), [], "{engine}");
+        fs::create_dir_all(data.join("store.copy/keyspaces")).unwrap();
+        cluster.start_node(0);
+        cluster.command(0, &["set", "other", "v"]);
+        assert!(!cluster.log(0).contains("damaged") && !data.join("store.copy").exists(), "{}", cluster.logs());
+        assert_eq!(strays(), before, "{engine}");
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_list_of_tables_is_found_and_its_data_is_recovered() {
+    let (_cluster, data) = stopped_cleanly("lsm");
+    let tree = data.join("store/keyspaces/1");
+    let current = fs::read(tree.join("current")).unwrap();
+    let list = tree.join(format!("v{}", u64::from_le_bytes(*current.first_chunk().unwrap())));
+    // The log would have the data as well.
+    fs::remove_dir_all(data.join("log")).unwrap();
+    for (file, at) in [(list, 40), (tree.join("current"), 0), (tree.join("current"), 12)] {
+        with(&file, at, &[fs::read(&file).unwrap()[at] ^ 0x10], || {
+            let found = damaged(&data);
+            let is_named = |(part, why): &(String, String)| part == "store" && why.contains(tree.to_str().unwrap());
+            assert!(found.iter().any(is_named), "{found:?}");
+            let saved = data.join("saved.jsonl");
+            drey(&data, &format!("recover --save {}", saved.display()));
+            assert!(fs::read_to_string(&saved).unwrap().contains(r#""key":"k","value":"v""#), "{file:?}");
+            fs::remove_file(saved).unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_file_without_access_is_named_with_its_remedy_and_is_no_damage() {
+    use std::os::unix::fs::{PermissionsExt, chown};
+    use std::os::unix::process::CommandExt;
+    const NOBODY: u32 = 65_534;
+    let is_root = rustix::process::geteuid().is_root();
+    for engine in ["lsm", "btree"] {
+        let (cluster, data) = stopped_cleanly(engine);
+        // Root has access to everything, so the commands run as another user, who must reach them.
+        let program = data.with_file_name("drey");
+        fs::hard_link(env!("CARGO_BIN_EXE_drey"), &program)
+            .or_else(|_| fs::copy(env!("CARGO_BIN_EXE_drey"), &program).map(drop))
+            .unwrap();
+        if is_root {
+            let paths = below(&data).into_iter().chain([data.clone(), data.parent().unwrap().to_owned()]);
+            paths.for_each(|path| chown(path, Some(NOBODY), None).unwrap());
+        }
+        let run = |arguments: &[&str]| {
+            let mut command = Command::new(&program);
+            if is_root {
+                command.uid(NOBODY);
+            }
+            command.args(arguments).arg("--data-dir").arg(&data).output().unwrap()
+        };
+        let names = ["btree.redb", "version", "current", "0.jnl", "tables", "identity.json", "owner.json", "log"];
+        let is_chosen = |path: &PathBuf| {
+            names.iter().any(|name| path.ends_with(name))
+                || path.parent().unwrap().ends_with("tables")
+                || path.extension().is_some_and(|extension| extension == "log")
+        };
+        for path in below(&data).into_iter().filter(is_chosen) {
+            let access = fs::metadata(&path).unwrap().permissions();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).unwrap();
+            for arguments in [&["check"][..], &["start", "--listen", cluster.address(0)]] {
+                let output = run(arguments);
+                let told = text(&output.stdout) + &text(&output.stderr);
+                assert_eq!(output.status.code(), Some(5), "{path:?}: {told}");
+                assert!(told.contains(path.to_str().unwrap()) && told.contains("chown"), "{path:?}: {told}");
+                assert!(!told.to_lowercase().contains("damaged"), "{path:?}: {told}");
+            }
+            fs::set_permissions(&path, access).unwrap();
+        }
+        assert!(run(&["check"]).status.success() && !data.join("store.damaged").exists());
+    }
 }

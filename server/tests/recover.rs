@@ -109,7 +109,7 @@ fn undamaged_data_is_saved() {
     assert!(fewer.len() <= keys.len() && fewer.len() > KEYS / 2, "{} keys: {}", fewer.len(), printed(&output));
 
     // Damages the whole store.
-    fs::write(data.join("store/version"), "?").unwrap();
+    fs::write(data.join("store/keyspaces/1/current"), "?").unwrap();
     let (output, none) = recover(&data);
     assert!(none.is_empty() && printed(&output).contains("the engine lsm cannot open"), "{}", printed(&output));
 }

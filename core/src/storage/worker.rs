@@ -99,6 +99,11 @@ impl<S: Store> StorageWorker<S> {
         self.guarded(|worker| worker.store.maintain())
     }
 
+    /// Closes the views of abandoned scans, which keep the space of old data. A read does so, too.
+    pub fn close_idle_views(&mut self, now_ms: u64) {
+        self.scans.close_idle(now_ms);
+    }
+
     /// Does work unless earlier work has failed or panicked.
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if std::mem::replace(&mut self.is_broken, true) && !is_on(Mutation::JobsFollowFailure) {

@@ -7,7 +7,7 @@ mod restore;
 mod save;
 mod snapshots;
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::mailbox::{self, Reply};
 pub use restore::{RestoreOptions, Restored, Upload};
 pub use save::Backup;
 pub use snapshots::Snapshot;
+pub(crate) use snapshots::remove_unfinished;
 
 /// The maximum number of archives that a node reads and writes at the same time.
 const ARCHIVES_MAX: usize = 4;
@@ -27,17 +28,9 @@ const ARCHIVES_MAX: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts the archives that a node reads and writes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Archives {
     places: Arc<()>,
-    /// Done once unfinished snapshots of an earlier process are removed.
-    cleaned_up: Once,
-}
-
-impl Default for Archives {
-    fn default() -> Archives {
-        Archives { places: Arc::default(), cleaned_up: Once::new() }
-    }
 }
 
 impl Archives {

@@ -141,14 +141,13 @@ impl NodeHandle {
             private_files::create_dir_all(&directory).map_err(cannot_write)?;
             json_file::sync_parent(&directory).map_err(|error| Error::NotReady(error.to_string()))?;
         }
-        self.shared.archives.cleaned_up.call_once(|| remove_unfinished(&directory));
         Ok(Some(directory))
     }
 }
 
 /// Deletes the unfinished snapshots of a killed process. Errors are ignored.
-fn remove_unfinished(directory: &Path) {
-    let files = fs::read_dir(directory).into_iter().flatten().flatten();
+pub(crate) fn remove_unfinished(data_dir: &Path) {
+    let files = fs::read_dir(data_dir.join(DIRECTORY)).into_iter().flatten().flatten();
     let unfinished = files.filter(|file| file.file_name().to_str().is_some_and(|name| name.ends_with(UNFINISHED)));
     unfinished.for_each(|file| drop(fs::remove_file(file.path())));
 }

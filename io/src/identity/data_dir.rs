@@ -50,7 +50,8 @@ pub fn inspect_data_dir(data_dir: &Path) -> Result<DataDir, IdentityError> {
 /// new node, but has lost files.
 pub(crate) fn check_no_store(data_dir: &Path) -> Result<(), IdentityError> {
     let store = data_dir.join("store");
-    if is_absent_or_empty(&store).unwrap_or(false) {
+    let failed = |source| IdentityError::Io { operation: "list", path: store.clone(), source };
+    if is_absent_or_empty(&store).map_err(failed)? {
         return Ok(());
     }
     Err(IdentityError::Lost(format!(

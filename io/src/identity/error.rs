@@ -5,11 +5,13 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+use crate::directories::environment;
+
 /// Why a node has no usable identity.
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// The directory or a file in it cannot be used.
-    #[error("cannot {operation} {}: {source}", .path.display())]
+    #[error("cannot {operation} {}: {}", .path.display(), environment::explain(.source))]
     Io {
         /// The operation.
         operation: &'static str,

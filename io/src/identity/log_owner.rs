@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use drey_core::log::SegmentId;
 use serde::{Deserialize, Serialize};
 
 use super::{IDENTITY_FILE, Identity, IdentityError, json_file};
@@ -50,7 +51,9 @@ impl Identity {
             path: log_dir.to_owned(),
             source,
         })?;
-        if entries.any(|entry| entry.is_ok_and(|entry| entry.file_name().to_string_lossy().ends_with(".log"))) {
+        if entries
+            .any(|entry| entry.is_ok_and(|entry| SegmentId::parse(&entry.file_name().to_string_lossy()).is_some()))
+        {
             return Err(IdentityError::Lost(format!(
                 "{} contains a log, but {} is missing: restore it from a backup, or start a new node with empty \
                  directories",

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use drey_core::store::{Read, StoreError};
 
-use super::{BtreeOptions, BtreeStore, Engine, LsmOptions, LsmStore};
+use super::{BtreeOptions, BtreeStore, Engine, LsmOptions, LsmStore, Verify};
 
 /// The store of a node. Each shard gets a handle of it; with the engine memory, each has its own
 /// store.
@@ -41,23 +41,32 @@ impl AnyStore {
         AnyStore::open_with(engine, path, LsmOptions::default())
     }
 
-    /// Opens a store. `lsm` only applies to an LSM tree.
+    /// Verifies and opens a store. A B-tree only uses the reserve of `lsm`.
     pub fn open_with(engine: Engine, path: &Path, lsm: LsmOptions) -> Result<AnyStore, StoreError> {
-        Ok(match engine {
-            Engine::Lsm => AnyStore::Lsm(LsmStore::open(path, lsm)?),
-            Engine::Btree => AnyStore::Btree(BtreeStore::open(path, BtreeOptions::default())?),
-            Engine::Memory => AnyStore::Memory,
-        })
+        AnyStore::open_verified(engine, path, lsm, Verify::Files)
     }
 
-    /// Reads all data, which verifies all checksums of the engine.
-    pub fn verify(&mut self) -> Result<Pairs, StoreError> {
+    /// Like [`AnyStore::open_with`], and verifies more or less of the files.
+    pub fn open_verified(engine: Engine, path: &Path, lsm: LsmOptions, depth: Verify) -> Result<AnyStore, StoreError> {
+        let open = || match engine {
+            Engine::Lsm => Ok(AnyStore::Lsm(LsmStore::open_verified(path, lsm, depth)?)),
+            Engine::Btree => {
+                let mut store = BtreeStore::open(path, BtreeOptions::default())?.with_reserve(lsm.reserve_bytes);
+                if depth != Verify::Needed {
+                    store.verify()?;
+                }
+                Ok(AnyStore::Btree(store))
+            }
+            Engine::Memory => Ok(AnyStore::Memory),
+        };
+        without_panic(open).map_err(|panic| panic.at(path.display())).flatten()
+    }
+
+    /// Reads all data, which verifies the checksums of its values.
+    pub fn verify(&self) -> Result<Pairs, StoreError> {
         match self {
             AnyStore::Lsm(store) => count(store),
-            AnyStore::Btree(store) => {
-                store.verify()?;
-                count(store)
-            }
+            AnyStore::Btree(store) => count(store),
             AnyStore::Memory => Ok(Pairs::default()),
         }
     }

@@ -12,24 +12,29 @@
 //!
 //! redb does not verify checksums when it reads a page. So each value is followed by a checksum of
 //! the key and the value, and a wrong value is never returned. Other damage causes a panic, which
-//! ends the shard, or hides a key: only [`BtreeStore::verify`] checks the inner pages of the tree.
+//! ends the shard, or hides a key: only [`BtreeStore::verify`] checks the inner pages of the tree,
+//! so a node calls it at each start.
+
+mod unused;
 
 use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use drey_core::store::{Read, Store, StoreError, WriteSet};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::directories::environment;
 use crate::store::create::make_if_absent;
+use unused::UnusedSpace;
 
 /// All data of a node is in one table.
 const TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("drey");
 /// The file in the store's directory.
-const FILE: &str = "btree.redb";
+pub(super) const FILE: &str = "btree.redb";
 
 /// The memory limit of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +52,10 @@ impl Default for BtreeOptions {
 /// A handle of the engine. Clones are handles of the same store.
 #[derive(Clone)]
 pub struct BtreeStore {
-    database: Arc<Database>,
+    /// Only a verification or a compaction locks it for writing.
+    database: Arc<RwLock<Database>>,
+    unused: Arc<UnusedSpace>,
+    reserve_bytes: u64,
 }
 
 impl BtreeStore {
@@ -57,54 +65,68 @@ impl BtreeStore {
     /// After an error, the files cannot be used: the state must come from the log or from other
     /// members.
     pub fn open(directory: &Path, options: BtreeOptions) -> Result<BtreeStore, StoreError> {
-        let failed = |error: redb::Error| failed(error).at(directory.display());
+        let file = directory.join(FILE);
+        let failed = |error: redb::Error| failed(error).at(file.display());
         make_if_absent(directory, |unfinished| create(&unfinished.join(FILE))).map_err(failed)?;
         let mut builder = Database::builder();
         builder.set_cache_size(options.cache_bytes);
-        let database = builder.open(directory.join(FILE)).map_err(|error| failed(error.into()))?;
-        Ok(BtreeStore { database: Arc::new(database) })
+        let database = builder.open(&file).map_err(|error| failed(error.into()))?;
+        let (database, unused) = (Arc::new(RwLock::new(database)), Arc::new(UnusedSpace::of(file)));
+        Ok(BtreeStore { database, unused, reserve_bytes: 0 })
     }
 
-    /// Verifies every page. This must be the only handle.
+    /// Sets the free disk space below which the store returns even a little unused space.
+    pub(super) fn with_reserve(self, reserve_bytes: u64) -> BtreeStore {
+        BtreeStore { reserve_bytes, ..self }
+    }
+
+    /// Verifies every page. No view may be open.
     pub(super) fn verify(&mut self) -> Result<(), StoreError> {
-        let database = Arc::get_mut(&mut self.database)
-            .ok_or_else(|| StoreError::Failed("it cannot be checked while it is in use".into()))?;
-        match database.check_integrity() {
-            Ok(true) => Ok(()),
+        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let verified = match database.check_integrity() {
+            Ok(true) => self.unused.measure(&database).map_err(failed),
             Ok(false) => {
                 Err(StoreError::Damaged("it was damaged, and the engine has returned to an earlier state".into()))
             }
             Err(error) => Err(failed(error)),
-        }
+        };
+        verified.map_err(|error| error.at(self.unused.file().display()))
+    }
+
+    fn database(&self) -> RwLockReadGuard<'_, Database> {
+        self.database.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn table(&self) -> Result<Table, StoreError> {
-        let transaction = self.database.begin_read().map_err(failed)?;
+        let transaction = self.database().begin_read().map_err(failed)?;
         transaction.open_table(TABLE).map_err(failed)
     }
 
     fn apply(&self, writes: &WriteSet) -> Result<(), redb::Error> {
-        let transaction = begin(&self.database, Durability::None)?;
+        let database = self.database();
+        let transaction = begin(&database, Durability::None)?;
         {
             let mut table = transaction.open_table(TABLE)?;
             let mut kept = Vec::new();
             for (key, change) in &writes.changes {
-                match change {
+                let former = match change {
                     Some(value) => {
                         kept.clear();
                         kept.extend_from_slice(value);
                         kept.extend_from_slice(&check_of(key, value));
-                        drop(table.insert(&key[..], &kept[..])?);
+                        self.unused.note_added(key.len() + kept.len());
+                        table.insert(&key[..], &kept[..])?
                     }
-                    None => drop(table.remove(&key[..])?),
-                }
+                    None => table.remove(&key[..])?,
+                };
+                self.unused.note_removed(former.map_or(0, |value| key.len() + value.value().len()));
             }
         }
         Ok(transaction.commit()?)
     }
 
     fn sync(&self) -> Result<(), redb::Error> {
-        Ok(begin(&self.database, Durability::Immediate)?.commit()?)
+        Ok(begin(&self.database(), Durability::Immediate)?.commit()?)
     }
 }
 
@@ -195,6 +217,10 @@ impl Store for BtreeStore {
     fn persist(&mut self) -> Result<(), StoreError> {
         self.sync().map_err(failed)
     }
+
+    fn maintain(&mut self) -> Result<(), StoreError> {
+        self.unused.free_if_due(&self.database, self.reserve_bytes).map_err(failed)
+    }
 }
 
 fn failed(error: impl Into<redb::Error>) -> StoreError {
@@ -205,7 +231,11 @@ fn failed(error: impl Into<redb::Error>) -> StoreError {
         redb::Error::Io(error) => matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData),
         _ => false,
     };
-    if is_damage { StoreError::Damaged(error.to_string()) } else { StoreError::Failed(error.to_string()) }
+    match error {
+        error if is_damage => StoreError::Damaged(error.to_string()),
+        redb::Error::Io(error) => StoreError::Failed(environment::explain(&error)),
+        error => StoreError::Failed(error.to_string()),
+    }
 }
 
 /// The length of the checksum after each value. It covers the key and the value.

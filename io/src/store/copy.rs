@@ -4,10 +4,15 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use super::is_own;
+use crate::directories::environment::at;
+use crate::disk_space::free_bytes;
 use crate::private_files;
 
 /// The suffix of the copy's name.
 const COPY: &str = ".copy";
+/// The copy leaves this much of the disk to other programs.
+const LEFT_FREE_BYTES: u64 = 1 << 20;
 /// The directory of fjall's tables. They never change, so the copy has hard links to them.
 const WRITTEN_ONCE: &str = "tables";
 
@@ -27,7 +32,7 @@ impl StoreCopy {
             fs::remove_dir_all(&path)?;
         }
         let made = StoreCopy { path };
-        copy(directory, &made.path)?;
+        copy(directory, &made.path, Path::new(""))?;
         Ok(made)
     }
 
@@ -39,21 +44,31 @@ impl StoreCopy {
 
 impl Drop for StoreCopy {
     fn drop(&mut self) {
-        // If files remain, the next copy deletes them.
+        // If files remain, the next copy or the next start deletes them.
         drop(fs::remove_dir_all(&self.path));
     }
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    private_files::create_dir_for_engine(to)?;
-    let is_written_once = from.ends_with(WRITTEN_ONCE);
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
-        } else if !is_written_once || fs::hard_link(entry.path(), &target).is_err() {
-            fs::copy(entry.path(), target)?;
+/// Copies the files of the store `from` that lie in its directory `below`.
+fn copy(from: &Path, to: &Path, below: &Path) -> io::Result<()> {
+    let directory = from.join(below);
+    private_files::create_dir_for_engine(&to.join(below)).map_err(at(to))?;
+    for entry in fs::read_dir(&directory).map_err(at(&directory))? {
+        let name = below.join(entry?.file_name());
+        let (source, target) = (from.join(&name), to.join(&name));
+        if !is_own(&name) {
+            continue;
+        }
+        if source.is_dir() {
+            copy(from, to, &name)?;
+            continue;
+        }
+        let bytes = fs::File::open(&source).and_then(|file| file.metadata()).map_err(at(&source))?.len();
+        if !below.ends_with(WRITTEN_ONCE) || fs::hard_link(&source, &target).is_err() {
+            if free_bytes(to).is_some_and(|free| free < bytes + LEFT_FREE_BYTES) {
+                return Err(at(&target)(io::ErrorKind::StorageFull.into()));
+            }
+            fs::copy(&source, &target).map_err(at(&target))?;
         }
     }
     Ok(())

@@ -1,16 +1,18 @@
-//! Creates the directory of a store, so that after a power cut it is complete or does not exist.
+//! Creates the files of a store, so that after a power cut they are complete or count as absent.
+//!
+//! The directory may be a mount point, and may contain the files of other programs. So the store is
+//! made in a directory within it, and moved up. It counts as absent until that directory is gone.
 
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{fs, io};
 
+use super::is_own;
 use crate::private_files;
 
-/// The suffix of the directory's name while the store is being created.
-const UNFINISHED: &str = ".unfinished";
+/// The directory in which the store is made.
+const UNFINISHED: &str = "drey-unfinished";
 
-/// Calls `make` if `directory` is missing or empty. `make` creates the store under another name,
-/// and syncs it. After that, it is renamed to `directory`.
+/// Calls `make` if `directory` has no store. `make` creates the store elsewhere, and syncs it.
 pub(super) fn make_if_absent<E: From<io::Error>>(
     directory: &Path,
     make: impl FnOnce(&Path) -> Result<(), E>,
@@ -18,22 +20,50 @@ pub(super) fn make_if_absent<E: From<io::Error>>(
     if !is_absent_or_empty(directory)? {
         return Ok(());
     }
-    let unfinished = unfinished(directory);
-    if !is_absent_or_empty(&unfinished)? {
-        fs::remove_dir_all(&unfinished)?;
-    }
+    // Earlier versions made the store beside its directory.
+    remove(&directory.with_added_extension("unfinished"))?;
+    private_files::create_dir_for_engine(directory)?;
+    remove_own_files(directory)?;
+    let unfinished = directory.join(UNFINISHED);
+    remove(&unfinished)?;
     private_files::create_dir_for_engine(&unfinished)?;
+    sync(directory)?;
     make(&unfinished)?;
-    sync(&unfinished)?;
-    fs::rename(&unfinished, directory)?;
+    for entry in fs::read_dir(&unfinished)?.collect::<io::Result<Vec<_>>>()? {
+        fs::rename(entry.path(), directory.join(entry.file_name()))?;
+    }
+    sync(directory)?;
+    fs::remove_dir(&unfinished)?;
+    sync(directory)?;
     let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty());
     Ok(sync(parent.unwrap_or(Path::new(".")))?)
 }
 
-fn unfinished(directory: &Path) -> PathBuf {
-    let mut name = OsString::from(directory);
-    name.push(UNFINISHED);
-    name.into()
+/// Deletes a store, and its directory unless that is a mount point or has other files.
+pub(crate) fn remove_store(directory: &Path) -> io::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    remove_own_files(directory)?;
+    [UNFINISHED, "lock"].iter().try_for_each(|name| remove(&directory.join(name)))?;
+    fs::remove_dir(directory).or_else(|_| sync(directory))
+}
+
+fn remove_own_files(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()? {
+        if is_own(entry.file_name().as_ref()) {
+            remove(&entry.path())?;
+        }
+    }
+    sync(directory)
+}
+
+/// Deletes a file or a directory, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
@@ -42,9 +72,10 @@ fn sync(directory: &Path) -> io::Result<()> {
 
 /// Returns whether there is no store yet.
 pub(crate) fn is_absent_or_empty(directory: &Path) -> io::Result<bool> {
-    match fs::read_dir(directory) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        Err(error) => Err(error),
-    }
+    let names = match fs::read_dir(directory) {
+        Ok(entries) => entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+        Err(error) => return Err(error),
+    };
+    Ok(names.iter().any(|name| name == UNFINISHED) || !names.iter().any(|name| is_own(name.as_ref())))
 }

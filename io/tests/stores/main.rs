@@ -4,7 +4,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod batches;
+mod btree;
 mod crashes;
+mod files;
 mod journals;
 mod lsm;
 mod suite;

@@ -24,7 +24,8 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
             (Exit::Usage, "drey start --cluster-secret-file FILE, with the same file as the other members".to_owned())
         }
         StartError::Directory(_) => {
-            (Exit::Refused, "drey start --data-dir DIR, with a writable directory on a local disk".to_owned())
+            let elsewhere = "drey start --data-dir DIR, with a writable directory on a local disk";
+            (Exit::Refused, error.remedy().map_or(elsewhere.to_owned(), |remedy| format!("{remedy}; or {elsewhere}")))
         }
         StartError::OpenFiles(_) => (Exit::Refused, "drey start --max-connections N".to_owned()),
         StartError::Locked(LockError::Held { .. }) => (Exit::Refused, "drey start --data-dir DIR".to_owned()),
@@ -43,7 +44,8 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
         | StartError::MemoryOnly { .. } => (Exit::Refused, replace_command(args)),
         // The data may be intact, so the node keeps it.
         StartError::Recover(RecoverError::Failed(_)) | StartError::Store { .. } => {
-            (Exit::Refused, format!("the same command again; if the disk keeps failing, {}", replace_command(args)))
+            let next = "the same command again, once the cause is removed; if the disk keeps failing";
+            (Exit::Refused, format!("{next}, {}", replace_command(args)))
         }
         StartError::Identity(IdentityError::Io { .. })
         | StartError::Locked(LockError::Io { .. })

@@ -4,11 +4,12 @@
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use drey_core::store::StoreError;
 
 use super::buffer::Buffer;
-use super::error::failed;
+use super::compactor::Compactor;
 use super::flush::{Flush, Progress};
 use super::tree::Tree;
 use crate::store::without_panic;
@@ -16,6 +17,8 @@ use crate::store::without_panic;
 /// Above this many unmerged flushes, each flush waits for merges, one for each flush too many. This
 /// slows the writers down until the merges keep up.
 const UNMERGED_MAX: usize = 16;
+/// How often a flush that waits for disk space looks again.
+const ROOM_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A job of the thread that flushes. Each handle has at most one of each kind in the queue.
 enum Job {
@@ -112,6 +115,7 @@ impl Shared {
                 Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
                         self.wait_for_merges(tree.unmerged_flushes().saturating_sub(UNMERGED_MAX));
+                        self.wait_for_room(&buffer, &progress)?;
                         tree.flush(&buffer)
                     });
                     progress.end(flushed);
@@ -126,6 +130,7 @@ impl Shared {
     }
 
     fn run_merges(&self) {
+        let mut compactor = Compactor::new();
         loop {
             let mut merges = self.wait_until(|merges| merges.is_wanted || merges.has_ended);
             if merges.has_ended {
@@ -133,7 +138,7 @@ impl Shared {
             }
             (merges.is_wanted, merges.is_running) = (false, true);
             drop(merges);
-            let merged = self.work(Tree::merge);
+            let merged = self.work(|tree| compactor.work(tree));
             self.update(|merges| {
                 merges.is_running = false;
                 merges.count += 1;
@@ -150,11 +155,23 @@ impl Shared {
         drop(self.wait_until(|merges| merges.count >= count || is_idle(merges)));
     }
 
+    /// Waits until a buffer fits on the disk, because a failed flush would end reads, too. Fails if
+    /// the flush blocks its handle, which then serves no reads either.
+    fn wait_for_room(&self, buffer: &Buffer, progress: &Progress) -> Result<(), StoreError> {
+        loop {
+            let room = self.tree.check_room_for(buffer);
+            if room.is_ok() || progress.is_awaited() || self.merges().has_ended {
+                return room;
+            }
+            thread::sleep(ROOM_CHECK_EVERY);
+        }
+    }
+
     /// Changes the tree, unless an earlier change has failed. A failure is final.
-    fn work<T>(&self, work: impl FnOnce(&Tree) -> fjall::Result<T>) -> Result<T, StoreError> {
+    fn work<T>(&self, work: impl FnOnce(&Tree) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.failure()?;
         let done = without_panic(|| {
-            let done = work(&self.tree).map_err(failed)?;
+            let done = work(&self.tree)?;
             self.tree.budget().note_unmerged(self.tree.unmerged_flushes());
             Ok(done)
         });

@@ -1,5 +1,6 @@
 //! A flush in progress, as its handle sees it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use drey_core::store::StoreError;
@@ -20,6 +21,7 @@ pub(super) struct Progress {
     /// The result, which is set when the flush ends.
     outcome: OnceLock<Result<(), StoreError>>,
     hurry: Mutex<Option<Hurry>>,
+    is_awaited: AtomicBool,
 }
 
 impl Progress {
@@ -28,6 +30,11 @@ impl Progress {
         let mut hurry = self.hurry();
         *hurry = None;
         self.outcome.get_or_init(|| outcome);
+    }
+
+    /// Returns whether the handle is blocked until the flush ends.
+    pub fn is_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::Relaxed)
     }
 
     fn hurry(&self) -> MutexGuard<'_, Option<Hurry>> {
@@ -63,6 +70,7 @@ impl Flush {
     /// Hurries, and waits until the buffer is durable.
     pub fn wait(&mut self, budget: &Budget) -> Result<(), StoreError> {
         self.hurry(budget);
+        self.progress.is_awaited.store(true, Ordering::Relaxed);
         self.progress.outcome.wait().clone()
     }
 }

@@ -21,14 +21,14 @@
 //! ```
 //! The file is preallocated, so there are zeros after the last batch.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// The end of a journal's name, after its number.
-const SUFFIX: &str = ".jnl";
+use super::layout;
+use crate::directories::environment::at;
 
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -39,12 +39,10 @@ const TRAILER: [u8; 4] = *b"FJL\x03";
 const STORED_VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// Checks that the journals in the store's `directory` are complete, and truncates the newest one
-/// after its last complete batch. Returns how many non-zero bytes were removed. Does nothing if
-/// another process has the store open.
+/// after its last complete batch. Returns how many non-zero bytes were removed.
 ///
 /// An error of the kind [`io::ErrorKind::InvalidData`] names the damaged file.
 pub(crate) fn cut_broken_tail(directory: &Path) -> io::Result<u64> {
-    let Some(_lock) = locked(directory)? else { return Ok(0) };
     let journals = journals(directory)?;
     let Some(((_, newest), older)) = journals.split_last() else {
         return Err(damage(directory, "the journal is missing"));
@@ -59,7 +57,7 @@ pub(crate) fn cut_broken_tail(directory: &Path) -> io::Result<u64> {
     }
     let mut last = None;
     for (_, journal) in older {
-        let file = File::open(journal)?;
+        let file = File::open(journal).map_err(at(journal))?;
         let whole = whole_batches(&file, &mut last)?;
         if count_nonzero(&file, whole)? > 0 {
             return Err(damage(journal, &format!("damaged at byte {whole}")));
@@ -94,9 +92,7 @@ pub(super) fn are_empty(directory: &Path) -> io::Result<bool> {
 }
 
 /// Removes all batches, which must be in tables. The oldest go first, so a crash leaves no gap.
-/// Does nothing if another process has the store open.
 pub(super) fn clear(directory: &Path) -> io::Result<()> {
-    let Some(_lock) = locked(directory)? else { return Ok(()) };
     let journals = journals(directory)?;
     let Some(((_, newest), older)) = journals.split_last() else { return Ok(()) };
     for (_, journal) in older {
@@ -106,22 +102,12 @@ pub(super) fn clear(directory: &Path) -> io::Result<()> {
     File::create(newest)?.sync_all()
 }
 
-/// Takes fjall's lock. Returns `None` if another process has the store open.
-fn locked(directory: &Path) -> io::Result<Option<File>> {
-    let lock = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(directory.join("lock"))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(Some(lock)),
-        Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
-}
-
 /// Returns the journals by number, the oldest first.
 fn journals(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut journals = Vec::new();
-    for entry in fs::read_dir(directory)? {
+    for entry in fs::read_dir(directory).map_err(at(directory))? {
         let path = entry?.path();
-        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(SUFFIX)?.parse::<u64>().ok());
+        let number = path.file_name().and_then(layout::journal_number);
         journals.extend(number.map(|number| (number, path)));
     }
     journals.sort_unstable();
@@ -133,7 +119,7 @@ fn damage(path: &Path, what: &str) -> io::Error {
 }
 
 fn cut(journal: &Path, last: &mut Option<u64>) -> io::Result<u64> {
-    let file = OpenOptions::new().read(true).write(true).open(journal)?;
+    let file = OpenOptions::new().read(true).write(true).open(journal).map_err(at(journal))?;
     let whole = whole_batches(&file, last)?;
     let lost = count_nonzero(&file, whole)?;
     if lost > 0 {

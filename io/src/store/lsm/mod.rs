@@ -9,26 +9,44 @@
 //! | [`buffer`] | the changes in memory |
 //! | [`cache`] | the values that were read |
 //! | [`tree`] | the tables on disk, and views of them |
-//! | [`open`] | opens fjall's files, after checking them |
+//! | [`open`] | creates and opens the files |
+//! | [`layout`] | their names; leftovers, and the files of other programs |
+//! | [`verify`] | verifies them first |
+//! | [`manifest`] | the list of tables |
 //! | [`journal`] | checks and clears the journals that earlier versions wrote |
 //! | [`background`] | the threads that flush buffers and merge tables |
 //! | [`flush`] | a flush in progress |
-//! | [`pace`] | divides their work into small steps |
+//! | [`compactor`] | chooses the next merge or rewrite |
+//! | [`garbage`] | finds the tables with deleted and overwritten data |
+//! | [`rewrite`] | frees that data, and merges tables, with little disk space |
+//! | [`space`] | the disk space that this work may take |
+//! | [`hidden`] | the undocumented items of fjall and lsm-tree |
+//! | [`pace`] | divides the work into small steps |
 //! | [`budget`] | the pauses between the steps |
 
 mod background;
 mod budget;
 mod buffer;
 mod cache;
+mod compactor;
 mod error;
 mod flush;
+mod garbage;
+mod hidden;
 mod journal;
+mod layout;
+mod manifest;
 mod open;
 mod pace;
+mod rewrite;
+mod space;
+#[cfg(test)]
+mod space_tests;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod tree;
+mod verify;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -43,9 +61,11 @@ use buffer::{Buffer, Layered};
 use cache::ValueCache;
 use flush::Flush;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
+pub(crate) use layout::is_own;
+pub(crate) use open::remove_leftovers;
+use space::Space;
 use tree::{Tree, TreeView};
-
-use crate::disk_space::free_bytes;
+pub(crate) use verify::Verify;
 
 /// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -61,7 +81,8 @@ pub struct LsmOptions {
     pub buffer_bytes: usize,
     /// The age at which a buffer is flushed, so that the log is not the only copy for long.
     pub buffer_age: Duration,
-    /// The disk space that such a flush must leave free. A failed flush would end reads, too.
+    /// The disk space that merges leave free. Flushes, and the work that frees the space of deleted
+    /// data, may use a part of it. A small reserve makes buffers and tables smaller.
     pub reserve_bytes: u64,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
@@ -103,6 +124,8 @@ pub struct LsmStore {
     options: LsmOptions,
     /// The latest changes.
     buffer: Buffer,
+    /// The memory of the buffer at which it is flushed. It is less than usual on a low disk.
+    buffer_bytes_max: usize,
     /// The time of the first change in the buffer.
     buffer_since: Option<Instant>,
     /// The size of all batches in the buffer, including the changes that were replaced.
@@ -122,7 +145,19 @@ impl LsmStore {
     /// After an error, the files cannot be used: the state must come from the log or from other
     /// members.
     pub fn open(directory: &Path, options: LsmOptions) -> Result<LsmStore, StoreError> {
-        let tree = Arc::new(open::tree(directory, options)?);
+        LsmStore::open_verified(directory, options, Verify::Files)
+    }
+
+    /// Like [`LsmStore::open`], and verifies more or less of the files.
+    pub(crate) fn open_verified(directory: &Path, options: LsmOptions, depth: Verify) -> Result<LsmStore, StoreError> {
+        LsmStore::start(
+            open::tree(directory, options, depth, Space::of_directory(directory, options.reserve_bytes))?,
+            options,
+        )
+    }
+
+    fn start(tree: Tree, options: LsmOptions) -> Result<LsmStore, StoreError> {
+        let tree = Arc::new(tree);
         let background = Background::start(&tree).map_err(error::failed)?;
         Ok(LsmStore::new(Arc::new(background), tree, options))
     }
@@ -136,6 +171,7 @@ impl LsmStore {
     fn new(background: Arc<Background>, tree: Arc<Tree>, options: LsmOptions) -> LsmStore {
         let buffer = Buffer::default();
         LsmStore {
+            buffer_bytes_max: tree.space().buffer_bytes(options.buffer_bytes, Arc::strong_count(&background)),
             background,
             tree,
             options,
@@ -158,9 +194,16 @@ impl LsmStore {
         self.wait_for_flush()?;
         if self.buffer_since.take().is_some() {
             self.written_bytes = 0;
+            self.adapt_buffer();
             self.flush = Some(self.background.flush(std::mem::take(&mut self.buffer)));
         }
         Ok(())
+    }
+
+    /// Adapts the size of the buffer to the free space, as it was last measured.
+    fn adapt_buffer(&mut self) {
+        let handles = Arc::strong_count(&self.background);
+        self.buffer_bytes_max = self.tree.space().buffer_bytes(self.options.buffer_bytes, handles);
     }
 
     /// Waits until the flush in progress has ended, and frees its buffer.
@@ -184,7 +227,7 @@ impl LsmStore {
 
     /// Returns whether the buffer is halfway to a limit at which writes wait for the last flush.
     fn is_half_full(&self) -> bool {
-        2 * self.buffer.bytes() >= self.options.buffer_bytes || self.written_bytes >= self.options.buffer_bytes
+        2 * self.buffer.bytes() >= self.buffer_bytes_max || self.written_bytes >= self.options.buffer_bytes
     }
 
     fn layers(&self) -> impl Read {
@@ -240,7 +283,11 @@ impl Store for LsmStore {
         if self.written_bytes >= 2 * self.options.buffer_bytes {
             self.wait_for_flush()?;
         }
-        if self.buffer.bytes() >= self.options.buffer_bytes { self.begin_flush() } else { Ok(()) }
+        if self.buffer.bytes() < self.buffer_bytes_max {
+            return Ok(());
+        }
+        self.tree.note_full_buffer();
+        self.begin_flush()
     }
 
     fn writes_at_once(&self) -> bool {
@@ -273,12 +320,14 @@ impl Store for LsmStore {
 
     fn maintain(&mut self) -> Result<(), StoreError> {
         self.poll()?;
-        // This deletes the tables of views that have closed.
+        self.tree.note_maintained();
+        // This deletes the tables of views that have closed, and looks for garbage.
         self.background.merge();
-        let is_old = self.buffer_since.is_some_and(|since| since.elapsed() >= self.options.buffer_age);
-        let needed = self.options.reserve_bytes.saturating_add(self.buffer.bytes() as u64);
-        let has_space = || free_bytes(self.tree.path()).is_none_or(|free| free > needed);
-        if is_old && self.flush.is_none() && has_space() { self.begin_flush() } else { Ok(()) }
+        // A delete frees space only after its flush.
+        let age_max = if self.tree.space().is_low() { Duration::ZERO } else { self.options.buffer_age };
+        self.adapt_buffer();
+        let is_due = self.flush.is_none() && self.buffer_since.is_some_and(|since| since.elapsed() >= age_max);
+        if is_due && self.tree.space().allows_early_flush(self.buffer.bytes()) { self.begin_flush() } else { Ok(()) }
     }
 }
 

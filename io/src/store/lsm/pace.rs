@@ -3,20 +3,22 @@
 //! After each step, the thread pauses as its [`Budget`] says. After several steps, it starts to
 //! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
 //! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
-//! fjall's sync does both.
+//! fjall's sync does both. A merge also looks at the free space then, and ends if it is too little.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
 use std::time::Instant;
 
-use fjall::compaction::filter::{CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict};
-use fjall::{AnyTree, Keyspace};
 use lsm_tree::SequenceNumberCounter;
+use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
 use super::budget::Budget;
+use super::layout;
+use super::space::Space;
 
 /// The keys and values of one step. It takes about a fifth of a millisecond.
 const STEP_BYTES: usize = 64 << 10;
@@ -28,34 +30,61 @@ const WRITEBACK_BYTES: usize = 1 << 20;
 const TABLES_WRITTEN_BACK: u64 = 4;
 
 /// The state that all flushes and merges of a tree share.
-#[derive(Default)]
 pub(super) struct Pace {
-    /// The directory of the tables, and the number of the next one.
-    tables: OnceLock<(PathBuf, SequenceNumberCounter)>,
+    /// The directory of the tree, and the id of its next table.
+    tables: Mutex<Option<(PathBuf, SequenceNumberCounter)>>,
     budget: Budget,
+    space: Space,
+    /// The thread that merges, and the free space at which it stops.
+    floor: Mutex<Option<(ThreadId, u64)>>,
     is_stopped: AtomicBool,
 }
 
 impl Pace {
-    /// Names the keyspace whose tables are sent to the disk.
-    pub fn follow(&self, keyspace: &Keyspace) {
-        if let AnyTree::Standard(tree) = &keyspace.tree {
-            self.tables.get_or_init(|| (keyspace.path().join("tables"), tree.table_id_counter.clone()));
-        }
+    pub fn new(space: Space) -> Pace {
+        let (tables, budget, floor, is_stopped) = Default::default();
+        Pace { tables, budget, space, floor, is_stopped }
+    }
+
+    /// Names the tree whose tables are sent to the disk.
+    pub fn follow(&self, tree: &Path, table_ids: SequenceNumberCounter) {
+        *self.tables.lock().unwrap_or_else(PoisonError::into_inner) = Some((tree.to_owned(), table_ids));
+    }
+
+    pub fn space(&self) -> &Space {
+        &self.space
+    }
+
+    /// Runs work whose steps fail when less than `floor_bytes` are free.
+    pub fn with_floor<T>(&self, floor_bytes: u64, work: impl FnOnce() -> T) -> T {
+        let set = |floor| *self.floor.lock().unwrap_or_else(PoisonError::into_inner) = floor;
+        set(Some((thread::current().id(), floor_bytes)));
+        let done = work();
+        set(None);
+        done
     }
 
     pub fn budget(&self) -> &Budget {
         &self.budget
     }
 
-    /// Makes merges fail, so that the store closes quickly. The next start deletes their files.
+    /// Makes merges fail, so that the store closes quickly.
     pub fn stop_merges(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
     /// Returns the steps of one flush or merge.
     pub fn steps(self: &Arc<Self>) -> Steps {
-        Steps { pace: Arc::clone(self), began: Instant::now(), bytes: 0, unsent_bytes: 0 }
+        let floor = *self.floor.lock().unwrap_or_else(PoisonError::into_inner);
+        let floor_bytes = floor.filter(|(thread, _)| *thread == thread::current().id()).map(|(_, bytes)| bytes);
+        Steps {
+            pace: Arc::clone(self),
+            began: Instant::now(),
+            bytes: 0,
+            unsent_bytes: 0,
+            floor_bytes,
+            lacks_space: false,
+        }
     }
 
     /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a merge.
@@ -64,9 +93,11 @@ impl Pace {
     }
 
     fn write_back(&self) {
-        let Some((directory, next)) = self.tables.get() else { return };
+        let Some((directory, next)) = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
+            return;
+        };
         let numbers = next.get().saturating_sub(TABLES_WRITTEN_BACK)..next.get();
-        let tables = numbers.filter_map(|number| File::open(directory.join(number.to_string())).ok());
+        let tables = numbers.filter_map(|number| File::open(layout::table_path(&directory, number)).ok());
         tables.for_each(|table| start_writeback(&table));
     }
 }
@@ -80,6 +111,8 @@ pub(super) struct Steps {
     bytes: usize,
     /// The work of the steps since the last writeback.
     unsent_bytes: usize,
+    floor_bytes: Option<u64>,
+    lacks_space: bool,
 }
 
 impl Steps {
@@ -93,23 +126,33 @@ impl Steps {
         if self.unsent_bytes >= WRITEBACK_BYTES {
             self.unsent_bytes = 0;
             self.pace.write_back();
+            self.lacks_space = self.floor_bytes.is_some_and(|floor| self.pace.space.free_bytes() < floor);
         }
-        std::thread::sleep(self.pace.budget.pause(self.began, Instant::now()));
+        thread::sleep(self.pace.budget.pause(self.began, Instant::now()));
         self.began = Instant::now();
+    }
+
+    /// Like [`Steps::count`], for work that can be given up. Fails if the store closes, or if the
+    /// disk has too little space.
+    pub fn count_or_stop(&mut self, bytes: usize) -> io::Result<()> {
+        if self.pace.is_stopped.load(Ordering::Relaxed) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        self.count(bytes);
+        if self.lacks_space { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 
 impl CompactionFilter for Steps {
-    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
-        if self.pace.is_stopped.load(Ordering::Relaxed) {
-            return Err(io::Error::from(ErrorKind::Interrupted).into());
-        }
-        self.count(item.key().len() + item.value()?.len());
+    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        self.count_or_stop(item.key().len() + item.value()?.len())?;
         Ok(Verdict::Keep)
     }
 }
 
 struct Merges(Arc<Pace>);
+
+impl std::panic::RefUnwindSafe for Merges {}
 
 impl Factory for Merges {
     fn name(&self) -> &str {

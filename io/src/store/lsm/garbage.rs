@@ -1,0 +1,113 @@
+//! Finds the tables with many entries that no read returns any more.
+//!
+//! lsm-tree merges by the sizes of its levels, and a tombstone is small, so deletes alone never
+//! free space. Reading all tables again and again would be too much work. So each table is sampled
+//! once, evenly over its bytes, and the filters of the other tables tell which samples are garbage.
+
+use std::collections::HashMap;
+
+use lsm_tree::Result;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::hidden::{Entry, Run, Table};
+
+/// The number of samples of a table.
+const SAMPLES: u64 = 64;
+/// Nearly all of a block of this size is its last value, so a sample need not read it.
+const LARGE_BLOCK_BYTES: u64 = 64 << 10;
+
+/// The runs of a tree around one of them.
+#[derive(Clone, Copy)]
+pub(super) struct Neighbors<'a> {
+    pub newer: &'a [Run],
+    pub older: &'a [Run],
+}
+
+impl Neighbors<'_> {
+    /// Returns whether an entry can go: a newer one hides it, or it is a tombstone that hides none.
+    /// Any set of such entries can go at once.
+    pub fn make_garbage(&self, key: &[u8], is_tombstone: bool) -> Result<bool> {
+        Ok(have(self.newer, key)? || (is_tombstone && !have(self.older, key)?))
+    }
+}
+
+fn have(runs: &[Run], key: &[u8]) -> Result<bool> {
+    for run in runs {
+        let table = run.get(run.partition_point(|table| table.last_key() < key));
+        if table.filter(|table| table.first_key() <= key).map_or(Ok(false), |table| table.has(key))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+struct Sample {
+    key: Box<[u8]>,
+    is_tombstone: bool,
+}
+
+/// The samples of the tables, by their ids.
+#[derive(Default)]
+pub(super) struct Samples(HashMap<u64, Vec<Sample>>);
+
+impl Samples {
+    /// Forgets the tables that are gone, and samples up to `tables_max` new ones. Returns whether
+    /// all tables are sampled.
+    pub fn update(&mut self, runs: &[Run], tables_max: usize) -> Result<bool> {
+        let mut earlier = std::mem::take(&mut self.0);
+        let mut missing = 0;
+        for table in runs.iter().flatten() {
+            let known = earlier.remove(&table.id());
+            missing += usize::from(known.is_none());
+            match known {
+                Some(samples) => self.0.insert(table.id(), samples),
+                None if missing <= tables_max => self.0.insert(table.id(), sample(table)?),
+                None => None,
+            };
+        }
+        Ok(missing <= tables_max)
+    }
+
+    /// Returns the estimated size of the garbage in a table. It is 0 if the table has none.
+    pub fn garbage_bytes(&self, table: &Table, neighbors: Neighbors<'_>) -> Result<u64> {
+        let mut found = 0;
+        for sample in self.0.get(&table.id()).into_iter().flatten() {
+            found += u64::from(neighbors.make_garbage(&sample.key, sample.is_tombstone)?);
+        }
+        Ok(table.bytes() * found / SAMPLES)
+    }
+}
+
+/// Returns the entry at one place in each of equal parts of a table. The places vary, because the
+/// deleted keys may have a pattern.
+fn sample(table: &Table) -> Result<Vec<Sample>> {
+    let bytes = table.data_bytes().max(1);
+    let place = |part: u64| (part * bytes + xxh3_64_with_seed(&part.to_le_bytes(), table.id()) % bytes) / SAMPLES;
+    let mut places = (0..SAMPLES).map(place).peekable();
+    let (mut samples, mut start, mut after) = (Vec::new(), 0, Vec::new());
+    table.visit_blocks(|block| {
+        while let Some(place) = places.next_if(|place| *place < start + block.bytes) {
+            if block.bytes >= LARGE_BLOCK_BYTES {
+                samples.push(Sample { key: block.last_key.as_slice().into(), is_tombstone: false });
+            } else if after < block.last_key {
+                let entries = table.entries_between(&after, &block.last_key)?;
+                let entry = entry_at(&entries, place - start, block.bytes);
+                samples
+                    .extend(entry.map(|entry| Sample { key: entry.key().into(), is_tombstone: entry.is_tombstone() }));
+            }
+        }
+        (start, after) = (start + block.bytes, block.last_key);
+        Ok(())
+    })?;
+    Ok(samples)
+}
+
+/// Returns the entry at a place in a block, which may be compressed.
+fn entry_at(entries: &[Entry], place: u64, block_bytes: u64) -> Option<&Entry> {
+    let all: u64 = entries.iter().map(|entry| entry.bytes() as u64).sum();
+    let mut end = 0;
+    entries.iter().find(|entry| {
+        end += entry.bytes() as u64;
+        end > all * place / block_bytes
+    })
+}
