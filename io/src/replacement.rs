@@ -49,8 +49,8 @@ impl Repair {
     }
 }
 
-/// Returns the status of the cluster, and its member with this name, once all agree that it does not
-/// run.
+/// Returns the status of the cluster, and its member with this name, once all agree that it does
+/// not run.
 async fn find(seeds: Vec<String>, name: &str, proof: &Proof) -> Result<Option<(StatusResponse, Member)>, JoinError> {
     let begun = Instant::now();
     let mut learned: Vec<String> = Vec::new();

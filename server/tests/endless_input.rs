@@ -37,6 +37,7 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
     zeros.write_all(&[0; 1 << 20]).unwrap();
     write("bomb.gz", &zeros.finish().unwrap().repeat(2_000));
     write("rows", b"");
+    write("txn.json", format!(r#"{{"success":[{}{{"get":"a"}}]}}"#, r#"{"get":"a"},"#.repeat(1_300_000)).as_bytes());
     for name in ["rows.progress", "zero.toml", "ca.crt", "ca.key"] {
         std::os::unix::fs::symlink("/dev/zero", directory.path().join(name)).unwrap();
     }
@@ -55,6 +56,7 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
         ("$drey cert client alice --dir .", "more than"),
         ("$drey set k - </dev/zero", "MiB"),
         ("$drey txn </dev/zero", "too long"),
+        ("$drey txn <txn.json", "4096"),
         ("$drey shell </dev/zero", "more than"),
         ("(echo 'SET k \"'; yes abcdefghijklmnopqrstuvwxyz) | $drey shell", "more than"),
         ("$drey import /dev/zero", "more than"),

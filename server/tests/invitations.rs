@@ -172,8 +172,8 @@ fn unused_places_are_limited_and_expire() {
         let (n, error) = refused.unwrap();
         assert_eq!((n, error.code), (9, Code::Overloaded), "{error}");
         assert!(error.message.contains("ghost1 at 127.0.0.1:1, ghost2 at"), "{error}");
-        // A real node waits until the unused places expire. It may lead before the last one has, so it
-        // needs the same time limit.
+        // A real node waits until the unused places expire. It may lead before the last one has, so
+        // it needs the same time limit.
         let seed = cluster.address(0).to_owned();
         let member = cluster.join_with("n2", &seed, &["--join-timeout", "3s"]);
         cluster.wait_until_settled(member, 2, TIMEOUT).await;

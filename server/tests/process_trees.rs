@@ -27,7 +27,8 @@ async fn node() -> Cluster {
     cluster
 }
 
-/// Returns a command for `drey`, which starts below these programs with the default for each signal.
+/// Returns a command for `drey`, which starts below these programs with the default for each
+/// signal.
 fn drey(cluster: &Cluster, below: &[&str], arguments: &[&str]) -> Command {
     let mut command = Command::new("env");
     command.arg("--default-signal").args(below).arg(env!("CARGO_BIN_EXE_drey"));

@@ -1,5 +1,5 @@
-//! One process of a cluster. Dropping it kills the process, and all that it has started: the program
-//! may be a script around the node.
+//! One process of a cluster. Dropping it kills the process, and all that it has started: the
+//! program may be a script around the node.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

@@ -32,8 +32,8 @@ struct HealthResponse {
 }
 
 impl ClusterIds {
-    /// Returns whether a connection reaches this cluster. The node gets no token, unless both it and
-    /// the cluster run an older version, which tells its id only for one.
+    /// Returns whether a connection reaches this cluster. The node gets no token, unless both it
+    /// and the cluster run an older version, which tells its id only for one.
     pub(super) async fn answers_on(&self, connection: &mut Connection, link: &Link) -> Result<bool, CallError> {
         let mut health = link.request(HEALTH);
         health.headers_mut().remove(AUTHORIZATION);

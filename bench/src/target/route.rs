@@ -4,7 +4,8 @@ use super::{Progress, Route, Target, drey, etcd};
 use crate::error::Error;
 use crate::grpc::{Access, ClusterIds, Link};
 
-/// Opens `count` connections for a run: to all endpoints in turn, or only to the leader of `bucket`.
+/// Opens `count` connections for a run: to all endpoints in turn, or only to the leader of
+/// `bucket`.
 pub(crate) async fn links_in_use(
     (target, route): (Target, Route),
     bucket: &str,

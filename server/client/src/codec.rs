@@ -81,7 +81,8 @@ impl Buf for Counted {
         self.bytes.advance(count);
     }
 
-    /// The decoder checks the length once before several of these, so the message must not end here.
+    /// The decoder checks the length once before several of these, so the message must not end
+    /// here.
     fn get_u8(&mut self) -> u8 {
         self.bytes.get_u8()
     }

@@ -194,8 +194,8 @@ async fn reader(context: &Context, name: Option<&str>) -> Result<Client, Failure
             let client = context.login.client([member.address.as_str()])?.timeout(context.client.timeout());
             let client = client.cluster_of(&status).discover(false).sessions(false).connect();
             let client = client.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
-            // The members' addresses may mean nothing, or other nodes, outside the cluster's network.
-            // Then read from the node that the command is connected to.
+            // The members' addresses may mean nothing, or other nodes, outside the cluster's
+            // network. Then read from the node that the command is connected to.
             let within = if name.is_some() { client.timeout() } else { Duration::from_secs(1) };
             let why = match client.with_timeout(within).status().await {
                 Ok(found) if found.node == member.id => return Ok(client),

@@ -188,10 +188,15 @@ async fn wait_until_gone(
             Err(_) => context.client.status().await,
             status => status,
         };
-        if status.is_ok_and(|status| gone(&status)) {
+        if status.as_ref().is_ok_and(gone) {
             break;
         }
         if Instant::now() >= until {
+            if let Err(error) = status {
+                let what = format!("{name} is leaving, but no remaining member tells whether it has left");
+                let next = "drey cluster --server HOST:PORT, with an address that reaches a remaining member";
+                return Err(Failure::new(Exit::Unavailable, what, error.message, next));
+            }
             let what = format!("{name} has not left after {} s", WAIT_MAX.as_secs());
             let why = "a group has no majority at the moment; the removal continues when it has one again";
             return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));

@@ -1,9 +1,10 @@
-//! The hidden command `drey run-with-parent`: the process between `drey` and a command that it runs.
+//! The hidden command `drey run-with-parent`: the process between `drey` and a command that it
+//! runs.
 //!
 //! It adopts the orphans of the command, so all processes of the command stay its descendants. If
-//! the command is stopped, it ends them all, and exits after the last one. It also does so if `drey`
-//! is killed or frozen. A process group could not do that: processes can leave it, and a command in
-//! a group of its own cannot read from the terminal.
+//! the command is stopped, it ends them all, and exits after the last one. It also does so if
+//! `drey` is killed or frozen. A process group could not do that: processes can leave it, and a
+//! command in a group of its own cannot read from the terminal.
 //!
 //! It gets [`Order`]s through a socket, whose end means that `drey` has ended.
 
@@ -116,7 +117,8 @@ struct Supervisor {
 impl Supervisor {
     fn start(args: &RunWithParentArgs) -> io::Result<Supervisor> {
         #[allow(unsafe_code)]
-        // SAFETY: the parent has opened the descriptor for this process, where nothing else uses it.
+        // SAFETY: the parent has opened the descriptor for this process, where nothing else uses
+        // it.
         let parent = unsafe { UnixStream::from_raw_fd(args.parent) };
         fcntl_setfd(&parent, FdFlags::CLOEXEC)?;
         let events = listen(parent.try_clone()?)?;

@@ -1,5 +1,5 @@
-//! Receives a reply in the Redis protocol. The decoder has no limits and needs all bytes at once, so
-//! the reply is measured while it arrives, and decoded when it is complete.
+//! Receives a reply in the Redis protocol. The decoder has no limits and needs all bytes at once,
+//! so the reply is measured while it arrives, and decoded when it is complete.
 
 use crate::limited_input::read_line;
 use redis_protocol::resp2::decode::decode;
