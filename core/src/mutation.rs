@@ -148,6 +148,7 @@ mutations! {
     StatelessMemberLeads = 119, "the leadership is offered to a member that has lost its state";
     PersistCoversLaterEntries = 120, "entries count as durable that were applied while a persist was in progress";
     RetryCountsAsBlind = 121, "a shard applies a retry itself, although it must read the first reply";
+    WallsMeasuredOnce = 122, "a leader compares the wall clocks with its group's clock only when its term begins";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

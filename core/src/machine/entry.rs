@@ -40,8 +40,8 @@ pub const COMMAND_HEADER_BYTES: usize = 4;
 pub struct Stamp {
     /// The clock's time in milliseconds when the entry was proposed. 0: there is no stamp.
     pub clock_ms: u64,
-    /// The maximum by which a correct wall clock was ahead of the group's clock when the leader's
-    /// term began. Negative: the wall clock was behind.
+    /// The maximum by which a correct wall clock was ahead of the group's clock when the leader
+    /// last asked. Negative: the wall clock was behind.
     pub walls_ahead_ms: i64,
     /// The first term from which on each leader continued its predecessor's clock. Since then, only
     /// the time that the reports took is missing.

@@ -1,6 +1,6 @@
 //! The steps that keep a group's clock in sync: a new leader asks the other members for their clock
 //! reports before it stamps entries, and then tells them its clock. It also proposes a stamp of its
-//! own when keys expire and no write moves the clock.
+//! own when keys expire or wall clocks were set, and no write moves the clock.
 //!
 //! See [`group_clock`](crate::replica::group_clock) for the rules.
 
@@ -10,13 +10,10 @@ use crate::log::LogEntry;
 use crate::machine::entry::{EntryBuilder, Stamp, stamp_of};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
+use crate::replica::group_clock::{PATIENCE_TICKS, SURVEY_WANTED, is_wall_change};
 use crate::replica::{Replica, Turn};
 use crate::types::{LogIndex, NodeId, Term, Tick};
 use crate::wire::Body;
-
-/// How long a leader waits for the wall clocks of all members if no member has counted the time:
-/// see [`crate::replica::group_clock::GroupClock::settle`].
-const PATIENCE_TICKS: u64 = 3;
 
 /// How long a key may have expired and still be read: see [`Replica::is_stamp_overdue`].
 const OVERDUE_MS: u64 = 1_000;
@@ -76,6 +73,28 @@ impl Replica {
         }
     }
 
+    /// Keeps the leader's knowledge of the voters' wall clocks up to date.
+    pub(super) fn survey_wall_clocks(&mut self, turn: &mut Turn) {
+        if is_on(Mutation::WallsMeasuredOnce) {
+            return;
+        }
+        let (own, now, timing) = (self.node, turn.now, &turn.config.timing);
+        self.clock.see_wall(now);
+        if self.clock.is_surveying(now) {
+            let voters = self.raft.voters();
+            let begun = self.clock.survey(own, now, &voters, timing, |answered| self.raft.is_quorum(answered));
+            let Some(round) = begun else { return };
+            for peer in voters.into_iter().filter(|&voter| voter != own) {
+                self.send(peer, Body::ClockRequest { round }, turn);
+            }
+        } else if let Some(leader) = self.raft.leader().filter(|&leader| leader != own)
+            && self.clock.asks_for_survey(now, timing.election_ms())
+            && self.raft.voters().contains(&own)
+        {
+            self.send_clock_report(leader, SURVEY_WANTED, turn);
+        }
+    }
+
     /// Returns whether a key expired long ago, but is still in the store because no stamp has moved
     /// the clock. The leader's next stamp will remove it.
     ///
@@ -93,8 +112,18 @@ impl Replica {
         self.clock.is_known(self.raft.leader().map(|_| self.raft.term()))
     }
 
+    /// Answers a peer's request for a clock report.
+    pub fn answer_clock_request(&mut self, from: NodeId, round: Term, turn: &mut Turn) {
+        // The request of a new leader arrives before its first append.
+        let elected = self.log.hard_state().vote.filter(|_| round == self.raft.term());
+        if self.raft.leader().or(elected) == Some(from) {
+            self.clock.was_surveyed();
+        }
+        self.send_clock_report(from, round, turn);
+    }
+
     /// Sends a clock report to a peer that asked for it, or that needs it anyway.
-    pub fn send_clock_report(&self, peer: NodeId, round: Term, turn: &mut Turn) {
+    fn send_clock_report(&self, peer: NodeId, round: Term, turn: &mut Turn) {
         self.send(peer, Body::ClockReport { round, told: self.clock.report(turn.now) }, turn);
     }
 
@@ -120,12 +149,15 @@ impl Replica {
     /// clock; and again while the last one left expired keys behind.
     ///
     /// The clock of an idle group moves now and then, too: a restarted replica does not believe a
-    /// leader whose clock is far ahead of the last stamp.
+    /// leader whose clock is far ahead of the last stamp. And it moves at once if wall clocks were
+    /// set: a restart of all members would take that for time that has passed.
     pub(super) fn stamp_when_due(&mut self, turn: &Turn) {
         let Some(stamp) = self.clock.stamp(turn.now) else { return };
         let clock = self.store.clock();
         let stamped_ms = clock.stamp.clock_ms;
-        let old_ms = (stamped_ms > 0).then_some(stamped_ms + CLOCK_JUMP_MS_MAX / 2);
+        let is_outdated = is_wall_change(clock.stamp.walls_ahead_ms, stamp.walls_ahead_ms);
+        let lasts_ms = if is_outdated { 1 } else { CLOCK_JUMP_MS_MAX / 2 };
+        let old_ms = (stamped_ms > 0).then_some(stamped_ms + lasts_ms);
         let Some(due_ms) = clock.next_due_ms.into_iter().chain(old_ms).min() else { return };
         let applied = self.applied_index();
         let has_leftovers = due_ms <= stamped_ms;

@@ -10,7 +10,7 @@
 //!   later.
 //! - A leader stamps nothing before a quorum has sent it a [`ClockReport`]. If the clock moved
 //!   forward only after a write was stamped, that write's key would expire too early.
-//! - Changes of wall clocks during a leadership have no effect.
+//! - Changes of wall clocks during a leadership do not move the clock.
 //!
 //! # Where a new leader starts
 //!
@@ -43,18 +43,40 @@
 //!
 //! If most wall clocks are right, the lower median of a quorum is not ahead of the right time, and
 //! the upper median is not behind it. Each stamp has the time by which the upper median was ahead
-//! of the group's clock when its leader started. After a restart of all members, the group's clock
-//! starts at the lower median minus that time. So it never moves by more than the time that has
-//! passed, and by less if a wall clock was wrong before or is wrong now. A wall clock that is
-//! wrong, and then right again, expires no key.
+//! of the group's clock. After a restart of all members, the group's clock starts at the lower
+//! median minus that time. So it never moves by more than the time that has passed, and by less if
+//! a wall clock was wrong before or is wrong now. A wall clock that is wrong, and then right again,
+//! expires no key.
+//!
+//! # Wall clocks that are set
+//!
+//! If the stamps kept an outdated difference, a correction of the wall clocks would count as time
+//! in which all members were down. So the leader repeats its [`survey`] of the wall clocks whenever
+//! one of them may have been set: it has moved against its monotonic clock, or its process is new.
+//! A follower tells its leader so until the leader asks. A changed result gets into the log even if
+//! nothing is written.
+
+mod survey;
 
 use std::collections::BTreeMap;
 
 use crate::clock_report::{ClockReading, ClockReport};
+use crate::config::Timing;
 use crate::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
 use crate::machine::entry::Stamp;
 use crate::mutation::{Mutation, is_on};
 use crate::types::{NodeId, Term, Tick};
+use survey::Survey;
+
+/// How long a leader waits for the wall clocks of all voters, if it has those of a quorum.
+pub(super) const PATIENCE_TICKS: u64 = 3;
+
+/// A smaller change of wall clocks is taken for an error of the measurement.
+const WALL_CHANGE_MS_MIN: u64 = 100;
+
+/// The round of a report by which a follower asks for a survey. No leader has this term, so leaders
+/// of older versions ignore the report.
+pub(super) const SURVEY_WANTED: Term = Term(0);
 
 /// A reading, and this node's monotonic time when it was taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,17 +85,16 @@ struct ClockSample {
     at_ms: u64,
 }
 
-/// What a replica does for the clock. Leaders have their term, and the monotonic time when it
-/// began.
+/// What a replica does for the clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Role {
     #[default]
     Follower,
-    /// A new leader, which collects the reports of the others.
+    /// A new leader, which collects the reports of the others. Has its term, and the monotonic time
+    /// when that began.
     Collecting(Term, u64, BTreeMap<NodeId, ClockReport>),
-    /// A leader that stamps entries. Has the maximum time by which each member's wall clock is
-    /// ahead of the group's clock.
-    Stamping(Term, u64, BTreeMap<NodeId, i64>),
+    /// A leader that stamps entries.
+    Stamping(Survey),
 }
 
 /// A group's clock at one replica.
@@ -86,6 +107,12 @@ pub(super) struct GroupClock {
     role: Role,
     /// When this replica last asked for reports.
     asked_ms: Option<u64>,
+    /// How far this node's wall clock was ahead of its monotonic clock when it was last set.
+    wall_offset_ms: i64,
+    /// A wall clock may have been set since the leader asked for it.
+    wants_survey: bool,
+    /// When this follower last told its leader so.
+    told_ms: Option<u64>,
 }
 
 /// The change of the clock at the start of a leadership.
@@ -120,7 +147,7 @@ impl GroupClock {
     /// Starts with the last stamp on disk. An unknown time has passed since.
     pub fn recovered(term: Term, stamp: Stamp, now: Tick) -> GroupClock {
         let logged = ClockSample { reading: ClockReading::of(term, stamp), at_ms: now.mono_ms };
-        GroupClock { logged, ..GroupClock::default() }
+        GroupClock { logged, wall_offset_ms: wall_offset_ms(now), wants_survey: true, ..GroupClock::default() }
     }
 
     /// Notes the stamp of a new entry at the end of the log, or of an installed snapshot.
@@ -156,7 +183,7 @@ impl GroupClock {
     /// This replica is the leader from now on, and collects reports.
     pub fn lead(&mut self, term: Term, now: Tick) {
         self.role = Role::Collecting(term, now.mono_ms, BTreeMap::new());
-        self.asked_ms = None;
+        (self.asked_ms, self.wants_survey) = (None, false);
     }
 
     /// This replica is no longer the leader.
@@ -194,17 +221,13 @@ impl GroupClock {
     /// Takes the report of a replica, or of this one.
     pub fn take(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
         let report = if is_on(Mutation::AnyClockIsBelieved) { report } else { self.without_jumps(report, now) };
+        let clock_ms = self.estimate_ms(now);
         match &mut self.role {
             Role::Collecting(term, _, reports) if *term == round => drop(reports.insert(from, report)),
-            Role::Stamping(term, since_ms, walls) if *term == round => {
-                // A late report still helps to find out which wall clocks are wrong.
-                let Some(counted) = &mut self.counted else { return };
-                let clock_ms = counted.reading(now).clock_ms;
-                walls.insert(from, ahead_ms(report.wall_ms, clock_ms, now.mono_ms - *since_ms));
-                counted.reading.walls_ahead_ms = medians(walls.values().copied()).1;
-            }
             Role::Follower => self.follow(report, now),
-            _ => {}
+            _ if round == SURVEY_WANTED => self.wants_survey = true,
+            Role::Stamping(survey) => survey.take(from, round, report.wall_ms, clock_ms, now),
+            Role::Collecting(..) => {}
         }
     }
 
@@ -214,10 +237,17 @@ impl GroupClock {
     /// A replica that was down for long and has a slow wall clock also removes right readings. Then
     /// keys live longer.
     fn without_jumps(&self, report: ClockReport, now: Tick) -> ClockReport {
-        let highest_ms = self.logged.reading(now).clock_ms.max(now.wall_ms).saturating_add(CLOCK_JUMP_MS_MAX);
+        let highest_ms = self.plausible_ms(now.wall_ms, now).saturating_add(CLOCK_JUMP_MS_MAX);
         let is_within = |reading: &ClockReading| reading.clock_ms <= highest_ms;
         let logged = Some(report.logged).filter(is_within).unwrap_or_default();
         ClockReport { logged, counted: report.counted.filter(is_within), ..report }
+    }
+
+    /// The highest time that the clock can show, by this replica's log and this wall clock. The
+    /// group's clock is ahead of wall clocks that were set back.
+    fn plausible_ms(&self, wall_ms: u64, now: Tick) -> u64 {
+        let logged = self.logged.reading(now);
+        logged.clock_ms.max(wall_ms.saturating_sub_signed(logged.walls_ahead_ms.min(0)))
     }
 
     /// Takes over the count of another replica, if it is from a newer leader than this one's.
@@ -252,36 +282,110 @@ impl GroupClock {
         }
         let from_ms = self.estimate_ms(now);
         let floor_ms = if is_on(Mutation::ClockGoesBack) { 0 } else { self.logged.reading.clock_ms };
-        let (start_ms, counted_since) = start(&all);
+        let (start_ms, counted_since) = start(&all, floor_ms);
         // This limits how far a single faulty report can move the clock.
         let (lower_ms, _) = medians(all.iter().map(|report| report.wall_ms));
-        let known_ms = from_ms.max(self.logged.reading(now).clock_ms).max(lower_ms);
+        let known_ms = from_ms.max(self.plausible_ms(lower_ms, now));
         let highest_ms = match is_on(Mutation::AnyClockIsBelieved) {
             true => u64::MAX,
             false => known_ms.saturating_add(CLOCK_JUMP_MS_MAX),
         };
         let clock_ms = start_ms.min(highest_ms).max(floor_ms);
         let ahead_ms = |report: &ClockReport| ahead_ms(report.wall_ms, clock_ms, now.mono_ms - since_ms);
-        let walls: BTreeMap<_, _> = reports.iter().map(|(&id, report)| (id, ahead_ms(report))).collect();
-        let (_, walls_ahead_ms) = medians(walls.values().copied());
+        let survey = Survey::first(*term, *since_ms, reports.iter().map(|(&id, it)| (id, ahead_ms(it))).collect());
+        let walls_ahead_ms = survey.walls_ahead_ms();
         let reading =
             ClockReading { term: *term, clock_ms, walls_ahead_ms, counted_since: counted_since.unwrap_or(*term) };
         self.counted = Some(ClockSample { reading, at_ms: now.mono_ms });
-        self.role = Role::Stamping(*term, *since_ms, walls);
+        self.role = Role::Stamping(survey);
         Some(Settled { from_ms, to_ms: clock_ms })
     }
 
     /// The stamp for an entry that is proposed now. `None` if this replica must not propose.
     pub fn stamp(&self, now: Tick) -> Option<Stamp> {
-        let Role::Stamping(..) = self.role else { return None };
-        let ClockReading { clock_ms, walls_ahead_ms, counted_since, .. } = self.counted?.reading(now);
-        Some(Stamp { clock_ms, walls_ahead_ms, counted_since })
+        let Role::Stamping(survey) = &self.role else { return None };
+        let ClockReading { clock_ms, counted_since, .. } = self.counted?.reading(now);
+        Some(Stamp { clock_ms, walls_ahead_ms: survey.walls_ahead_ms(), counted_since })
     }
+
+    /// Notices that this node's wall clock was set.
+    pub fn see_wall(&mut self, now: Tick) {
+        if !is_wall_change(self.wall_offset_ms, wall_offset_ms(now)) {
+            return;
+        }
+        (self.wall_offset_ms, self.wants_survey, self.told_ms) = (wall_offset_ms(now), true, None);
+        let clock_ms = self.estimate_ms(now);
+        if let Role::Stamping(survey) = &mut self.role {
+            survey.own_wall_was_set(clock_ms, now);
+        }
+    }
+
+    /// As a leader: returns whether a survey is under way or due.
+    pub fn is_surveying(&self, now: Tick) -> bool {
+        matches!(&self.role, Role::Stamping(survey) if self.wants_survey || survey.is_open() || survey.is_old(now))
+    }
+
+    /// As a leader: ends a survey, and begins the next one if it is due. Returns the round for
+    /// which to ask the other `voters` then.
+    pub fn survey(
+        &mut self,
+        own: NodeId,
+        now: Tick,
+        voters: &[NodeId],
+        timing: &Timing,
+        is_quorum: impl Fn(&[NodeId]) -> bool,
+    ) -> Option<Term> {
+        let clock_ms = self.estimate_ms(now);
+        let Role::Stamping(survey) = &mut self.role else { return None };
+        let patience_ms = PATIENCE_TICKS * timing.tick_ms;
+        if survey.is_open() {
+            survey.end(now, voters, patience_ms, self.wants_survey, &is_quorum);
+        }
+        let is_due = match survey.is_open() {
+            // Requests or answers were lost.
+            true => survey.has_lasted(timing.election_ms(), now),
+            false => self.wants_survey || survey.is_old(now),
+        };
+        if !is_due {
+            return None;
+        }
+        self.wants_survey = false;
+        let round = survey.begin(own, clock_ms, now);
+        // A lone voter has all answers already.
+        survey.end(now, voters, patience_ms, false, is_quorum);
+        Some(round)
+    }
+
+    /// As a follower: returns whether to ask the leader for a survey now. That is repeated after
+    /// `again_ms`.
+    pub fn asks_for_survey(&mut self, now: Tick, again_ms: u64) -> bool {
+        let is_due = self.wants_survey && self.told_ms.is_none_or(|told_ms| now.mono_ms >= told_ms + again_ms);
+        if is_due {
+            self.told_ms = Some(now.mono_ms);
+        }
+        is_due
+    }
+
+    /// As a follower: the leader has asked for the wall clock.
+    pub fn was_surveyed(&mut self) {
+        (self.wants_survey, self.told_ms) = (false, None);
+    }
+}
+
+/// Returns whether two differences between wall clocks and another clock show that wall clocks
+/// were set.
+pub(super) fn is_wall_change(before_ms: i64, after_ms: i64) -> bool {
+    before_ms.abs_diff(after_ms) >= WALL_CHANGE_MS_MIN
+}
+
+fn wall_offset_ms(now: Tick) -> i64 {
+    now.wall_ms.wrapping_sub(now.mono_ms).cast_signed()
 }
 
 /// Returns the time at which a new leader's clock starts, by the reports of a quorum, and the term
 /// since which it has been counted without a gap. `None` if it starts from wall clocks.
-fn start(reports: &[ClockReport]) -> (u64, Option<Term>) {
+/// `stamped_ms` is the last stamp in the leader's own log.
+fn start(reports: &[ClockReport], stamped_ms: u64) -> (u64, Option<Term>) {
     let shown_ms = |term| {
         let of_term = readings(reports).filter(|reading| reading.term == term);
         of_term.map(|reading| reading.clock_ms).max().unwrap_or_default()
@@ -292,7 +396,7 @@ fn start(reports: &[ClockReport]) -> (u64, Option<Term>) {
     let (newest, counted) = (newest_term(reports), newest_counted_term(reports));
     let of_newest = readings(reports).filter(|reading| reading.term == newest);
     let since = of_newest.map(|reading| reading.counted_since).max().unwrap_or_default();
-    let walls_ms = by_walls_ms(reports, newest);
+    let walls_ms = by_walls_ms(reports, newest, stamped_ms);
     let (passed_ms, counted_since) = match counted {
         Some(term) if term == newest => (0, Some(since)),
         Some(term) if since <= term => {
@@ -322,12 +426,15 @@ fn newest_counted_term(reports: &[ClockReport]) -> Option<Term> {
     counted.filter(|reading| reading.clock_ms > 0).map(|reading| reading.term).max()
 }
 
-/// The time of the clock by the wall clocks now, and by how much they were ahead when the newest
-/// leader started.
-fn by_walls_ms(reports: &[ClockReport], newest: Term) -> u64 {
+/// The time of the clock by the wall clocks now, and by how much they were ahead at the last stamp
+/// of the newest leader.
+fn by_walls_ms(reports: &[ClockReport], newest: Term, stamped_ms: u64) -> u64 {
     // A clock that has not started has no such readings, and starts at the wall clocks' time.
     let of_newest = readings(reports).filter(|reading| reading.term == newest);
-    let ahead_ms = of_newest.map(|reading| reading.walls_ahead_ms).max().unwrap_or_default();
+    // A reading before `stamped_ms` is outdated. The order of the others is unknown, because their
+    // replicas add the time since they started. The largest difference expires no key early.
+    let differences = of_newest.map(|reading| (reading.clock_ms >= stamped_ms, reading.walls_ahead_ms));
+    let (_, ahead_ms) = differences.max().unwrap_or_default();
     let (lower_ms, _) = medians(reports.iter().map(|report| report.wall_ms));
     lower_ms.checked_sub_signed(ahead_ms).unwrap_or_default()
 }

@@ -116,6 +116,7 @@ impl Replica {
         self.replace_lost_leader(turn);
         self.notice_role(turn);
         self.settle_clock(turn);
+        self.survey_wall_clocks(turn);
         self.propose(turn);
         self.confirm_configuration(turn);
         self.stamp_when_due(turn);

@@ -37,7 +37,7 @@ impl Shard {
             }
             Body::Scrubbed { index, term, hash } => replica.receive_state_report(from, index, term, hash, turn),
             Body::Differs { term } => replica.told_that_state_differs(from, term, turn),
-            Body::ClockRequest { round } => replica.send_clock_report(from, round, turn),
+            Body::ClockRequest { round } => replica.answer_clock_request(from, round, turn),
             Body::ClockReport { round, told } => replica.receive_clock_report(from, round, told, now),
             // For the shard.
             Body::Forward { id, deadline_in_ms, command } => {

@@ -124,16 +124,16 @@ pub enum Body {
         /// Whether the receiver wants more. If not, the sender gives up.
         accepted: bool,
     },
-    /// Requests a clock report. Sent by a new leader, and by a replica that has had no report from
-    /// its present leader.
+    /// Requests a clock report. Sent by a leader that needs the wall clocks, and by a replica that
+    /// has had no report from its present leader.
     ClockRequest {
-        /// The sender's term.
+        /// The sender's term, or the number of a leader's later survey of the wall clocks.
         round: Term,
     },
     /// The answer to [`Body::ClockRequest`]. A leader also sends it without a request, as soon as
-    /// it knows the time.
+    /// it knows the time, and so does a follower whose wall clock may have been set.
     ClockReport {
-        /// The term in the request, or the leader's.
+        /// The round in the request. Without a request: the leader's term, or 0 from a follower.
         round: Term,
         /// The report.
         told: ClockReport,

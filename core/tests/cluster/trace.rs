@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drey_core::operation::{BucketInfo, Change, ChangeKind, Entry, OpResult, Reply};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::wire::{Body, Envelope};
-use drey_core::{Error, Event, GroupId, NodeId, RequestId};
+use drey_core::{Error, Event, GroupId, NodeId, RequestId, Term};
 
 use super::node::WALL_MS;
 
@@ -86,14 +86,18 @@ impl Trace {
             Body::Differs { .. } => format!("Differs {id}->{to}"),
             Body::DiskSpace(level) => format!("DiskSpace {id}->{to} {level}"),
             Body::SnapshotAck { chunk, accepted, .. } => format!("SnapshotAck {id}->{to} chunk {chunk} {accepted}"),
-            Body::ClockRequest { round } => format!("ClockRequest {id}->{to} term {round}"),
+            Body::ClockRequest { round } => format!("ClockRequest {id}->{to} {}", clock_round(*round)),
             Body::ClockReport { round, told } => {
                 let clock = match (told.counted, told.logged.clock_ms) {
                     (Some(counted), _) => format!("the clock shows {}", time(counted.clock_ms)),
                     (None, 0) => "the clock has not begun".into(),
                     (None, ms) => format!("the clock shows {} or later", time(ms)),
                 };
-                format!("ClockReport {id}->{to} term {round}: {clock}, the wall clock {}", time(told.wall_ms))
+                format!(
+                    "ClockReport {id}->{to} {}: {clock}, the wall clock {}",
+                    clock_round(*round),
+                    time(told.wall_ms)
+                )
             }
         };
         self.line(format!("{what}{}", self.of(envelope.group)));
@@ -285,4 +289,13 @@ fn result(result: &OpResult) -> String {
 
 fn described(bucket: &BucketInfo) -> String {
     format!("{} ({} keys, created by version {})", bucket.name, bucket.keys_estimate, bucket.created_version)
+}
+
+/// Describes the round of a request for a clock report, or of a report.
+fn clock_round(round: Term) -> String {
+    match round.0.cast_signed() {
+        0 => "wants a survey".into(),
+        ..0 => "in a survey".into(),
+        term => format!("term {term}"),
+    }
 }

@@ -319,3 +319,70 @@ fn the_highest_time_causes_no_panic() {
     assert_eq!(clock.estimate_ms(at(5)), u64::MAX);
     assert_eq!(settle(&mut clock, 3, at(9), &[]).to_ms, u64::MAX);
 }
+
+const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// A leader of three whose wall clocks all agree with the group's clock.
+fn leader() -> GroupClock {
+    let mut clock = GroupClock::recovered(Term(1), stamp(0), at(0));
+    settle(&mut clock, 2, at(0), &[wall_ahead(0, at(0)); 2]);
+    clock
+}
+
+fn wall_ahead(hours: i64, now: Tick) -> ClockReport {
+    ClockReport { wall_ms: now.wall_ms.saturating_add_signed(hours * HOUR_MS as i64), ..ClockReport::default() }
+}
+
+fn survey(clock: &mut GroupClock, now: Tick) -> Option<Term> {
+    clock.see_wall(now);
+    clock.survey(NodeId(1), now, &VOTERS, &Timing::default(), |answered| answered.len() >= 2)
+}
+
+fn hours_ahead(clock: &GroupClock, now: Tick) -> i64 {
+    clock.stamp(now).unwrap().walls_ahead_ms / HOUR_MS as i64
+}
+
+#[test]
+fn wall_clocks_that_change_unreported_are_found_within_a_minute() {
+    let (mut clock, now) = (leader(), at(60_000));
+    assert!(!clock.is_surveying(at(59_999)) && clock.is_surveying(now));
+    let round = survey(&mut clock, now).unwrap();
+    clock.take(NodeId(2), round, wall_ahead(1, now), now);
+    clock.take(NodeId(3), round, wall_ahead(1, now), now);
+    assert_eq!(survey(&mut clock, now), None);
+    assert_eq!(hours_ahead(&clock, now), 1);
+    assert!(!clock.is_surveying(now));
+}
+
+#[test]
+fn a_survey_waits_a_little_for_all_voters() {
+    let (mut clock, now) = (leader(), at(60_000));
+    let round = survey(&mut clock, now).unwrap();
+    clock.take(NodeId(2), round, wall_ahead(5, now), now);
+    survey(&mut clock, at(60_299));
+    assert_eq!(hours_ahead(&clock, at(60_299)), 0, "the third one may outvote it");
+    survey(&mut clock, at(60_300));
+    assert_eq!(hours_ahead(&clock, at(60_300)), 5);
+}
+
+#[test]
+fn answers_to_different_surveys_do_not_add_up() {
+    let (mut clock, now) = (leader(), at(61_000));
+    let lost = survey(&mut clock, at(60_000)).unwrap();
+    let round = survey(&mut clock, now).expect("without a quorum, it is repeated");
+    clock.take(NodeId(2), lost, wall_ahead(-1, now), now);
+    clock.take(NodeId(3), round, wall_ahead(-1, now), now);
+    survey(&mut clock, at(61_300));
+    assert_eq!(hours_ahead(&clock, at(61_300)), 0);
+}
+
+#[test]
+fn answers_from_before_a_correction_do_not_undo_it() {
+    let (mut clock, now) = (leader(), at(60_000));
+    let round = survey(&mut clock, now).unwrap();
+    clock.take(NodeId(2), round, wall_ahead(0, now), now);
+    clock.take(NodeId(3), round, wall_ahead(0, now), now);
+    let corrected = Tick { wall_ms: now.wall_ms + HOUR_MS, ..now };
+    assert!(survey(&mut clock, corrected).is_some(), "it asks again");
+    assert_eq!(hours_ahead(&clock, corrected), 1);
+}
