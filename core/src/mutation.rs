@@ -149,6 +149,13 @@ mutations! {
     PersistCoversLaterEntries = 120, "entries count as durable that were applied while a persist was in progress";
     RetryCountsAsBlind = 121, "a shard applies a retry itself, although it must read the first reply";
     WallsMeasuredOnce = 122, "a leader compares the wall clocks with its group's clock only when its term begins";
+    // Steady use, endless retries, second crashes, and reads at followers that lag.
+    ViewNotRenewed = 123, "reading a page does not start the idle time of a view again";
+    ChunksDoNotRenew = 124, "the receiver of a snapshot counts its idle time from the first chunk";
+    FormatRaisedForever = 125, "a leader proposes the cluster's format again and again";
+    OneShardCarriesAll = 126, "a start ignores earlier epochs of the log as soon as one shard has copied its part";
+    ReadJoinsRound = 127, "a read joins the read index request that is under way";
+    LateReadIsLocal = 128, "a follower that lags for an election timeout answers reads from its own state";
     LateMeansNotSent = 56, "a client treats a timeout as proof that nothing was sent";
 }
 

@@ -7,6 +7,7 @@ mod drills;
 mod refusals;
 mod replies;
 mod requests;
+mod rereads;
 mod routed;
 mod workload_clients;
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use drey_core::name::BucketName;
 use drey_core::operation::{Operation, Reply};
 use drey_core::system::{Members, SystemWrite};
-use drey_core::{Error, Incarnation, NodeId, RequestId};
+use drey_core::{Error, GroupId, Incarnation, NodeId, RequestId};
 
 use crate::driver::Net;
 use crate::false_replies::ReplyForger;
@@ -65,6 +66,8 @@ pub struct Exchange {
     pub links_lost: BTreeMap<usize, u64>,
     /// The node on each host.
     pub nodes: BTreeMap<usize, NodeId>,
+    /// The last entry that was applied, by group and host.
+    pub applied: BTreeMap<(GroupId, usize), u64>,
     /// The members, as the process on each host knows them.
     pub members: BTreeMap<usize, Arc<Members>>,
 }
@@ -137,6 +140,7 @@ pub struct Clients {
     rng: Rng,
     ttl_rng: Rng,
     workloads_rng: Rng,
+    rereads_rng: Rng,
     plan: Plan,
     /// The objects that they read and write.
     pub keyspace: Keyspace,
@@ -148,6 +152,8 @@ pub struct Clients {
     followers: Vec<Follower>,
     /// Requests of workload clients that wait for a session.
     deferred: BTreeMap<usize, Request>,
+    /// The clients that will read what they have just written: the object, and the host to ask.
+    rereads: BTreeMap<usize, (ObjectId, usize)>,
     /// All operations on objects, and their results.
     pub history: History,
     states: Vec<State>,
@@ -200,12 +206,14 @@ impl Clients {
             rng: Rng::stream(plan.seed, "clients", 0),
             ttl_rng: Rng::stream(plan.seed, "timed", 0),
             workloads_rng: Rng::stream(plan.seed, "scripts", 0),
+            rereads_rng: Rng::stream(plan.seed, "rereads", 1),
             tasks: creates.collect(),
             ttl_keys: TtlKeys::new(keyspace.buckets.clone(), plan.groups),
             keyspace,
             workloads,
             followers,
             deferred: BTreeMap::new(),
+            rereads: BTreeMap::new(),
             history: History::default(),
             states: (0..clients).map(|_| State::Idle(0)).collect(),
             sessions: (0..clients).map(|_| Sessions::default()).collect(),

@@ -189,6 +189,20 @@ kinds! {
     }
 }
 
+/// Returns the kind of work that an output is. Heartbeats are none.
+pub fn work_of(output: &Output) -> Option<&'static str> {
+    Some(match output {
+        Output::Send(_, Envelope { body: Body::Raft(message), .. }) => match RaftMessages::of(&message.kind()) {
+            RaftMessages::Heartbeat | RaftMessages::HeartbeatResponse => return None,
+            kind => RaftMessages::NAMES[kind as usize],
+        },
+        Output::Send(_, envelope) => Bodies::NAMES[Bodies::of(&envelope.body) as usize],
+        Output::Storage(job) => Jobs::NAMES[Jobs::of(job) as usize],
+        Output::Report(event) => Events::NAMES[Events::of(event) as usize],
+        output => Outputs::NAMES[Outputs::of(output) as usize],
+    })
+}
+
 /// The counts of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {

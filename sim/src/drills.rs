@@ -1,15 +1,17 @@
-//! Drills: fixed series of requests with known replies. Each takes a calm cluster to limits that
-//! random clients never reach. Some seeds run one after their last reads.
+//! Drills: fixed series of requests with known replies. Each takes a calm cluster to limits or
+//! into histories that random clients never reach. Some seeds run one after their last reads.
 //!
 //! Afterwards, a node loses power, and all replicas must become equal again. So whatever a drill
 //! has built up is also replayed from a log, loaded from a store, and compared.
 
 mod buckets;
+mod clocks;
 mod cluster;
 mod damage;
 mod driller;
 mod histories;
 mod keys;
+mod lagging_follower;
 mod lies;
 mod members;
 mod mistakes;
@@ -19,6 +21,7 @@ mod recovery;
 mod replies;
 mod snapshots;
 mod stalls;
+mod steady_use;
 mod time;
 mod values;
 
@@ -102,15 +105,31 @@ pub enum Drill {
     Contradiction,
     /// A store is lost after a lost quorum.
     TwoLosses,
+    /// All wall clocks are set, and all nodes restart later.
+    CorrectedClocks,
+    /// A scan, a session and a watch are used for longer than they may be idle.
+    SteadyUse,
+    /// A snapshot takes longer than its timeouts.
+    SlowSnapshot,
+    /// Each write is read at once at a follower that lags.
+    LaggingFollower,
 }
 
+/// The drills about everyday events. They are cheap, so each is drawn as often as all others
+/// together, or twice as often.
+const FREQUENT: &[Drill] =
+    &[Drill::CorrectedClocks, Drill::SteadyUse, Drill::SlowSnapshot, Drill::LaggingFollower, Drill::LaggingFollower];
+
 impl Drill {
-    /// Draws a drill. Those that move much data take long to simulate, and are rarer.
-    pub fn draw(rng: &mut Rng) -> Drill {
+    /// Draws a drill, or none. Those that move much data take long to simulate, and are rarer.
+    pub fn draw(rng: &mut Rng) -> Option<Drill> {
+        if !rng.chance(100) {
+            return rng.chance(550).then(|| *rng.pick(FREQUENT));
+        }
         let is_slow = rng.chance(200);
         let mut drills = Drill::value_variants().to_vec();
-        drills.retain(|drill| drill.is_slow() == is_slow);
-        *rng.pick(&drills)
+        drills.retain(|drill| drill.is_slow() == is_slow && !FREQUENT.contains(drill));
+        Some(*rng.pick(&drills))
     }
 
     fn is_slow(self) -> bool {
@@ -120,9 +139,15 @@ impl Drill {
     }
 
     /// Returns whether the drill needs the segments and messages of a real cluster.
-    pub fn needs_real_sizes(self) -> bool {
+    fn needs_real_sizes(self) -> bool {
         use Drill::*;
         !matches!(self, NextDay | MissingFiles | ForgetfulFollower | FalseMembers | LateMessages)
+            && !FREQUENT.contains(&self)
+    }
+
+    /// Returns whether hashing the state after each entry would take long.
+    pub fn has_large_state(self) -> bool {
+        self.needs_real_sizes() || self == Drill::SteadyUse
     }
 
     /// Changes a plan, so that its cluster suits the drill.
@@ -140,6 +165,15 @@ impl Drill {
             (plan.shards, plan.reshard) = (vec![1; plan.hosts()], 0);
             plan.timing.snapshot_resume_timeout_ms = 20_000;
             plan.transfer.chunk_bytes = 4 << 10;
+        }
+        if matches!(self, Drill::SteadyUse | Drill::SlowSnapshot) {
+            plan.network.outbox_bytes_max = OUTBOX_BYTES_MAX;
+        }
+        if self == Drill::SlowSnapshot {
+            (plan.log.segment_bytes, plan.log.segments_kept, plan.workloads.large_writes) = (32 << 10, 1, 0);
+            (plan.log.catch_up_bytes_max, plan.transfer.chunk_bytes) = (64 << 10, steady_use::CHUNK_BYTES);
+            plan.timing.snapshot_ack_timeout_ms = steady_use::TIMEOUT_MS;
+            plan.timing.snapshot_resume_timeout_ms = steady_use::TIMEOUT_MS;
         }
         if self == Drill::PassingBuckets {
             plan.storage.changes_bytes_max = 3_000;
@@ -198,6 +232,10 @@ impl Drill {
             Drill::LostHistories => histories::lost_histories(driller),
             Drill::Contradiction => histories::contradiction(driller),
             Drill::TwoLosses => recovery::two_losses(driller),
+            Drill::CorrectedClocks => clocks::corrected_clocks(driller),
+            Drill::SteadyUse => steady_use::steady_use(driller),
+            Drill::SlowSnapshot => steady_use::slow_snapshot(driller),
+            Drill::LaggingFollower => lagging_follower::lagging_follower(driller),
         }
     }
 }

@@ -13,6 +13,7 @@ use drey_core::{Effects, Error, Event, NodeId, Output, RequestId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkers::Violation;
+use crate::coverage::work_of;
 use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::fingerprint::OutputFingerprint;
@@ -67,6 +68,8 @@ pub struct Performer<'a> {
     pub stall: &'a mut Option<(u64, Death)>,
     /// How the process ended.
     pub died: &'a mut Option<Death>,
+    /// The time and the kind of the process's latest work.
+    pub last_work: &'a mut (u64, &'static str),
     /// Replies to clients.
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
     /// The list of members, if it changed.
@@ -86,6 +89,9 @@ impl Effects for Performer<'_> {
             return;
         }
         self.shared.coverage.output(&output);
+        if let Some(work) = work_of(&output) {
+            *self.last_work = (self.shared.now_ms, work);
+        }
         let fingerprint = (self.node, self.number, OutputFingerprint(&output));
         match output {
             // Replies, log writes and frames are recorded separately.
@@ -290,14 +296,12 @@ impl Performer<'_> {
             Event::DivergentDataKept(group, _) => self.shared.divergence.mark_replaced(group, self.node),
             Event::FullResync(group) => {
                 self.shared.healing.insert((group, self.node));
-                self.shared.replicas_differ(group, &[self.node]);
+                // It acts on a comparison at any earlier index, whose report was checked.
+                self.shared.replicas_differ(group, 0, &[self.node], true);
             }
-            Event::ReplicasDiffer { group, replicas, majority: true, .. } => {
-                self.shared.replicas_differ(group, &replicas)
+            Event::ReplicasDiffer { group, index, replicas, majority } => {
+                self.shared.replicas_differ(group, index.0, &replicas, majority);
             }
-            // Only two replicas were compared, and either may be wrong.
-            Event::ReplicasDiffer { majority: false, .. } if !self.shared.corrupted.is_empty() => {}
-            Event::ReplicasDiffer { group, replicas, .. } => self.shared.replicas_differ(group, &replicas),
             // A failure is found by asking the shard.
             Event::Failed(_)
             | Event::Damaged(_)

@@ -52,6 +52,8 @@ kinds! {
     DiedStalled = "died stalled",
     /// A machine lost power while its node was starting.
     DiedAtStart = "died at start",
+    /// A process ended within the first writes after a crash.
+    DiedAgain = "died again",
     /// A log write that was not synced was lost.
     WriteLost = "write lost",
     /// A log write that was not synced survived in part.

@@ -15,6 +15,7 @@
 //!    limit, every group must answer through every node.
 //! 3. Some seeds run one more scenario ([`scenarios`]), such as a quorum that loses its disks.
 //! 4. All replicas must become equal, and every key is read a last time.
+//! 5. Some seeds run one of the [`drills`]. Then the cluster must fall silent ([`calm`]).
 //!
 //! The laws in [`checkers`] must hold in every run. [`false_replies`] proves that the checkers
 //! notice violations. A run counts only if it completed enough operations and had enough kinds of
@@ -31,8 +32,10 @@
 //! For runs to repeat, the simulator never reads a clock, never uses the system's randomness, and
 //! runs no concurrent tasks within a host (tokio's `select!` makes random choices of its own).
 
+pub mod calm;
 pub mod checkers;
 pub mod clients;
+pub mod corruptions;
 pub mod coverage;
 pub mod digest;
 pub mod disk;

@@ -13,7 +13,7 @@ use drey_sim::overrides::Overrides;
 use drey_sim::plan::Plan;
 use drey_sim::pool;
 use drey_sim::report;
-use drey_sim::run::{Report, run, run_plan, run_plan_twice, run_twice};
+use drey_sim::run::{Report, run_plan, run_plan_twice};
 use drey_sim::selection::Selection;
 use drey_sim::shrink::{self, Shrunk};
 use drey_sim::throughput;
@@ -68,6 +68,8 @@ enum Command {
         /// The network that connects the hosts.
         #[arg(long, value_enum, default_value_t = DriverKind::Queue)]
         driver: DriverKind,
+        #[command(flatten)]
+        overrides: Overrides,
     },
     /// Run one seed and print all events, or write them to an HTML page.
     Trace {
@@ -198,8 +200,8 @@ fn main() -> ExitCode {
             }
             failed
         }
-        Command::Explore { seeds, from, threads, selection, once, keep_going, driver } => {
-            explore(from..from + seeds, &selection, driver, threads, once, keep_going)
+        Command::Explore { seeds, from, threads, selection, once, keep_going, driver, overrides } => {
+            explore(from..from + seeds, &selection, (driver, &overrides), threads, once, keep_going)
         }
     };
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -241,14 +243,17 @@ const PROGRESS_EVERY: u64 = 20;
 fn explore(
     seeds: std::ops::Range<u64>,
     selection: &Selection,
-    driver: DriverKind,
+    (driver, overrides): (DriverKind, &Overrides),
     threads: Option<usize>,
     once: bool,
     keep_going: bool,
 ) -> bool {
     let (started, runs_each) = (Instant::now(), if once { 1 } else { 2 });
     let mut totals = Totals::default();
-    let run_seed = |seed| if once { run(seed, driver, Text::None) } else { run_twice(seed, driver) };
+    let run_seed = |seed| match once {
+        true => run_plan(&overrides.plan(seed), driver, Text::None),
+        false => run_plan_twice(&overrides.plan(seed), driver),
+    };
     pool::each(selection.of(seeds), threads.unwrap_or_else(pool::cores), run_seed, |_, report| {
         totals.add(&report);
         let failed = report.verdict.is_err();
@@ -269,7 +274,7 @@ fn explore(
         println!("too many runs did too little to count");
     }
     // Some kinds occur only in other seeds.
-    let misses_kinds = selection.is_everything() && totals.misses_kinds();
+    let misses_kinds = selection.is_everything() && overrides.is_empty() && totals.misses_kinds();
     if misses_kinds {
         println!(
             "these kinds are not tested any more: fix the simulator, or say in sim/src/totals.rs why they may be missing"

@@ -29,18 +29,19 @@ const QUICKEST: &[u8] = &[7, 14, 15, 21, 23, 24, 30, 34, 36, 37];
 /// Former bugs of drey (see `docs/bugs-found.md`): a description, the mutation that restores the
 /// bug, and a seed and driver that find it.
 const REGRESSIONS: &[(&str, Mutation, u64, DriverKind)] = &[
-    ("a member was forgotten too early", Mutation::HardStateNotWithEntries, 155, DriverKind::Queue),
-    ("a new voter counted before it was sure", Mutation::ChangeNotConfirmed, 903, DriverKind::Queue),
+    ("a member was forgotten too early", Mutation::HardStateNotWithEntries, 12, DriverKind::Queue),
+    ("a new voter counted before it was sure", Mutation::ChangeNotConfirmed, 39, DriverKind::Queue),
     ("a clock stayed at 0", Mutation::ClockNeverStamped, 0, DriverKind::Queue),
-    ("a leader led on without being a member", Mutation::RemovedLeaderLeads, 84, DriverKind::Queue),
+    ("a leader led on without being a member", Mutation::RemovedLeaderLeads, 53, DriverKind::Queue),
     ("a node was locked out for ever", Mutation::NewcomersAreStrangers, 3, DriverKind::Queue),
     ("a lone voter led before its vote for itself was on disk", Mutation::LoneVoterLeadsEarly, 220, DriverKind::Queue),
     ("two members were removed that could not both be spared", Mutation::RemovedTogether, 13, DriverKind::Queue),
     ("a purge skipped a bucket", Mutation::PurgeSkipsBucket, 0, DriverKind::Queue),
-    ("a learner was not promoted in an idle group", Mutation::IdleLearnerWaits, 297, DriverKind::Queue),
+    ("a learner was not promoted in an idle group", Mutation::IdleLearnerWaits, 127, DriverKind::Queue),
     ("a start did not note who votes in a snapshot", Mutation::PositionsMissInstallation, 30, DriverKind::Queue),
     ("a start took any error of the store for damage", Mutation::FailureTakenForDamage, 30, DriverKind::Queue),
     ("writes kept a false list of members alive", Mutation::WritesProlongHearsay, 169, DriverKind::Queue),
+    ("corrected wall clocks counted as downtime", Mutation::WallsMeasuredOnce, 51, DriverKind::Queue),
 ];
 
 /// Plants each former bug. Its seed must find it, and pass without it. If plans are drawn in

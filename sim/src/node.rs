@@ -37,6 +37,9 @@ const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The largest error of a wall clock that counts as right.
 const SKEW_MS_MAX: u64 = RIGHT_WALLS_DIFFER_MS_MAX / 4;
 
+/// About as many effects as a shard has until it has released the log of earlier starts.
+const FIRST_EFFECTS_MAX: u64 = 10;
+
 /// How a process ends. The trace hashes the `Debug` output of this type and the next two, so the
 /// names must stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +113,10 @@ pub struct Node {
     pub process: Option<Process>,
     /// The next start is interrupted by a power cut.
     dies_at_start: bool,
+    /// Decides whether and when a process ends within its first writes.
+    second_crashes_rng: Rng,
+    /// The present or the next process ends within its first writes.
+    dies_again: bool,
     /// How the next process ends.
     pub doom: Option<Doom>,
     /// A bit of its log has changed, so it may fail to start.
@@ -148,6 +155,8 @@ impl Node {
             storage: plan.storage,
             process: None,
             dies_at_start: false,
+            second_crashes_rng: Rng::stream(plan.seed, "second crashes", host as u64),
+            dies_again: false,
             doom: None,
             has_bit_rot: false,
             is_damaged: false,
@@ -214,7 +223,7 @@ impl Node {
         self.disk = Disk::new(Rng::new(self.rng.next_u64()), self.plan.disks_lie);
         self.store = SharedStore::default();
         self.known = KnownPeers::default();
-        (self.doom, self.dies_at_start) = (None, false);
+        (self.doom, self.dies_at_start, self.dies_again) = (None, false, false);
         (self.has_bit_rot, self.is_damaged) = (false, false);
     }
 
@@ -315,10 +324,11 @@ impl Node {
     }
 
     /// Ends the process. The next start may have another number of shards, and may be interrupted
-    /// itself.
+    /// itself, or within its first writes.
     pub fn die(&mut self, death: Death, may_change: bool, shared: &mut Shared) {
-        self.process = None;
-        self.doom = None;
+        if self.process.take().is_some_and(|process| self.dies_again && process.is_dead()) {
+            shared.record_fault(self.host, Fault::DiedAgain, format_args!("node {}", self.id()));
+        }
         shared.exchange.running.remove(&self.host);
         if death == Death::Kill {
             shared.exchange.refusing.insert(self.host);
@@ -340,6 +350,20 @@ impl Node {
             }
         }
         self.dies_at_start = may_change && self.rng.chance(self.plan.die_at_start);
+        self.dies_again = may_change && self.second_crashes_rng.chance(self.plan.die_again);
+        self.doom = self.dies_again.then(|| self.draw_second_crash());
+    }
+
+    /// Draws the end of a process while it copies the log of earlier starts. Its disk may hang
+    /// first, so that the writes that are under way complete, but no later ones.
+    fn draw_second_crash(&mut self) -> Doom {
+        let rng = &mut self.second_crashes_rng;
+        Doom {
+            effects: rng.between(1, FIRST_EFFECTS_MAX * u64::from(self.shards)),
+            behind: *rng.pick(&[Behind::Anything, Behind::Write]),
+            stalls_ms: *rng.pick(&[0, 2 * self.storage.sync_ms_max]),
+            death: *rng.pick(&[Death::Kill, Death::PowerCut]),
+        }
     }
 
     fn lose_power(&mut self, shared: &mut Shared) {
@@ -357,8 +381,7 @@ impl Node {
     /// Ends the faults of its disk and store, now and at later starts.
     pub fn stop_faults(&mut self, storage: StoragePlan) {
         self.storage = storage;
-        self.dies_at_start = false;
-        self.doom = None;
+        (self.doom, self.dies_at_start, self.dies_again) = (None, false, false);
         if let Some(process) = &mut self.process {
             process.stop_faults(storage);
         }

@@ -20,6 +20,9 @@ const REST_MS_MIN: u64 = 200;
 /// How long after a node has left its join request may arrive again.
 const LATE_JOIN_MS_MAX: u64 = 1000;
 
+/// How long the loss of a disk waits for a third member to get its vote.
+const PROMOTION_MS_MAX: u64 = 4_000;
+
 /// The membership of the node on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
@@ -86,6 +89,9 @@ pub struct Operator {
     pub lost: Option<(usize, NodeId)>,
     /// All members whose removal was ever requested.
     pub asked_to_leave: BTreeSet<NodeId>,
+    /// The host of a disk that is lost as soon as a third member votes, and until when that waits.
+    pub early_loss: Option<(usize, u64)>,
+    early_losses_rng: Rng,
     /// Decides which new nodes are never started.
     arrivals_rng: Rng,
     /// Decides on additional requests for places and removals.
@@ -109,6 +115,8 @@ impl Operator {
             doing,
             lost: None,
             asked_to_leave: BTreeSet::new(),
+            early_loss: None,
+            early_losses_rng: Rng::stream(plan.seed, "early losses", 0),
             arrivals_rng: Rng::stream(plan.seed, "places", 0),
             mistakes_rng: Rng::stream(plan.seed, "places", 2),
             replicas_rng: plan.read_replicas.then(|| Rng::stream(plan.seed, "replicas", 1)),
@@ -185,6 +193,14 @@ impl Operator {
         self.mistakes_rng
             .chance(500)
             .then(|| others.get(self.mistakes_rng.below(others.len().max(1) as u64) as usize).copied())?
+    }
+
+    /// A node joins these members. If it is the third, draws whether one of them loses its disk at
+    /// the first moment at which the cluster claims to survive that.
+    pub fn draw_early_loss(&mut self, now_ms: u64, members: &[usize]) {
+        let rng = &mut self.early_losses_rng;
+        let is_lost = members.len() + 1 == MEMBERS_WANTED_MIN && self.disks_are_lost && rng.chance(400);
+        self.early_loss = is_lost.then(|| (*rng.pick(members), now_ms + PROMOTION_MS_MAX));
     }
 
     /// Draws whether a disk is lost in a power outage of all nodes.

@@ -23,6 +23,8 @@ pub enum Feature {
     DeathsInTurns,
     /// Power cuts while a node starts.
     DeathsAtStart,
+    /// Processes that end within the first writes after a crash.
+    SecondCrashes,
     /// Suspended processes.
     Pauses,
     /// Disks that hang until their machines lose power.
@@ -67,6 +69,8 @@ pub enum Feature {
     Floods,
     /// Writes that arrive again after they were answered.
     Strays,
+    /// Reads right after a write, at a replica that lags.
+    Rereads,
     /// Disks that fill up.
     FullDisks,
     /// Requests to a node to transfer its leadership.
@@ -130,6 +134,7 @@ impl Feature {
             Feature::PowerCuts => (weights.power_cut, weights.power_cut_of_all) = (0, 0),
             Feature::DeathsInTurns => weights.die_in_turn = 0,
             Feature::DeathsAtStart => plan.die_at_start = 0,
+            Feature::SecondCrashes => plan.die_again = 0,
             Feature::Pauses => weights.pause = 0,
             Feature::Stalls => weights.stall = 0,
             Feature::Clogs => weights.clog = 0,
@@ -152,6 +157,7 @@ impl Feature {
             Feature::LostBits => plan.bits_are_lost = false,
             Feature::Floods => plan.clients.floods = 0,
             Feature::Strays => plan.clients.strays = 0,
+            Feature::Rereads => plan.clients.rereads = 0,
             Feature::FullDisks => plan.full_disks_every_ms = 0,
             Feature::HandOvers => plan.hand_over_every_ms = 0,
             Feature::Rumours => plan.network.false_reports_every_ms = 0,

@@ -81,6 +81,8 @@ pub struct Plan {
     pub older: u32,
     /// Restarts that a power cut interrupts.
     pub die_at_start: u32,
+    /// Restarts that end within their first writes.
+    pub die_again: u32,
     /// Members lose their disks, in seeds with membership changes.
     pub disks_are_lost: bool,
     /// Members lose synced bits of their logs, in seeds with membership changes.
@@ -166,6 +168,7 @@ impl Plan {
             older: if Rng::stream(seed, "programs", 0).chance(300) { 500 } else { 0 },
             moves: if Rng::stream(seed, "places", 0).chance(300) { 400 } else { 0 },
             die_at_start: 120,
+            die_again: *Rng::stream(seed, "second crashes", 0).pick(&[0, 200, 400]),
             disks_are_lost: true,
             bits_are_lost: true,
             read_replicas: false,
@@ -201,6 +204,7 @@ impl Plan {
                 value_bytes_max: *rng.pick(&[40, 40, 300, 3_000]),
                 floods: if Rng::stream(seed, "floods", 0).chance(30) { 12 } else { 0 },
                 strays: 60,
+                rereads: *Rng::stream(seed, "rereads", 0).pick(&[0, 300]),
                 ttl_clients: 2,
                 objects_max: usize::MAX,
                 operations_max: usize::MAX,
@@ -262,11 +266,13 @@ impl Plan {
     /// Some seeds end with a drill. It needs stable leaders and the newest format.
     fn draw_drill(&mut self) {
         let rng = &mut Rng::stream(self.seed, "drills", 0);
-        if self.is_contended || self.is_dense() || self.older > 0 || !rng.chance(100) {
+        if self.is_contended || self.is_dense() || self.older > 0 {
             return;
         }
-        let drill = *self.drill.insert(Drill::draw(rng));
-        drill.prepare(self);
+        self.drill = Drill::draw(rng);
+        if let Some(drill) = self.drill {
+            drill.prepare(self);
+        }
     }
 
     /// Comparisons write to the log even in a calm cluster. If no entries were kept for others, the
@@ -391,7 +397,7 @@ impl Plan {
     /// disappear.
     pub fn compare_every(&self) -> u64 {
         let has_large_workload = self.clients.floods + self.workloads.tables + self.workloads.large_writes > 0;
-        if self.is_dense() || has_large_workload || self.drill.is_some_and(Drill::needs_real_sizes) { 32 } else { 1 }
+        if self.is_dense() || has_large_workload || self.drill.is_some_and(Drill::has_large_state) { 32 } else { 1 }
     }
 
     /// Returns the number of hosts of nodes. They are numbered from 1.

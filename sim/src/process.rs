@@ -106,6 +106,8 @@ pub struct Process {
     pub disk_hangs_until_ms: u64,
     /// It is suspended until this time.
     pub paused_until_ms: u64,
+    /// The time and the kind of its latest output, apart from heartbeats.
+    pub last_work: (u64, &'static str),
     /// The free disk space.
     space: DiskSpace,
     outputs: Vec<Output>,
@@ -161,6 +163,7 @@ impl Process {
             disk_failed: false,
             disk_hangs_until_ms: 0,
             paused_until_ms: 0,
+            last_work: (0, "nothing"),
             space: AMPLE,
             outputs: Vec::new(),
             hashes: RefCell::default(),
@@ -401,6 +404,7 @@ impl Process {
                 doom: &mut self.doom,
                 stall: &mut self.stall,
                 died: &mut self.died,
+                last_work: &mut self.last_work,
                 answers: Vec::new(),
                 new_members: None,
                 removed_peers: Vec::new(),

@@ -5,6 +5,7 @@ use drey_core::operation::Operation;
 use drey_core::placement::all_groups;
 use drey_core::wire::format::FORMAT;
 
+use crate::calm;
 use crate::checkers::{Violation, check_history, expiry};
 use crate::clients::Task;
 use crate::coverage::Coverage;
@@ -200,10 +201,12 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
         drill.run(world, plan)?;
         await_convergence(world, plan)?;
     }
+    calm::begin(world, plan);
     let quiet_ms = world.now_ms() + QUIET_MS;
     world.run_until(|world| world.now_ms() >= plan.simulated_ms_min.max(quiet_ms))?;
     check_purges(world, plan)?;
     check_idle(world, plan)?;
+    calm::await_silence(world, plan)?;
     check_stores(world, plan)?;
     check_logs(world, plan)
 }

@@ -9,6 +9,7 @@ use drey_core::{DiskSpace, GroupId, NodeId};
 
 use crate::checkers::{ClusterChecker, Violation};
 use crate::clients::Exchange;
+use crate::corruptions::Corruptions;
 use crate::coverage::Coverage;
 use crate::disk_space::{AMPLE, STALE_REPORT_MS};
 use crate::divergence::Divergence;
@@ -41,7 +42,7 @@ pub struct Shared {
     /// be considered short.
     short_of_space: (BTreeSet<usize>, u64),
     /// Replicas in whose store a value was corrupted.
-    pub corrupted: BTreeSet<(GroupId, NodeId)>,
+    pub corrupted: Corruptions,
     /// Replicas that have learned that their state is wrong.
     pub healing: BTreeSet<(GroupId, NodeId)>,
     /// Replicas for which a leader has opened a snapshot.
@@ -78,7 +79,7 @@ impl Shared {
             exchange: Exchange::default(),
             coverage: Coverage::default(),
             short_of_space: (BTreeSet::new(), 0),
-            corrupted: BTreeSet::new(),
+            corrupted: Corruptions::default(),
             healing: BTreeSet::new(),
             offered: BTreeSet::new(),
             arrived: BTreeSet::new(),
@@ -149,11 +150,13 @@ impl Shared {
         }
     }
 
-    /// Replicas were told that their state differs from the others'. That is a violation unless
-    /// their stores were corrupted.
-    pub fn replicas_differ(&mut self, group: GroupId, nodes: &[NodeId]) {
-        if !nodes.iter().all(|&node| self.corrupted.contains(&(group, node))) {
-            let seen = format!("group {group}: {nodes:?} differ, of which changed: {:?}", self.corrupted);
+    /// Replicas were told that their state at an index differs from that of a majority, or from
+    /// each other. That is a violation unless the stores of all of them, or of one, were corrupted.
+    pub fn replicas_differ(&mut self, group: GroupId, index: u64, nodes: &[NodeId], from_majority: bool) {
+        let wrong = self.corrupted.wrong_at(group, index);
+        let is_wrong = |node| wrong.contains(node);
+        if !(if from_majority { nodes.iter().all(is_wrong) } else { nodes.iter().any(is_wrong) }) {
+            let seen = format!("group {group}: {nodes:?} differ, of which changed: {wrong:?}");
             self.record_violation(Violation::new("replicas that hold the same are not told apart", seen));
         }
     }

@@ -27,11 +27,10 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("error", "PermissionDenied", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
     ("error", "NotFound", OF_ONE_DRILL),
-    ("input", "Settings", OF_ONE_DRILL),
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),
     ("request", "ChangesEnd", "only the shard itself sends it to its store"),
     ("event", "Damaged", "rare: a part of the errors of stores"),
-    ("event", "ClockJumped", OF_ONE_DRILL),
+    ("event", "ClockJumped", "rare: only two of the drills have it"),
 ];
 const OF_ONE_DRILL: &str = "rare: only one of the drills has it";
 const NOT_OF_CORE: &str = "only the parts around core return it";

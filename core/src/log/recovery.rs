@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::mutation::{Mutation, is_on};
 use crate::types::{ClusterId, GroupId, NodeId};
 
 use super::batch::BatchHeader;
@@ -121,7 +122,7 @@ impl LogScan {
             if let Some(shards) = chain.carried() {
                 let count = carried.entry(chain.epoch()).or_default();
                 *count += 1;
-                if *count == shards {
+                if *count == shards || is_on(Mutation::OneShardCarriesAll) {
                     needed_from = chain.epoch();
                 }
             }

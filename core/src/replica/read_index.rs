@@ -82,7 +82,8 @@ impl Reads {
     }
 
     pub fn push(&mut self, read: WaitingRead) {
-        self.new.push(read);
+        let joined = self.round.as_mut().filter(|_| is_on(Mutation::ReadJoinsRound));
+        joined.map_or(&mut self.new, |round| &mut round.reads).push(read);
     }
 
     /// Returns the context for a question to Raft, if one is due: for a new round, or for the

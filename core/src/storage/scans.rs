@@ -98,7 +98,7 @@ impl<V: Read> Scans<V> {
             return Ok(Err(self.expired(id)));
         };
         let (entries, end) = open.scan.page(&open.view, clock_ms)?;
-        open.used_ms = now_ms;
+        open.used_ms = if is_on(Mutation::ViewNotRenewed) { open.used_ms } else { now_ms };
         let next = (end == ScanEnd::More).then_some(id);
         let reply = page(&open.scan, entries, next, end);
         if next.is_none() {

@@ -15,7 +15,8 @@ pub(crate) fn next(members: &Members, own: (NodeId, u16), linked: &BTreeMap<Node
     let format = |id: NodeId| if id == own.0 { Some(own.1) } else { linked.get(&id).copied() };
     let all: Option<Vec<u16>> = members.iter().map(|member| format(member.id)).collect();
     let spoken = if is_on(Mutation::RaisedEarly) { own.1 } else { all?.into_iter().min()? };
-    (spoken >= FORMAT_RAISED_FIRST && spoken > members.format()).then_some(spoken)
+    let is_newer = spoken > members.format() || is_on(Mutation::FormatRaisedForever);
+    (spoken >= FORMAT_RAISED_FIRST && is_newer).then_some(spoken)
 }
 
 #[cfg(test)]

@@ -213,6 +213,7 @@ impl Clients {
         operation.process = operation.process.filter(|before| *before == process);
         if operation.is_completed() {
             self.completed += 1;
+            self.draw_reread(recorded, shared);
         } else if let Some(Task::Reach(_)) = task {
             let seen = format!("{:?}, long after the last fault", operation.outcome);
             shared.record_violation(Violation::new("a client finds its way", seen));

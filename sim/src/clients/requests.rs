@@ -28,6 +28,9 @@ const FLOOD_DEADLINE_MS: u64 = 1_000;
 impl Clients {
     pub(super) fn next_request(&mut self, client: usize, shared: &mut Shared) -> Option<(usize, RequestId)> {
         let now_ms = shared.now_ms;
+        if let Some(asked) = self.reread(client, shared) {
+            return Some(asked);
+        }
         let due = self.tasks.iter().position(|(at_ms, task)| now_ms >= *at_ms && self.can_take(client, task));
         if let Some((_, task)) = due.and_then(|at| self.tasks.remove(at)) {
             return Some(self.start_task(client, task, shared));

@@ -67,7 +67,7 @@ impl Driller<'_> {
     /// Changes a value in the store of a host, in another way on each one.
     pub fn corrupt(&mut self, host: usize, value: &[u8]) {
         let mut node = self.world.nodes[host - 1].borrow_mut();
-        self.world.shared.borrow_mut().corrupted.insert((self.group(), node.id()));
+        self.world.shared.borrow_mut().corrupted.add(self.group(), node.id());
         node.corrupt_where(self.group(), |stored| stored.ends_with(value), host as u8);
     }
 }

@@ -222,7 +222,12 @@ pub(super) fn ensure(claim: &str, holds: bool, seen: impl Debug) -> Result<(), S
 /// Returns the violation for a claim that does not hold.
 pub(super) fn broken(claim: &str, seen: impl Debug) -> Stop {
     let seen: String = format!("{seen:?}").chars().take(500).collect();
-    Stop::Broken(Violation::new(LAW, format!("not true that {claim}: {seen}")))
+    violated(LAW, format!("not true that {claim}: {seen}"))
+}
+
+/// Returns the violation of a law that is not about limits.
+pub(super) fn violated(law: &'static str, seen: String) -> Stop {
+    Stop::Broken(Violation::new(law, seen))
 }
 
 /// Checks that no request has failed.
@@ -237,7 +242,7 @@ pub(super) fn has_code(answer: &Answer, code: &str) -> bool {
     answer.as_ref().is_err_and(|error| error.code() == code)
 }
 
-fn is_leaderless(answer: &Answer) -> bool {
+pub(super) fn is_leaderless(answer: &Answer) -> bool {
     matches!(answer, Err(Error::NoLeader | Error::NotReady(_)))
 }
 

@@ -72,7 +72,7 @@ fn fill_session(driller: &mut Driller<'_>, count: &Operation) -> Result<u64, Sto
     Ok(last + 1)
 }
 
-fn open_session(driller: &mut Driller<'_>) -> Result<u64, Stop> {
+pub(super) fn open_session(driller: &mut Driller<'_>) -> Result<u64, Stop> {
     match driller.succeeds(driller.write(Write::OpenSession))? {
         Reply::SessionOpened { session } => Ok(session),
         reply => Err(broken("a session is opened", reply)),
@@ -84,7 +84,7 @@ pub(super) fn keyed(write: Operation, key: &str, request: &str) -> Operation {
     with_id(write, WriteId::from_idempotency_key(key.as_bytes(), request.as_bytes()))
 }
 
-fn with_id(write: Operation, id: WriteId) -> Operation {
+pub(super) fn with_id(write: Operation, id: WriteId) -> Operation {
     match write {
         Operation::Write(command) => Operation::Write(Command { id: Some(id), ..command }),
         read => read,

@@ -65,6 +65,8 @@ pub struct ClientPlan {
     pub floods: usize,
     /// Writes with an id that arrive again after they were answered, per mille.
     pub strays: u32,
+    /// Writes that their client reads at once at a replica that lags, per mille.
+    pub rereads: u32,
     /// The number of additional clients that only use keys with a TTL.
     pub ttl_clients: usize,
     /// The most objects in use at a time.

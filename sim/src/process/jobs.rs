@@ -55,8 +55,9 @@ impl Process {
                 // All nodes compare their states at the same indexes, however the entries were
                 // batched.
                 let applied = self.applied(*group);
-                let is_corrupted = shared.corrupted.contains(&(*group, self.node))
-                    || shared.divergence.has_diverged(*group, self.node);
+                shared.exchange.applied.insert((*group, self.host), applied);
+                let is_corrupted =
+                    shared.corrupted.is_wrong(*group, self.node) || shared.divergence.has_diverged(*group, self.node);
                 if applied.is_multiple_of(self.compare_every) && !is_corrupted && !self.has_lost(*group) {
                     let (_, hash) = self.state(*group);
                     let result = shared.cluster_checker.state(*group, applied, self.node, hash);

@@ -112,6 +112,9 @@ fn await_healing(world: &mut World, plan: &Plan, groups: &[GroupId]) -> Result<(
         let seen = format!("not within {} ms: {:?}", healing_ms_max(plan), world.shared.borrow().corrupted);
         return Err(Violation::new("a replica that differs is healed", seen));
     }
-    world.shared.borrow_mut().corrupted.clear();
+    for &group in groups {
+        let applied = world.nodes.iter().find_map(|node| Some(node.borrow().process.as_ref()?.state(group).0));
+        world.shared.borrow_mut().corrupted.heal(group, applied.unwrap_or_default());
+    }
     Ok(())
 }

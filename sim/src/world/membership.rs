@@ -13,7 +13,7 @@ use crate::clients::Task;
 use crate::fault_schedule::Action;
 use crate::faults::Fault;
 use crate::node::Death;
-use crate::operator::{Aftermath, Change, Doing, Membership, address_of, hosts_of};
+use crate::operator::{Aftermath, Change, Doing, MEMBERS_WANTED_MIN, Membership, address_of, hosts_of};
 use crate::timeline::{Event, Topic};
 
 /// After this time, all other members have noticed that a member is gone, even one that was
@@ -36,6 +36,7 @@ impl World {
                     self.clients.borrow_mut().removal_refused = false;
                     self.operator.doing = Doing::Leaving(host, id);
                 }
+                None if self.has_faults.get() && self.operator.early_loss.is_some() => self.lose_disk_early(now_ms),
                 None if self.has_faults.get() && now_ms >= until_ms => self.begin_change(now_ms),
                 None if self.has_faults.get() || self.is_settled() || self.clients.borrow().will_read_members() => {}
                 None => self.clients.borrow_mut().add_task(Task::Members),
@@ -100,6 +101,17 @@ impl World {
         }
     }
 
+    /// Takes a disk in an outage of all nodes, as soon as a third member votes in all groups.
+    fn lose_disk_early(&mut self, now_ms: u64) {
+        self.operator.early_loss.take_if(|(_, until_ms)| now_ms >= *until_ms);
+        let is_due = self.voters().len() >= MEMBERS_WANTED_MIN && self.has_all_voters() && self.is_settled();
+        if let Some((host, _)) = self.operator.early_loss.take_if(|_| is_due) {
+            self.clients.borrow_mut().removal_refused = false;
+            self.lose_disk(now_ms, host);
+            self.apply(Action::DieAll);
+        }
+    }
+
     /// Begins to add a node on a host that has none.
     pub fn begin_join(&mut self, host: usize) {
         let now_ms = self.now_ms();
@@ -151,7 +163,7 @@ impl World {
             return false;
         }
         let mut shared = self.shared.borrow_mut();
-        shared.corrupted.insert((group, node.id()));
+        shared.corrupted.add(group, node.id());
         shared.record_fault(host, Fault::ValueChanged, format_args!("node {}, group {group}", node.id()));
         true
     }
@@ -299,6 +311,8 @@ impl World {
             Fault::Joined,
             format_args!("node {} on host {host}", membership.id),
         );
+        let others = self.member_hosts();
+        self.operator.draw_early_loss(now_ms, &others);
         self.nodes[host - 1].borrow_mut().membership = Some(membership);
         self.power[host - 1] = Power::Off(now_ms);
         self.clients.borrow_mut().hosts = self.member_hosts();

@@ -110,6 +110,12 @@ impl World {
         self.apply(Action::SetWallClock(0, 0));
     }
 
+    /// Sets the error of one wall clock, whatever the others show.
+    pub fn set_wall_clock(&mut self, host: usize, wrong_ms: i64) {
+        self.nodes[host - 1].borrow_mut().set_wall_clock(wrong_ms);
+        self.shared.borrow_mut().record_fault(host, Fault::WallClockSet, format_args!("host {host}: by {wrong_ms} ms"));
+    }
+
     /// Sets all wall clocks ahead while no node runs, as if the time had passed.
     pub fn advance_wall_clocks(&mut self, by_ms: u64) {
         for node in &self.nodes {

@@ -229,7 +229,7 @@ impl Receiving {
             return ChunkVerdict::Refuse;
         }
         self.staging = Some((chunk, last));
-        self.active_ms = now_ms;
+        self.active_ms = if is_on(Mutation::ChunksDoNotRenew) && chunk > 0 { self.active_ms } else { now_ms };
         ChunkVerdict::Stage
     }
 
