@@ -160,7 +160,7 @@ def script(cleanup: contextlib.ExitStack, directory: pathlib.Path, options: argp
     check(least_free.bytes >= RESERVE_BYTES // 8, f"each disk always had {least_free.bytes >> 20} MiB free or more")
 
     data.delete(sorted(data.present)[20:])
-    ballasts = [node.data_dir / "ballast" for node in cluster.nodes]
+    ballasts = [node.data_dir / "drey-ballast" for node in cluster.nodes]
     deadline = time.monotonic() + FREED_WITHIN_S
     while time.monotonic() < deadline:
         if all(path.exists() and path.stat().st_size > RESERVE_BYTES // 4 for path in ballasts):

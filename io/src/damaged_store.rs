@@ -4,6 +4,7 @@
 //! has all data, and that the damaged stores are the last copies. `drey recover` reads them.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io, thread};
@@ -25,12 +26,13 @@ pub(crate) fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(DIRECTORY)
 }
 
-/// Keeps the store as the damaged one. If the disk has no space for a second store, deletes it.
+/// Keeps the store as the damaged one. Deletes it if the disk has no space for a second store, or
+/// if it is a mount point, which cannot be moved.
 pub(crate) fn set_aside(data_dir: &Path) -> io::Result<()> {
     let (store, kept) = (data_dir.join("store"), path(data_dir));
     // If there already is a damaged store, the new one was not complete yet, and has less data.
-    if !store.exists() || kept.exists() || !has_space(&store) {
-        return remove(&store);
+    if !store.exists() || kept.exists() || !has_space(&store) || is_store_mounted(data_dir) {
+        return crate::store::remove_store(&store);
     }
     fs::rename(store, kept)
 }
@@ -39,6 +41,12 @@ pub(crate) fn set_aside(data_dir: &Path) -> io::Result<()> {
 #[cfg(feature = "join")]
 pub(crate) fn discard(data_dir: &Path) -> io::Result<()> {
     crate::store::remove_store(&data_dir.join("store")).and_then(|()| remove(&path(data_dir)))
+}
+
+/// Returns whether the store has a file system of its own.
+pub(crate) fn is_store_mounted(data_dir: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).map(|directory| directory.dev());
+    matches!((device(data_dir), device(&data_dir.join("store"))), (Ok(outer), Ok(inner)) if outer != inner)
 }
 
 fn has_space(store: &Path) -> bool {
@@ -100,10 +108,10 @@ mod tests {
         let data_dir = directory.path();
         for content in ["first", "second"] {
             fs::create_dir(data_dir.join("store")).unwrap();
-            fs::write(data_dir.join("store/content"), content).unwrap();
+            fs::write(data_dir.join("store/version"), content).unwrap();
             set_aside(data_dir).unwrap();
             assert!(!data_dir.join("store").exists());
-            assert_eq!(fs::read(path(data_dir).join("content")).unwrap(), b"first");
+            assert_eq!(fs::read(path(data_dir).join("version")).unwrap(), b"first");
         }
         let kept = DamagedStore::find(data_dir, 2).unwrap();
         kept.persisted(&[(GroupId(0), LogIndex(7)), (GroupId(2), LogIndex(0))]);
@@ -112,6 +120,20 @@ mod tests {
         kept.persisted(&[(GroupId(0), LogIndex(7)), (GroupId(2), LogIndex(3))]);
         assert!(!path(data_dir).exists());
         assert!(DamagedStore::find(data_dir, 2).is_none());
+    }
+
+    #[test]
+    fn other_files_stay_when_a_store_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name| directory.path().join(name);
+        ["store", "new", DIRECTORY].into_iter().for_each(|name| fs::create_dir(at(name)).unwrap());
+        for name in ["store/version", "store/notes", "new/version"] {
+            fs::write(at(name), name).unwrap();
+        }
+        set_aside(directory.path()).unwrap();
+        crate::store::move_store(&at("new"), &at("store")).unwrap();
+        let contents = ["store/version", "store/notes"].map(|name| fs::read_to_string(at(name)).unwrap());
+        assert_eq!(contents, ["new/version", "store/notes"]);
     }
 
     #[cfg(feature = "join")]

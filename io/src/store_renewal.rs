@@ -1,15 +1,13 @@
 //! Repairs a node whose store is damaged but whose log is intact: see
 //! [`drey_core::recovery::lost_store`].
 
-use std::fs;
-
 use drey_core::NodeId;
 use drey_core::recovery::lost_store::LostStore;
 
 use crate::error::StartError;
 use crate::inspect::NodeFiles;
 use crate::lock::DirectoryLock;
-use crate::store::{AnyStore, without_panic};
+use crate::store::{AnyStore, move_store, without_panic};
 use crate::{damaged_store, identity::json_file, positions};
 
 /// The new store, until it is complete.
@@ -38,6 +36,10 @@ impl NodeFiles {
         };
         let (directory, renewed) = (self.data_dir().join("store"), self.data_dir().join(RENEWED));
         let failed = |source| StartError::Io { operation: format!("replace {}", directory.display()), source };
+        if damaged_store::is_store_mounted(self.data_dir()) {
+            let reason = "it is a mount point, so no other store can take its place".to_owned();
+            return Err(StartError::DamagedStore { path: directory.display().to_string(), reason });
+        }
         damaged_store::remove(&renewed).map_err(failed)?;
         let begun = without_panic(|| match AnyStore::open(identity.engine, &renewed) {
             Ok(AnyStore::Lsm(mut store)) => lost.begin_again(&mut store),
@@ -50,7 +52,7 @@ impl NodeFiles {
             return Err(StartError::DamagedStore { path: directory.display().to_string(), reason });
         }
         // If the process is killed in between, the next start finds no store, and repeats this.
-        damaged_store::set_aside(self.data_dir()).and_then(|()| fs::rename(&renewed, &directory)).map_err(failed)?;
+        damaged_store::set_aside(self.data_dir()).and_then(|()| move_store(&renewed, &directory)).map_err(failed)?;
         Ok(json_file::sync_parent(&directory)?)
     }
 }

@@ -14,7 +14,7 @@ use rustix::fs::FallocateFlags;
 use crate::config::Config;
 use crate::{disk_space, private_files};
 
-const FILE: &str = "ballast";
+const FILE: &str = "drey-ballast";
 /// The space for the small files of a start.
 const SMALL_FILES_BYTES: u64 = 1 << 20;
 /// The file exists while less than this many reserves are free.
@@ -83,6 +83,7 @@ impl Ballast {
         let Disk { free_bytes, reserve_bytes, own_bytes } = disk;
         let (full_bytes, room_bytes) = (self.full_bytes(reserve_bytes), free_bytes.saturating_add(own_bytes));
         let ample_bytes = reserve_bytes.saturating_add(reserve_bytes / 2);
+        let enough_bytes = disk_space::enough_to_start(reserve_bytes);
         let room_before = *self.room_bytes.get_or_insert(room_bytes);
         if free_bytes >= ample_bytes {
             self.room_bytes = Some(room_bytes);
@@ -93,10 +94,10 @@ impl Ballast {
             0
         } else if is_near(1) && free_bytes.saturating_add(bytes) >= ample_bytes.saturating_add(full_bytes) {
             full_bytes
-        } else if free_bytes < disk_space::enough_to_start(reserve_bytes) {
+        } else if free_bytes < enough_bytes {
             let is_filled_by_others = room_before.saturating_sub(room_bytes) >= reserve_bytes / 8;
             if is_filled_by_others { bytes } else { bytes.min(self.small_bytes) }
-        } else if is_near(1) {
+        } else if is_near(1) && free_bytes.saturating_add(bytes) >= enough_bytes.saturating_add(self.small_bytes) {
             bytes.max(self.small_bytes)
         } else {
             bytes
@@ -145,6 +146,13 @@ mod tests {
             sizes(&[(50_000, 0, 0), (5_000, 0, 1), (4_000, 0, 2), (5_000, 0, 3), (9_000, 0, 4)]),
             [0, 0, FULL, FULL, 0]
         );
+    }
+
+    #[test]
+    fn it_never_takes_the_reserve() {
+        let mut ballast = Ballast::of(&Config { shards: Some(4), ..Config::new("") });
+        let disk = Disk { free_bytes: 342 << 20, reserve_bytes: 256 << 20, own_bytes: 0 };
+        assert_eq!(ballast.wanted_bytes(0, disk, Instant::now()), 0);
     }
 
     #[test]

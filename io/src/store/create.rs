@@ -39,6 +39,15 @@ pub(super) fn make_if_absent<E: From<io::Error>>(
     Ok(sync(parent.unwrap_or(Path::new(".")))?)
 }
 
+/// Moves a store to a directory of the same file system, which may have other files, but no store.
+pub(crate) fn move_store(from: &Path, directory: &Path) -> io::Result<()> {
+    if !directory.exists() {
+        return fs::rename(from, directory);
+    }
+    // This replaces the empty directory in which a new store would be made.
+    make_if_absent(directory, |unfinished| fs::rename(from, unfinished))
+}
+
 /// Deletes a store, and its directory unless that is a mount point or has other files.
 pub(crate) fn remove_store(directory: &Path) -> io::Result<()> {
     if !directory.exists() {

@@ -12,7 +12,7 @@ mod lsm;
 pub(crate) use any::{AnyStore, without_panic};
 pub use btree::{BtreeOptions, BtreeStore, BtreeView};
 pub(crate) use copy::StoreCopy;
-pub(crate) use create::{is_absent_or_empty, remove_store};
+pub(crate) use create::{is_absent_or_empty, move_store, remove_store};
 pub use engine::Engine;
 pub use lsm::{LsmOptions, LsmStore, LsmView};
 pub(crate) use lsm::{Verify, cut_behind_damage, cut_broken_tail, remove_leftovers};

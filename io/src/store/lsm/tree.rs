@@ -59,7 +59,7 @@ pub(super) struct Tree {
     /// The time at which a full buffer was last flushed.
     filled_at: Mutex<Option<Instant>>,
     is_maintained: AtomicBool,
-    /// Why the tree could not be opened again.
+    /// Why the tree could not be edited and opened again.
     broken: OnceLock<StoreError>,
 }
 
@@ -178,6 +178,10 @@ impl Tree {
     /// Adds all changes of a buffer, atomically and durably. Only one thread may call this.
     pub fn flush(&self, buffer: &Buffer) -> Result<(), StoreError> {
         let _flushing = locked(&self.flushing);
+        // The list on disk is newer than this tree, and a flush would overwrite it.
+        if let Some(error) = self.broken.get() {
+            return Err(error.clone());
+        }
         let files = self.files();
         self.ingest(&files, buffer).map_err(|error| self.failed(error))?;
         self.flushed_seqno.store(self.opener.visible_seqno.get(), Ordering::Release);
@@ -266,8 +270,10 @@ impl Tree {
         let path = &self.opener.path;
         // Otherwise, the failure came after the list on disk was replaced.
         if Manifest::read(path)?.number == hidden::list_number(files) {
+            // A merge can also fail after the tree has taken its tables.
+            let listed: BTreeSet<u64> = hidden::levels(files).concat().concat().iter().map(Table::id).collect();
             let flushed = locked(&self.flushed);
-            layout::remove_tables(path, |id| id >= first_id && !flushed.contains(&id))?;
+            layout::remove_tables(path, |id| id >= first_id && !flushed.contains(&id) && !listed.contains(&id))?;
             if is_lack_of_space(&error) {
                 tracing::warn!("gave up merging the store's files, because the disk has too little space");
                 return Ok(None);
@@ -291,10 +297,11 @@ impl Tree {
         if self.has_old_views() || !self.space().allows_flush(0) {
             return Ok(Installed::NotYet);
         }
-        manifest.write_next(path).map_err(failed_at(path))?;
+        let note_broken = |error: &StoreError| drop(self.broken.set(error.clone()));
+        manifest.write_next(path).map_err(failed_at(path)).inspect_err(note_broken)?;
         let mut files = self.unused_files();
         // If this fails, the former tree may lack files. Reads must not report that as damage.
-        let opened = self.opener.open().inspect_err(|error| drop(self.broken.set(error.clone())))?;
+        let opened = self.opener.open().inspect_err(note_broken)?;
         hidden::table_ids(&opened).fetch_max(hidden::table_ids(&files).get());
         let former = std::mem::replace(&mut *files, Arc::new(opened));
         drop(files);

@@ -95,7 +95,7 @@ impl Client {
             self.discover();
             let passed_check = stubs.check.clone().filter(|check| check.has_passed());
             let (outcome, answer) = match self.shared.wait_for_check(endpoint, &address, &stubs, timeout).await {
-                Ok(left) => self.send(endpoint, &address, left, attempt(stubs, left)).await,
+                Ok(left) => self.judge(endpoint, &address, tokio::time::timeout(left, attempt(stubs, left)).await),
                 Err(error) => (Outcome::NotSent, Err(error)),
             };
             // The connection has closed since its check. That says nothing against the node.
@@ -136,15 +136,14 @@ impl Client {
         }
     }
 
-    /// Makes one attempt.
-    async fn send<Answer>(
+    /// Returns the outcome of an attempt.
+    fn judge<Answer>(
         &self,
         endpoint: EndpointId,
         address: &str,
-        timeout: Duration,
-        attempt: impl Future<Output = Result<tonic::Response<Answer>, Status>>,
+        attempted: Result<Result<tonic::Response<Answer>, Status>, tokio::time::error::Elapsed>,
     ) -> (Outcome, Result<Answer, Error>) {
-        let (outcome, error) = match tokio::time::timeout(timeout, attempt).await {
+        let (outcome, error) = match attempted {
             Ok(Ok(response)) => {
                 self.check_member_changes(endpoint, response.metadata());
                 return (Outcome::Answered, Ok(response.into_inner()));
