@@ -108,7 +108,9 @@ fn the_guarded_functions_of_the_library_return_the_usual_results() {
 
 #[test]
 fn a_script_that_exceeds_a_limit_fails() {
-    const GREEDY: [(&str, &str); 18] = [
+    const GREEDY: [(&str, &str); 20] = [
+        ("return math.max(unpack(table.create(7000, string.rep('1', 8e6))))", "arguments are too long"),
+        ("return string.char(unpack(table.create(7000, string.rep('0', 8e6))))", "arguments are too long"),
         ("return redis.call('EXISTS', unpack(table.create(4000, string.rep('x', 1e6))))", "the command has 4"),
         ("return string.match(string.rep('a', 4e6), '[' .. string.rep('b', 4e6) .. 'a]*')", "pattern is too long"),
         ("return string.split(string.rep('a', 8e6), string.rep('a', 4e6) .. 'b')", "separator is too long"),
@@ -193,7 +195,7 @@ fn scripts_cannot_change_the_environment_of_later_ones() {
     const SCRIPTS: [&str; 5] = [
         "x = 1 redis = nil string = nil KEYS = nil return 1",
         "getfenv(0).x = 1 return getfenv(0) and 1",
-        "setfenv(redis.error_reply, {}) setfenv(pcall, {}) return 1",
+        "setfenv(redis.error_reply, {}) setfenv(pcall, {left = 1}) return 1",
         "return pcall(rawset, string, 'rep', 1) and 0 or 1",
         "return pcall(rawset, getmetatable('').__index, 'rep', 1) and 0 or 1",
     ];
@@ -207,6 +209,8 @@ fn scripts_cannot_change_the_environment_of_later_ones() {
         client.expect("*6 $3 nil $8 function :0 $2 aa $-1 $1 e");
         eval(&mut client, "return redis.error_reply('word')", "");
         client.expect("-ERR~word");
+        eval(&mut client, "return type(getfenv(pcall).left)", "");
+        client.expect("$3 nil");
     }
 }
 

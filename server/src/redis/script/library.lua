@@ -6,12 +6,14 @@
 local find_text = ...
 local error, getmetatable, pcall, rawget, select = error, getmetatable, pcall, rawget, select
 local tonumber, tostring, type, unpack = tonumber, tostring, type, unpack
-local find, format, split = string.find, string.format, string.split
+local find, split = string.find, string.split
 local abs, index_of, move, sort = math.abs, table.find, table.move, table.sort
 
 -- The most comparisons of bytes that one step may take, and the most elements that one call moves.
 local COMPARED_MAX = 2 ^ 28
 local MOVED_MAX = 2 ^ 22
+-- As much as a script's memory holds, unless it passes a string several times.
+local ARGUMENT_BYTES_MAX = 2 ^ 25
 -- Luau's own search is faster up to this many comparisons.
 local SMALL_SEARCH_MAX = 2 ^ 16
 local SPECIALS = split('^ $ * + ? . ( [ % -', ' ')
@@ -85,19 +87,29 @@ function string.split(text, separator)
   return results(pcall(split, text, separator))
 end
 
--- `%*` calls `__tostring`, which may be a slow function of the library.
-function string.format(pattern, ...)
-  local count = select('#', ...)
-  if count <= 8 then
-    return results(pcall(format, pattern, ...))
-  end
-  local values = { ... }
-  for at = 1, count do
-    if type(values[at]) == 'table' then
-      values[at] = tostring(values[at])
+-- These functions take any number of arguments. They may read each string as a number, and `%*`
+-- calls `__tostring`, which may be a slow function of the library.
+for library, names in { [math] = { 'max', 'min' }, [string] = { 'char', 'format', 'pack' } } do
+  for _, name in names do
+    local convert = library[name]
+    library[name] = function(...)
+      local count = select('#', ...)
+      if count <= 8 then
+        return results(pcall(convert, ...))
+      end
+      local values, bytes = { ... }, 0
+      for at = 1, count do
+        if name == 'format' and type(values[at]) == 'table' then
+          values[at] = tostring(values[at])
+        end
+        bytes += length(values[at])
+      end
+      if bytes > ARGUMENT_BYTES_MAX then
+        error('the arguments are too long', 2)
+      end
+      return results(pcall(convert, unpack(values, 1, count)))
     end
   end
-  return results(pcall(format, pattern, unpack(values, 1, count)))
 end
 
 -- Returns a Lua function that does the same as one that may be of the library.

@@ -1,6 +1,6 @@
 //! Runs scripts. Only the reply and the pending writes of a run remain.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -79,6 +79,8 @@ pub(super) struct Interpreter {
     lua: Lua,
     execute: mlua::Function,
     run: Rc<RefCell<Run>>,
+    /// Whether a script may have left something behind.
+    is_retired: Rc<Cell<bool>>,
 }
 
 impl Interpreter {
@@ -93,9 +95,12 @@ impl Interpreter {
         let check = lua.create_function(move |_, ()| checked.borrow_mut().check())?;
         let sha1 = lua.create_function(|lua, text: LuaString| lua.create_string(sha1_hex(&text.as_bytes())))?;
         lua.load(LIBRARY).set_name("=library").call::<()>(lua.create_function(|_, search| Ok(find_text(search)))?)?;
-        let execute = lua.load(PRELUDE).set_name("=prelude").call((call, check, sha1))?;
+        let is_retired = Rc::new(Cell::new(false));
+        let retired = Rc::clone(&is_retired);
+        let retire = lua.create_function(move |_, ()| Ok(retired.replace(true)))?;
+        let execute = lua.load(PRELUDE).set_name("=prelude").call((call, check, sha1, retire))?;
         steps::install(&lua)?;
-        Ok(Interpreter { lua, execute, run })
+        Ok(Interpreter { lua, execute, run, is_retired })
     }
 
     fn evaluate(&self, script: &Script) -> mlua::Result<Result<Value, Refusal>> {
@@ -122,7 +127,7 @@ impl Interpreter {
     /// Returns whether the interpreter can run another script, for which it must have enough free
     /// memory.
     fn renew(&self) -> bool {
-        self.lua.sandbox(false).is_ok() && self.lua.used_memory() <= KEPT_BYTES_MAX
+        !self.is_retired.get() && self.lua.sandbox(false).is_ok() && self.lua.used_memory() <= KEPT_BYTES_MAX
     }
 }
 

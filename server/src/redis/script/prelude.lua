@@ -1,6 +1,6 @@
 -- The environment of scripts, in addition to the standard libraries of Lua 5.1. `run` runs a
--- command, and `check` fails when the script must stop.
-local run, check, sha1hex = ...
+-- command, and `check` fails when the script must stop. After `retire`, no other script runs here.
+local run, check, sha1hex, retire = ...
 local error, ipairs, pcall, tostring, type, xpcall = error, ipairs, pcall, tostring, type, xpcall
 
 redis = {
@@ -57,6 +57,13 @@ end
 
 function _G.xpcall(...)
   return checked(xpcall(...))
+end
+
+-- The environment of a shared function would outlive the script. Levels count from the caller.
+local setfenv = setfenv
+function _G.setfenv(target, environment)
+  retire()
+  return setfenv(if type(target) == 'number' and target > 0 then target + 1 else target, environment)
 end
 
 _VERSION = 'Lua 5.1'
