@@ -65,7 +65,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     let plan = open_files::plan(open_files_max, open_files::open_now(), shards as usize, config.connections_max)?;
     // Connections are spread evenly, and each executor has links to all peers.
     let connections_max = plan.connections.total().div_ceil(shards as usize) + MEMBERS_MAX;
-    let runtime = config.runtime.choose(connections_max)?;
+    let runtime = config.runtime.choose_for(shards as usize, connections_max)?;
     let directories = config.directories();
     let lock = directories.as_ref().map(|directories| DirectoryLock::acquire(&directories.data)).transpose()?;
     let listen = config.listen_address().map_err(StartError::Invalid)?;

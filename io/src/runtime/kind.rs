@@ -55,13 +55,18 @@ impl RuntimeChoice {
     /// Chooses the runtime of executors with up to `connections_max` connections each. Fails if
     /// only io_uring is allowed, and it is not available.
     pub fn choose(self, connections_max: usize) -> Result<Chosen, ProbeError> {
+        self.choose_for(1, connections_max)
+    }
+
+    /// Chooses the runtime of this many executors.
+    pub(crate) fn choose_for(self, executors: usize, connections_max: usize) -> Result<Chosen, ProbeError> {
         let chosen = |kind| Chosen { kind, fallback: None };
         match self {
             RuntimeChoice::Only(RuntimeKind::Epoll) => Ok(chosen(RuntimeKind::Epoll)),
             RuntimeChoice::Only(RuntimeKind::IoUring) => {
-                uring::probe(connections_max).map(|()| chosen(RuntimeKind::IoUring))
+                uring::probe_executors(executors, connections_max).map(|()| chosen(RuntimeKind::IoUring))
             }
-            RuntimeChoice::Auto => Ok(match uring::probe(connections_max) {
+            RuntimeChoice::Auto => Ok(match uring::probe_executors(executors, connections_max) {
                 Ok(()) => chosen(RuntimeKind::IoUring),
                 Err(why) => Chosen { kind: RuntimeKind::Epoll, fallback: Some(why) },
             }),

@@ -22,6 +22,10 @@ pub(super) const CONNECTIONS_DEFAULT: usize = 1_536;
 #[error("only Linux has io_uring")]
 pub struct ProbeError;
 
+pub(super) fn probe_executors(_count: usize, _connections_max: usize) -> Result<(), ProbeError> {
+    Err(ProbeError)
+}
+
 pub(super) fn probe(_connections_max: usize) -> Result<(), ProbeError> {
     Err(ProbeError)
 }

@@ -49,6 +49,13 @@ pub(super) const PREEMPT_TIMER: Duration = Duration::from_millis(5);
 /// possible.
 const IO_MEMORY: usize = 64 << 10;
 
+/// The number of rings of an executor.
+const RINGS: usize = 3;
+
+/// How often, and after which pause, to ask again for the memory of closed rings.
+const FREED_ATTEMPTS: usize = 10;
+const FREED_PAUSE: Duration = Duration::from_millis(100);
+
 /// The minimum depth of a ring.
 const RING_DEPTH_MIN: usize = 4_096;
 
@@ -72,7 +79,25 @@ fn ring_depth(connections_max: usize) -> usize {
 
 /// Checks that io_uring supports executors with this number of connections each.
 pub(super) fn probe(connections_max: usize) -> Result<(), ProbeError> {
-    probe::io_uring(ring_depth(connections_max))
+    let probe = || probe::io_uring(ring_depth(connections_max));
+    while_rings_are_freed(probe, |error| matches!(error, ProbeError::MemoryLock { .. }))
+}
+
+/// Checks that io_uring supports this many such executors at once.
+pub(super) fn probe_executors(count: usize, connections_max: usize) -> Result<(), ProbeError> {
+    probe::rings(RINGS * count, ring_depth(connections_max)).and_then(|()| probe(connections_max))
+}
+
+/// Repeats an attempt for a while if it lacks memory. The kernel frees the rings of a probe some
+/// time after they are closed.
+fn while_rings_are_freed<T, E>(attempt: impl Fn() -> Result<T, E>, lacks_memory: fn(&E) -> bool) -> Result<T, E> {
+    for _ in 0..FREED_ATTEMPTS {
+        match attempt() {
+            Err(error) if lacks_memory(&error) => std::thread::sleep(FREED_PAUSE),
+            outcome => return outcome,
+        }
+    }
+    attempt()
 }
 
 /// One executor. Belongs to the thread that made it.
@@ -83,13 +108,19 @@ pub(super) struct Executor {
 
 impl Executor {
     pub(super) fn make(name: &str, config: &ExecutorConfig) -> io::Result<Executor> {
-        let executor = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
-            .name(name)
-            .io_memory(IO_MEMORY)
-            .ring_depth(config.ring_depth.unwrap_or_else(|| ring_depth(config.connections_max)))
-            .preempt_timer(config.preempt_timer)
-            .make()
-            .map_err(|error| io::Error::other(error.to_string()))?;
+        let make = || {
+            glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
+                .name(name)
+                .io_memory(IO_MEMORY)
+                .ring_depth(config.ring_depth.unwrap_or_else(|| ring_depth(config.connections_max)))
+                .preempt_timer(config.preempt_timer)
+                .make()
+        };
+        let executor = while_rings_are_freed(
+            make,
+            |error| matches!(error, glommio::GlommioError::IoError(error) if error.kind() == io::ErrorKind::OutOfMemory),
+        );
+        let executor = executor.map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Executor { executor })
     }
 

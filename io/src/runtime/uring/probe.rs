@@ -3,6 +3,7 @@
 //! that says what to do.
 #![allow(unsafe_code)]
 
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::{fs, io, mem};
 
 /// The oldest kernel that has all required operations.
@@ -79,21 +80,32 @@ pub enum ProbeError {
     Other(#[source] io::Error),
 }
 
-/// Creates a ring of this depth, checks its operations, and closes it.
-pub fn io_uring(depth: usize) -> Result<(), ProbeError> {
+/// Checks that this many rings can exist at once. Some kernels count them as locked memory, for all
+/// processes of a user together.
+pub fn rings(count: usize, depth: usize) -> Result<(), ProbeError> {
+    (0..count).map(|_| create(depth)).collect::<Result<Vec<_>, _>>().map(drop)
+}
+
+fn create(depth: usize) -> Result<OwnedFd, ProbeError> {
     let entries = u32::try_from(depth).unwrap_or(u32::MAX);
     // `struct io_uring_params` is 120 bytes of input and output, all zero to ask for nothing
     // special.
     let mut parameters = [0_u64; 15];
     // SAFETY: the pointer is to a zeroed structure of the size that the call reads and writes.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, entries, parameters.as_mut_ptr()) };
-    if ring < 0 {
-        return Err(explain(io::Error::last_os_error(), &Facts::gather()));
+    match libc::c_int::try_from(ring) {
+        // SAFETY: the descriptor was just made, and is not used elsewhere.
+        Ok(ring @ 0..) => Ok(unsafe { OwnedFd::from_raw_fd(ring) }),
+        _ => Err(explain(io::Error::last_os_error(), &Facts::gather())),
     }
-    let ring = libc::c_int::try_from(ring).unwrap_or(-1);
+}
+
+/// Creates a ring of this depth, checks its operations, and closes it.
+pub fn io_uring(depth: usize) -> Result<(), ProbeError> {
+    let owned = create(depth)?;
+    let ring = owned.as_raw_fd();
     let supported = enter(ring).and_then(|()| supported(ring));
-    // SAFETY: the descriptor was just made, and is not used elsewhere.
-    unsafe { libc::close(ring) };
+    drop(owned);
     if !supported.map_err(|error| explain(error, &Facts::gather()))? {
         return Err(ProbeError::OldKernel { release: Facts::gather().release });
     }
