@@ -5,8 +5,12 @@ The file remains valid, so only a comparison with other replicas can detect it.
 import itertools
 import struct
 
+from xxhash import xxh3_128_intdigest
+
 PAGE_BYTES = 4096
 LEAF = 1
+# The two commit slots in the first page. Each ends with its checksum.
+SLOTS = [(64, 176), (192, 304)]
 
 
 def remove_key(file, key):
@@ -19,9 +23,31 @@ def remove_key(file, key):
         kept = [entry for entry in entries if not entry[0].endswith(key)]
         if kept and len(kept) < len(entries):
             content[start:start + PAGE_BYTES] = encode(kept)
+            lengths = [4 + sum(8 + len(key) + len(value) for key, value in both) for both in (entries, kept)]
+            replace_checksum(content, checksum(page[:lengths[0]]), checksum(encode(kept)[:lengths[1]]))
             removed += len(entries) - len(kept)
     file.write_bytes(content)
     return removed
+
+
+def checksum(data: bytes) -> bytes:
+    return xxh3_128_intdigest(bytes(data)).to_bytes(16, "little")
+
+
+def replace_checksum(content: bytearray, old: bytes, new: bytes) -> None:
+    """Replaces the checksum of a page in all pages that refer to it, and so on up to the header."""
+    while (at := content.find(old)) >= 0:
+        start = at - at % PAGE_BYTES
+        before = bytes(content[start:start + PAGE_BYTES])
+        # A checksum covers only the used part of a page. An outdated page has none.
+        ends = range(at - start + len(old), PAGE_BYTES + 1) if start else []
+        used = next((end for end in ends if checksum(before[:end]) in content), None)
+        content[at:at + len(old)] = new
+        if used:
+            replace_checksum(content, checksum(before[:used]), checksum(content[start:start + used]))
+        for first, end in SLOTS:
+            if first <= at < end:
+                content[end:end + len(new)] = checksum(content[first:end])
 
 
 def parse(page):

@@ -312,7 +312,7 @@ def differing_replicas(operator):
     node, service = operator.nodes["n2"], operator.services["n1"]
     node.process.terminate()
     node.wait()
-    # The file of this engine can be changed without a checksum that notices it.
+    # The file of this engine is simple enough to change, together with its checksums.
     node.options += ["--engine", "btree"]
     operator.replace("n2", "replaced by a node with the engine btree")
     for number in range(20):
