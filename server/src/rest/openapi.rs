@@ -81,6 +81,7 @@ impl Document {
                 method == "GET" || has("if-match") || has("if-none-match"),
                 "The condition was not met.",
             ),
+            (StatusCode::GONE, has("last-event-id"), "The node no longer has these changes."),
             (StatusCode::PAYLOAD_TOO_LARGE, body.is_some(), "The body is too large."),
             (StatusCode::UNSUPPORTED_MEDIA_TYPE, body.is_some(), "The body is compressed."),
             (StatusCode::TOO_MANY_REQUESTS, true, "A limit was reached: try again later."),
