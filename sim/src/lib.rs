@@ -2,22 +2,22 @@
 //!
 //! Real are the shards of `drey-core`, driven by core's own `turn`, the log records on the disks,
 //! the handshakes and frames between nodes, and core's memory store behind its storage worker.
-//! Simulated are time, the network ([`network`], on one of two [drivers](driver)), the disks
-//! ([`disk`]), the clients ([`clients`]) and the faults ([`faults`], [`fault_schedule`]). All
+//! Simulated are time, the network ([`faults::network`], on one of two [drivers](driver)), the disks
+//! ([`node::disk`]), the clients ([`clients`]) and the faults ([`faults`], [`faults::schedule`]). All
 //! random choices come from the seed ([`rng`], [`plan`]).
 //!
 //! A run ([`run`]) has these phases:
 //!
 //! 1. Clients work for about thirty seconds while faults happen. They read and write random objects
-//!    ([`keyspace`]) and keys with a TTL ([`ttl_keys`]), and in some seeds run further
-//!    [`workloads`]. Some seeds wait for rare moments with [`targeted_faults`].
+//!    ([`workloads::keyspace`]) and keys with a TTL ([`workloads::ttl_keys`]), and in some seeds run further
+//!    [`workloads`]. Some seeds wait for rare moments with [`faults::targeted`].
 //! 2. All faults end, except that in some seeds a minority of the nodes stays down. Within a time
 //!    limit, every group must answer through every node.
 //! 3. Some seeds run one more scenario ([`scenarios`]), such as a quorum that loses its disks.
 //! 4. All replicas must become equal, and every key is read a last time.
-//! 5. Some seeds run one of the [`drills`]. Then the cluster must fall silent ([`calm`]).
+//! 5. Some seeds run one of the [`drills`]. Then the cluster must fall silent ([`checkers::quiescence`]).
 //!
-//! The laws in [`checkers`] must hold in every run. [`false_replies`] proves that the checkers
+//! The laws in [`checkers`] must hold in every run. [`checkers::false_replies`] proves that the checkers
 //! notice violations. A run counts only if it completed enough operations and had enough kinds of
 //! faults. A fault is counted where it takes effect. Two runs of a seed must not differ in any
 //! input, output or synced byte ([`trace`]).
@@ -32,48 +32,36 @@
 //! For runs to repeat, the simulator never reads a clock, never uses the system's randomness, and
 //! runs no concurrent tasks within a host (tokio's `select!` makes random choices of its own).
 
-pub mod calm;
 pub mod checkers;
 pub mod clients;
-pub mod corruptions;
-pub mod coverage;
-pub mod digest;
-pub mod disk;
-pub mod disk_space;
-pub mod divergence;
 pub mod drills;
 pub mod driver;
-pub mod effects;
-pub mod false_replies;
-pub mod fault_schedule;
 pub mod faults;
-pub mod fingerprint;
-pub mod history;
-pub mod keyspace;
-pub mod links;
-#[cfg(feature = "mutations")]
-pub mod mutations;
-pub mod network;
 pub mod node;
-pub mod operator;
-pub mod overrides;
 pub mod plan;
-pub mod pool;
-pub mod process;
-pub mod report;
 pub mod rng;
 pub mod run;
 pub mod scenarios;
-pub mod selection;
-pub mod sessions;
-pub mod shared;
-pub mod shrink;
-pub mod store;
-pub mod targeted_faults;
-pub mod throughput;
+pub mod search;
 pub mod timeline;
-pub mod totals;
 pub mod trace;
-pub mod ttl_keys;
 pub mod workloads;
 pub mod world;
+
+// The paths of earlier releases.
+#[cfg(feature = "mutations")]
+#[doc(hidden)]
+pub use self::search::mutations;
+#[doc(hidden)]
+pub use self::{
+    checkers::{corruptions, divergence, false_replies, history, quiescence as calm},
+    clients::{operator, sessions},
+    faults::{disk_space, network, schedule as fault_schedule, targeted as targeted_faults},
+    node::{disk, links, process, process::effects, store},
+    plan::overrides,
+    run::report,
+    search::{digest, pool, selection, shrink, throughput, totals},
+    trace::{coverage, fingerprint},
+    workloads::{keyspace, ttl_keys},
+    world::shared,
+};

@@ -7,18 +7,18 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use drey_core::GroupId;
-use drey_sim::digest;
 use drey_sim::driver::DriverKind;
-use drey_sim::overrides::Overrides;
 use drey_sim::plan::Plan;
-use drey_sim::pool;
-use drey_sim::report;
+use drey_sim::plan::overrides::Overrides;
+use drey_sim::run::report;
 use drey_sim::run::{Report, run_plan, run_plan_twice};
-use drey_sim::selection::Selection;
-use drey_sim::shrink::{self, Shrunk};
-use drey_sim::throughput;
+use drey_sim::search::digest;
+use drey_sim::search::pool;
+use drey_sim::search::selection::Selection;
+use drey_sim::search::shrink::{self, Shrunk};
+use drey_sim::search::throughput;
+use drey_sim::search::totals::Totals;
 use drey_sim::timeline::{Filter, html};
-use drey_sim::totals::Totals;
 use drey_sim::trace::Text;
 
 /// Runs allocate and free many small objects, each run on its own thread.
@@ -179,12 +179,12 @@ fn main() -> ExitCode {
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver),
         #[cfg(feature = "mutations")]
         Command::Mutations { only, seeds, selection, quickest, threads } => {
-            let chosen = drey_sim::mutations::chosen(&only, quickest);
+            let chosen = drey_sim::search::mutations::chosen(&only, quickest);
             let seeds: Vec<u64> = selection.of(0..seeds).collect();
-            !drey_sim::mutations::all_found(&chosen, &seeds, threads.unwrap_or_else(pool::cores))
+            !drey_sim::search::mutations::all_found(&chosen, &seeds, threads.unwrap_or_else(pool::cores))
         }
         #[cfg(feature = "mutations")]
-        Command::Regressions => !drey_sim::mutations::all_regressions_found(pool::cores()),
+        Command::Regressions => !drey_sim::search::mutations::all_regressions_found(pool::cores()),
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);
             digest::of_all(from..from + seeds, driver, threads).iter().for_each(|line| println!("{line}"));
@@ -277,7 +277,7 @@ fn explore(
     let misses_kinds = selection.is_everything() && overrides.is_empty() && totals.misses_kinds();
     if misses_kinds {
         println!(
-            "these kinds are not tested any more: fix the simulator, or say in sim/src/totals.rs why they may be missing"
+            "these kinds are not tested any more: fix the simulator, or say in sim/src/search/totals.rs why they may be missing"
         );
     }
     totals.failed > 0 || totals.is_idle() || misses_kinds

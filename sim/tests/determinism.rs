@@ -4,8 +4,8 @@
 
 use std::process::Command;
 
-use drey_sim::digest;
 use drey_sim::driver::DriverKind;
+use drey_sim::search::digest;
 
 fn in_another_process(seeds: u64, driver: DriverKind) -> Vec<String> {
     let (seeds, driver) = (seeds.to_string(), driver.to_string());

@@ -3,7 +3,7 @@
 
 use drey_sim::driver::DriverKind;
 use drey_sim::plan::Plan;
-use drey_sim::report;
+use drey_sim::run::report;
 use drey_sim::run::{Report, run, run_plan};
 use drey_sim::trace::Text;
 

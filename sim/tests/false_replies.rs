@@ -1,11 +1,11 @@
 //! Proves that each checker notices violations: for each law, some replies are changed in whole
 //! runs, and exactly that law must be reported.
 
+use drey_sim::checkers::false_replies::FalseReply;
 use drey_sim::driver::DriverKind;
-use drey_sim::false_replies::FalseReply;
 use drey_sim::plan::{Plan, WorkloadPlan};
-use drey_sim::pool;
 use drey_sim::run::run_plan;
+use drey_sim::search::pool;
 use drey_sim::trace::Text;
 
 /// The number of seeds that must break the expected law. Two cannot be a coincidence.

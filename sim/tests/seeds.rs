@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use drey_sim::driver::DriverKind;
 use drey_sim::plan::Plan;
-use drey_sim::report;
+use drey_sim::run::report;
 use drey_sim::run::{run_plan, run_twice};
 use drey_sim::trace::Text;
 
 fn all_hold(seeds: Range<u64>) {
-    let mut totals = drey_sim::totals::Totals::default();
+    let mut totals = drey_sim::search::totals::Totals::default();
     for seed in seeds {
         let report = run_twice(seed, DriverKind::Turmoil);
         if let Some(failure) = report::failure(&report) {

@@ -4,11 +4,11 @@
 use std::process::Command;
 
 use drey_sim::driver::DriverKind;
-use drey_sim::overrides::Overrides;
 use drey_sim::plan::Plan;
-use drey_sim::report;
+use drey_sim::plan::overrides::Overrides;
+use drey_sim::run::report;
 use drey_sim::run::{Report, run_plan};
-use drey_sim::shrink::{differences, shrink};
+use drey_sim::search::shrink::{differences, shrink};
 use drey_sim::trace::Text;
 
 /// Returns a plan whose disks ignore syncs.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use drey_sim::driver::DriverKind;
-use drey_sim::overrides::Overrides;
-use drey_sim::report;
+use drey_sim::plan::overrides::Overrides;
+use drey_sim::run::report;
 use drey_sim::run::run_plan;
 use drey_sim::timeline::{EventKind, Filter, Topic, html};
 use drey_sim::trace::Text;

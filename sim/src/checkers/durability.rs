@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::Violation;
-use crate::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
+use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
 const LAW: &str = "acknowledged implies durable";
 

@@ -2,7 +2,7 @@
 //! times are those of the simulated world, not of a node's clock.
 
 use super::Violation;
-use crate::ttl_keys::{KeyOperation, LATE_MS_MAX, Seen, TimedCall, TtlKeys};
+use crate::workloads::ttl_keys::{KeyOperation, LATE_MS_MAX, Seen, TimedCall, TtlKeys};
 
 /// The law that no key disappears before its TTL has passed.
 pub const EARLY: &str = "nothing expires early";

@@ -12,8 +12,8 @@
 
 use std::collections::HashMap;
 
+use crate::checkers::history::{Operation, Outcome};
 use crate::checkers::model::{self, State, Versions};
-use crate::history::{Operation, Outcome};
 
 /// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::Violation;
-use crate::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
+use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
 
 /// The law that local reads return only values that were written.
 pub const NOWHERE: &str = "a local read shows only what was written";

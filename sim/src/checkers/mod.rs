@@ -2,15 +2,20 @@
 //! each checker on handmade histories, good and broken, so that a checker that accepts everything
 //! is noticed.
 
+pub mod corruptions;
 pub mod counters;
+pub mod divergence;
 pub mod durability;
 pub mod expiry;
+pub mod false_replies;
+pub mod history;
 pub mod journals;
 pub mod leaders;
 pub mod linearizability;
 pub mod local_reads;
 pub mod locks;
 pub mod model;
+pub mod quiescence;
 pub mod scans;
 pub mod states;
 pub mod versions;
@@ -22,7 +27,7 @@ use std::fmt;
 
 use drey_core::{GroupId, NodeId};
 
-use crate::history::{History, ObjectId, Operation};
+use crate::checkers::history::{History, ObjectId, Operation};
 use linearizability::Verdict;
 
 /// A broken law.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{ABSENT, Call, Found, Guard, OBJECT_KEYS_MAX, Operation, Outcome, Slot, Step, ValueId};
+use crate::checkers::history::{ABSENT, Call, Found, Guard, OBJECT_KEYS_MAX, Operation, Outcome, Slot, Step, ValueId};
 
 /// Stands for a bucket that is never created or dropped.
 const LASTING: ValueId = ValueId::MAX;

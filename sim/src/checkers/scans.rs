@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use drey_core::GroupId;
 
 use super::Violation;
-use crate::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
+use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
 /// The law that this file checks.
 pub const LAW: &str = "a scan shows one state";

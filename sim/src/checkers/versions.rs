@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use drey_core::GroupId;
 
 use super::Violation;
-use crate::history::{History, ObjectId, Operation, Slot};
+use crate::checkers::history::{History, ObjectId, Operation, Slot};
 
 const LAW: &str = "versions never fall";
 

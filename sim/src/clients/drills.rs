@@ -4,7 +4,7 @@ use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, RequestId};
 
 use super::{Asked, Clients, Exchange};
-use crate::shared::Shared;
+use crate::world::shared::Shared;
 
 impl Clients {
     /// Sends a request in the next tick.

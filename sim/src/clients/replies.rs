@@ -11,10 +11,10 @@ use drey_core::{Error, RequestId};
 use super::refusals::wrong_refusal;
 use super::{Asked, Clients, State, Task};
 use crate::checkers::Violation;
-use crate::history::Outcome;
-use crate::sessions::{Repeatable, Settled};
-use crate::shared::Shared;
-use crate::ttl_keys::TimedId;
+use crate::checkers::history::Outcome;
+use crate::clients::sessions::{Repeatable, Settled};
+use crate::workloads::ttl_keys::TimedId;
+use crate::world::shared::Shared;
 
 /// How long to wait before a failed task is repeated.
 const TASK_RETRY_MS: u64 = 100;

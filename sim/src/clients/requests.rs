@@ -5,11 +5,11 @@ use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{GroupId, RequestId};
 
 use super::{Asked, Clients, State, Task};
+use crate::checkers::history::{Call, ObjectId, Operation as Recorded, Outcome};
 use crate::faults::Fault;
-use crate::history::{Call, ObjectId, Operation as Recorded, Outcome};
-use crate::network::CLIENTS;
+use crate::faults::network::CLIENTS;
 use crate::rng::Rng;
-use crate::shared::Shared;
+use crate::world::shared::Shared;
 
 /// How long after its deadline a request is given up, because its reply was lost.
 const LOST_AFTER_MS: u64 = 400;

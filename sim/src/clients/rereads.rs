@@ -4,8 +4,8 @@
 use drey_core::RequestId;
 
 use super::{Clients, State};
-use crate::history::Call;
-use crate::shared::Shared;
+use crate::checkers::history::Call;
+use crate::world::shared::Shared;
 
 impl Clients {
     /// Sometimes lets the client of a completed write read its object next.

@@ -13,11 +13,11 @@ use drey_core::system::Members;
 use drey_core::{Error, NodeId, RequestId};
 
 use super::{Asked, Clients, State, Task};
+use crate::clients::operator::{address_of, host_of, host_of_address};
 use crate::node::CLUSTER;
-use crate::operator::{address_of, host_of, host_of_address};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::shared::Shared;
+use crate::world::shared::Shared;
 
 /// The deadline of a request through the library, as a multiple of that of a single attempt.
 const DEADLINES: u64 = 3;

@@ -4,8 +4,8 @@ use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, NodeId, RequestId};
 
 use super::{Clients, State, Task};
-use crate::shared::Shared;
 use crate::workloads::{Answer, Context, Place};
+use crate::world::shared::Shared;
 
 /// A client of a workload. Reports of failures contain the `Debug` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

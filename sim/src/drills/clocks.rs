@@ -8,7 +8,7 @@ use super::driller::{Driller, Stop, broken, key, violated};
 use super::replies::keyed;
 use crate::checkers::expiry::{EARLY, LATE, RIGHT_WALLS_DIFFER_MS_MAX};
 use crate::scenarios::Scenario;
-use crate::ttl_keys::LATE_MS_MAX;
+use crate::workloads::ttl_keys::LATE_MS_MAX;
 use crate::world::TICK_MS;
 
 const HOUR_MS: u64 = 3_600_000;

@@ -11,7 +11,7 @@ use drey_core::wire::{Body, Envelope};
 
 use super::cluster::WAITS_MS_MAX;
 use super::driller::{Driller, Stop, broken, ensure, has_code};
-use crate::operator::address_after;
+use crate::clients::operator::address_after;
 use crate::scenarios::with_changes;
 use crate::world::World;
 

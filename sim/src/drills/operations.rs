@@ -7,7 +7,7 @@ use drey_core::system::{Grant, Identity, Permission, SystemWrite};
 
 use super::damage::await_passes;
 use super::driller::{Driller, Stop, broken, ensure, has_code, put};
-use crate::disk_space::{AMPLE, STALE_REPORT_MS};
+use crate::faults::disk_space::{AMPLE, STALE_REPORT_MS};
 
 /// How long it takes until the nodes have reported that their disks are full.
 const REPORTED_MS: u64 = 500;

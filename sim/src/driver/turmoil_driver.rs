@@ -11,7 +11,7 @@ use drey_core::limits::FRAME_BYTES_MAX;
 use turmoil::net::UdpSocket;
 
 use super::{Datagram, Driver, Host, Net};
-use crate::network::CLIENTS;
+use crate::faults::network::CLIENTS;
 use crate::plan::{Plan, SHARDS_MAX};
 use crate::rng::Rng;
 use crate::world::TICK_MS;

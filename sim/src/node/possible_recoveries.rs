@@ -8,7 +8,7 @@ use drey_core::storage::StorageWorker;
 use drey_core::{INITIAL_LOG_POSITION, NodeId, RecoverError, ShardId, start_shard};
 
 use super::{Clock, Node};
-use crate::store::SharedStore;
+use crate::node::store::SharedStore;
 
 /// An epoch that no cluster has reached.
 const LATER_EPOCH: u64 = 1_000;

@@ -11,8 +11,8 @@ use drey_core::wire::known_peers::KnownPeers;
 use drey_core::{GroupId, ShardId};
 
 use super::{CLUSTER, Node};
-use crate::operator::Membership;
-use crate::store::SharedStore;
+use crate::clients::operator::Membership;
+use crate::node::store::SharedStore;
 
 impl Node {
     /// Reads the log from the disk.

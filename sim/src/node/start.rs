@@ -11,14 +11,14 @@ use drey_core::{RecoverError, ShardId, start_shard};
 
 use super::{CLUSTER, Clock, Node};
 use crate::checkers::Violation;
+use crate::clients::operator::{Membership, address_after};
 use crate::faults::Fault;
-use crate::links::Links;
-use crate::operator::{Membership, address_after};
-use crate::process::Process;
+use crate::node::links::Links;
+use crate::node::process::Process;
+use crate::node::store::failing_after;
 use crate::rng::Rng;
-use crate::shared::Shared;
-use crate::store::failing_after;
 use crate::timeline::{Event, EventKind, Topic};
+use crate::world::shared::Shared;
 
 /// About as many calls as the start of a shard makes to its store.
 const START_CALLS_MAX: u64 = 16;

@@ -15,7 +15,7 @@ use raft::eraftpb::{self, Entry, MessageType};
 use super::membership::resize;
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
-use crate::operator::MEMBERS_WANTED_MIN;
+use crate::clients::operator::MEMBERS_WANTED_MIN;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::run::{await_membership, finish_tasks};

@@ -5,10 +5,10 @@ use drey_core::placement::{SYSTEM_GROUP, all_groups};
 
 use super::add_puts;
 use crate::checkers::Violation;
+use crate::faults::targeted::ReplicaView;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::run::{await_membership, finish_tasks};
-use crate::targeted_faults::ReplicaView;
 use crate::world::World;
 
 /// How long a new member may take to become a learner in every group.

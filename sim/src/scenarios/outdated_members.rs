@@ -6,7 +6,7 @@ use super::membership::resize;
 use super::{AWAY_TIMEOUTS, PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
 use crate::clients::Task;
-use crate::network::CLIENTS;
+use crate::faults::network::CLIENTS;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::run::{await_membership, finish_tasks};

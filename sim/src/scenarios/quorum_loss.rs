@@ -7,8 +7,8 @@ use drey_core::placement::all_groups;
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
+use crate::checkers::history::ObjectId;
 use crate::clients::Task;
-use crate::history::ObjectId;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::run::{await_membership, finish_tasks};
@@ -80,7 +80,7 @@ pub(super) fn lost_quorum(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
 fn versions(world: &World, objects: std::ops::Range<usize>) -> Vec<(GroupId, u64)> {
     let clients = world.clients.borrow();
     let operations = clients.history.operations.iter().filter(|operation| objects.contains(&operation.object.0));
-    let version = |operation: &crate::history::Operation| {
+    let version = |operation: &crate::checkers::history::Operation| {
         Some((clients.keyspace.objects[operation.object.0].group, operation.written_version()?))
     };
     operations.filter_map(version).collect()

@@ -5,8 +5,8 @@ use drey_core::placement::{all_groups, group_of};
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
+use crate::checkers::history::ObjectId;
 use crate::clients::Task;
-use crate::history::ObjectId;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::run::finish_tasks;

@@ -336,7 +336,8 @@ fn ids(nodes: &[drey_core::NodeId]) -> String {
 pub fn paths(paths: &[(usize, usize)]) -> String {
     let both = |&&(from, to): &&(usize, usize)| from < to && paths.contains(&(to, from));
     let single = |&&(from, to): &&(usize, usize)| !paths.contains(&(to, from));
-    let name = |host: usize| if host == crate::network::CLIENTS { "clients".to_owned() } else { format!("h{host}") };
+    let name =
+        |host: usize| if host == crate::faults::network::CLIENTS { "clients".to_owned() } else { format!("h{host}") };
     let both = paths.iter().filter(both).map(|&(from, to)| format!("{}|{}", name(from), name(to)));
     let single = paths.iter().filter(single).map(|&(from, to)| format!("{}->{}", name(from), name(to)));
     both.chain(single).collect::<Vec<_>>().join(" ")

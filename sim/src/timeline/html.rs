@@ -49,7 +49,7 @@ fn data(report: &Report, end_ms: u64) -> String {
     report.timeline.events.iter().for_each(|event| drawing.follow(event));
     drawing.end(end_ms);
     let mut json = String::from("{");
-    let _ = write!(json, "\"title\":{},", string(&crate::report::line(report)));
+    let _ = write!(json, "\"title\":{},", string(&crate::run::report::line(report)));
     let _ = write!(json, "\"broken\":{},", violation.map_or("null".to_owned(), |said| string(&said.to_string())));
     let _ = write!(json, "\"broken_ms\":{},", broken_ms.map_or("null".to_owned(), |at_ms| at_ms.to_string()));
     let _ = write!(json, "\"end_ms\":{end_ms},\"left_out\":{},", string(&left_out));

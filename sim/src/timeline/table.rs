@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use super::{Event, EventKind, Timeline};
-use crate::network::CLIENTS;
+use crate::faults::network::CLIENTS;
 
 /// The approximate width of all columns together.
 const CHARS: usize = 168;

@@ -1,6 +1,6 @@
 //! A workload that fills buckets and drops them, several in one group. So replicas still purge one
 //! bucket when the next one is dropped. The processes check what is left in their stores
-//! ([`crate::process`]), because no client can see it.
+//! ([`crate::node::process`]), because no client can see it.
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};

@@ -1,6 +1,6 @@
 //! Workloads with their own clients and their own laws. Each request depends on earlier replies, as
 //! in real programs. They run in some seeds, in addition to the random operations of
-//! [`crate::keyspace`]. They check long histories of a few keys, which are too long for the search
+//! [`crate::workloads::keyspace`]. They check long histories of a few keys, which are too long for the search
 //! for a linearizable order.
 
 pub mod backups;
@@ -9,21 +9,23 @@ pub mod dropped_buckets;
 pub mod identities;
 pub mod invalid_requests;
 pub mod journal;
+pub mod keyspace;
 pub mod large_writes;
 pub mod leadership_transfers;
 pub mod limited_bucket;
 pub mod locks;
 pub mod owned_buckets;
 pub mod table;
+pub mod ttl_keys;
 pub mod watches;
 
 use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, NodeId};
 
 use crate::checkers::Violation;
-use crate::keyspace::Keyspace;
+use crate::clients::sessions::was_not_proposed;
 use crate::plan::Plan;
-use crate::sessions::was_not_proposed;
+use crate::workloads::keyspace::Keyspace;
 
 /// The state of the world when a client sends a request or receives a reply.
 pub struct Context<'a> {

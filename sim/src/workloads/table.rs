@@ -18,8 +18,10 @@ use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, NodeId, ViewId};
 
 use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use crate::checkers::history::{
+    ABSENT, Call, Found, History, ObjectId, Operation as Recorded, Outcome, Slot, Step, ValueId,
+};
 use crate::checkers::{Violation, model, scans, versions};
-use crate::history::{ABSENT, Call, Found, History, ObjectId, Operation as Recorded, Outcome, Slot, Step, ValueId};
 use crate::plan::Plan;
 use crate::rng::Rng;
 

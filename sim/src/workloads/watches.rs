@@ -15,9 +15,9 @@ use drey_core::{Error, GroupId, Version};
 
 use super::{Answer, Context, Place, Request, Workload, backups, owned_buckets, unexpected_reply};
 use crate::checkers::Violation;
-use crate::keyspace::Keyspace;
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::workloads::keyspace::Keyspace;
 
 /// The law that this workload checks.
 pub const LAW: &str = "a watch returns every change once, in order";

@@ -11,9 +11,9 @@ use drey_core::{GroupId, NodeId};
 
 use super::World;
 use crate::checkers::Violation;
+use crate::clients::operator::{Doing, MEMBERS_WANTED_MIN};
+use crate::faults::targeted::ReplicaView;
 use crate::node::Node;
-use crate::operator::{Doing, MEMBERS_WANTED_MIN};
-use crate::targeted_faults::ReplicaView;
 
 impl World {
     /// Returns the hosts that have a member.

@@ -10,10 +10,10 @@ use drey_core::{GroupId, Incarnation, NodeId};
 use super::{Power, World};
 use crate::checkers::Violation;
 use crate::clients::Task;
-use crate::fault_schedule::Action;
+use crate::clients::operator::{Aftermath, Change, Doing, MEMBERS_WANTED_MIN, Membership, address_of, hosts_of};
 use crate::faults::Fault;
+use crate::faults::schedule::Action;
 use crate::node::Death;
-use crate::operator::{Aftermath, Change, Doing, MEMBERS_WANTED_MIN, Membership, address_of, hosts_of};
 use crate::timeline::{Event, Topic};
 
 /// After this time, all other members have noticed that a member is gone, even one that was

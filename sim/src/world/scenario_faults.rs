@@ -7,11 +7,11 @@ use drey_core::placement::all_groups;
 use drey_core::wire::Envelope;
 
 use super::{Power, World};
-use crate::fault_schedule::Action;
 use crate::faults::Fault;
+use crate::faults::schedule::Action;
+use crate::faults::targeted::paths_between;
+use crate::node::process::Process;
 use crate::node::{Backup, Death};
-use crate::process::Process;
-use crate::targeted_faults::paths_between;
 
 impl World {
     /// Separates two groups of hosts from each other, or connects them again. `CLIENTS` is a host

@@ -6,7 +6,7 @@ use todc_utils::linearizability::history::{Action, History as TheirHistory};
 use todc_utils::specifications::etcd::{EtcdOperation, EtcdSpecification, EtcdStatus};
 
 use super::*;
-use crate::history::ValueId;
+use crate::checkers::history::ValueId;
 use crate::rng::Rng;
 
 /// Searches as the checkers do, but without known versions.

@@ -7,7 +7,7 @@ mod views;
 use drey_core::{GroupId, NodeId};
 
 use super::*;
-use crate::history::{Call, Found, Guard, Outcome, Step};
+use crate::checkers::history::{Call, Found, Guard, Outcome, Step};
 
 /// Builds a history. Each operation is written in the order in which one would say it: when, what,
 /// and with which result.

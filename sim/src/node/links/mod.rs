@@ -1,0 +1,470 @@
+//! A node's links to its peers. Handshakes and frames are real. All messages to a peer within a
+//! tick are sent in one datagram.
+//!
+//! Every peer regularly sends a handshake, with a number that grows when its process restarts or
+//! when it considers the link broken. A link is up as long as something arrives. Like a connection,
+//! it ends with the process at its other end: each datagram names the process of the receiver that
+//! it is for.
+//!
+//! A node may have moved to another address. Its peers then send to the old one, where nothing
+//! listens, until one side finds the other.
+
+mod heard;
+mod peer;
+mod refusals;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use drey_core::system::Members;
+use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
+use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello, PeerStatus};
+use drey_core::wire::known_peers::{KnownPeers, Origin};
+use drey_core::wire::outbox::{Outbox, SendError};
+use drey_core::wire::redial::Redial;
+use drey_core::wire::whereabouts::Whereabouts;
+use drey_core::wire::{Envelope, frame};
+use drey_core::{ClusterId, Incarnation, NodeId};
+
+use crate::clients::operator::{address_of, host_of_address, hosts_of};
+use crate::timeline::MessageId;
+use heard::HeardHellos;
+use peer::Peer;
+
+/// The longest time without a datagram.
+const HELLO_EVERY_MS: u64 = 200;
+/// A link is down if nothing arrives for this long.
+const SILENCE_MS_MAX: u64 = 900;
+/// How long to wait for a peer that does not respond.
+const CONNECT_MS_MAX: u64 = 2_000;
+/// The time between two reports to the cluster that a member has moved.
+const REPORT_MOVE_EVERY_MS: u64 = 1_000;
+/// The approximate size of the handshake and the frame headers of each shard in a datagram.
+const HEADERS_BYTES: usize = 256;
+/// The distance between the link numbers of two processes of a node.
+const LINKS_PER_START: u64 = 1 << 20;
+/// The distance between the link numbers of two peers. A peer that returns gets higher numbers.
+const LINKS_PER_PEER: u64 = 1 << 10;
+
+/// Simulated peers know the cluster secret.
+const AUTHENTICATED: Origin = Origin { dialed: false, authenticated: true };
+
+/// The content of a peer's datagram.
+#[derive(Debug, Default)]
+pub struct Received {
+    /// The old link is down, or was replaced.
+    pub down: bool,
+    /// A new link is up.
+    pub up: bool,
+    /// The format of the link.
+    pub format: u16,
+    /// Whether one of its ends runs an older version.
+    pub is_of_older: bool,
+    /// The frames that arrived in order.
+    pub frames: Vec<ReceivedFrame>,
+    /// The number of frames that arrived late or twice.
+    pub late: u64,
+    /// The number of rejected handshakes.
+    pub refused: u64,
+}
+
+/// A frame that arrived in order.
+#[derive(Debug)]
+pub struct ReceivedFrame {
+    /// The shard that sent it.
+    pub shard: u32,
+    /// The whole frame.
+    pub bytes: Bytes,
+    /// Its content.
+    pub envelopes: Vec<Envelope>,
+}
+
+/// The links of a process.
+pub struct Links {
+    own: Hello,
+    start: u64,
+    /// The members, once the state of the system group has named them.
+    members: Option<Arc<Members>>,
+    peers: BTreeMap<NodeId, Peer>,
+    heard: HeardHellos,
+    /// The addresses of the other nodes when this process started, as the operator configured them.
+    configured_addresses: Vec<String>,
+    /// The number of peers that this process has ever had.
+    added: u64,
+    /// A buffer for the bytes of messages that are dropped.
+    lost: Vec<u8>,
+    /// A buffer for outgoing frames.
+    frames: Vec<u8>,
+    outbox_bytes_max: usize,
+    /// The number of messages that were dropped because a queue was full.
+    pub dropped_full: u64,
+}
+
+impl Links {
+    /// Creates the links of the node's `start`th process. It has this number of shards, and
+    /// supports this format.
+    pub fn new(
+        (cluster, epoch, node, incarnation): (ClusterId, u64, NodeId, Incarnation),
+        members: &[(NodeId, usize)],
+        (shards, format): (u32, u16),
+        (start, address, configured_addresses): (u64, String, Vec<String>),
+        outbox_bytes_max: usize,
+    ) -> Links {
+        let own = Hello {
+            format,
+            oldest: FORMAT_OLDEST,
+            cluster,
+            epoch,
+            from: node,
+            incarnation,
+            to: node,
+            shard: 0,
+            shards,
+            link: 0,
+            members: 0,
+            // Other nodes learn the address only from a handshake that names the process.
+            process: start,
+            address,
+            refused: None,
+        };
+        let mut links = Links {
+            own,
+            start,
+            members: None,
+            peers: BTreeMap::new(),
+            heard: HeardHellos::default(),
+            configured_addresses,
+            added: 0,
+            lost: Vec::new(),
+            frames: Vec::new(),
+            outbox_bytes_max,
+            dropped_full: 0,
+        };
+        links.link_to(members);
+        links
+    }
+
+    /// Links to these members only. Returns the peers whose links were up and are closed.
+    fn link_to(&mut self, members: &[(NodeId, usize)]) -> Vec<NodeId> {
+        let mut down = Vec::new();
+        self.peers.retain(|&id, peer| {
+            let stays = members.contains(&(id, peer.host));
+            if !stays && peer.up {
+                down.push(id);
+            }
+            stays
+        });
+        let own = self.own.from;
+        for &(id, host) in members.iter().filter(|(id, _)| *id != own) {
+            self.add_peer(id, host);
+        }
+        down
+    }
+
+    fn add_peer(&mut self, id: NodeId, host: usize) {
+        let (shards, bytes_max) = (self.own.shards, self.outbox_bytes_max);
+        let link = self.start * LINKS_PER_START + self.added * LINKS_PER_PEER;
+        self.added += u64::from(!self.peers.contains_key(&id));
+        self.peers.entry(id).or_insert_with(|| Peer {
+            host,
+            listed: address_of(host),
+            named: None,
+            dialed: address_of(host),
+            whereabouts: Whereabouts::default(),
+            move_reported_ms: 0,
+            up: false,
+            up_ms: 0,
+            redial: Redial::default(),
+            dial_ms: 0,
+            received_ms: 0,
+            sent_ms: None,
+            link,
+            hellos: Vec::new(),
+            start: 0,
+            readers: BTreeMap::new(),
+            out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
+            last: vec![None; shards as usize],
+        });
+    }
+
+    /// Updates the list of members. Returns the peers whose links are closed.
+    pub fn set_members(&mut self, members: &Arc<Members>) -> Vec<NodeId> {
+        (self.own.members, self.own.oldest) = (members.changes(), members.format());
+        self.members = Some(Arc::clone(members));
+        self.peers.values_mut().for_each(|peer| peer.hellos.clear());
+        let down = self.link_to(&hosts_of(members));
+        for member in members.iter() {
+            if let Some(peer) = self.peers.get_mut(&member.id).filter(|peer| peer.listed != member.address) {
+                member.address.clone_into(&mut peer.listed);
+            }
+        }
+        down
+    }
+
+    /// Returns the peers whose address is not the one in the list of members. Each is returned only
+    /// from time to time.
+    pub fn moved_peers(&mut self, now_ms: u64) -> Vec<(NodeId, String)> {
+        let mut moved = Vec::new();
+        if self.members.as_ref().is_none_or(|members| members.format() < FORMAT_WITH_MOVES) {
+            return moved;
+        }
+        for (&id, peer) in &mut self.peers {
+            let is_due = now_ms >= peer.move_reported_ms + REPORT_MOVE_EVERY_MS;
+            if peer.up && is_due && peer.dialed != peer.listed {
+                peer.move_reported_ms = now_ms;
+                moved.push((id, peer.dialed.clone()));
+            }
+        }
+        moved
+    }
+
+    fn peer_status(&self, id: NodeId) -> PeerStatus {
+        match &self.members {
+            Some(members) => members.peer_status(id),
+            None if self.peers.contains_key(&id) => PeerStatus::Member(None),
+            None => PeerStatus::Unknown,
+        }
+    }
+
+    /// Returns all peers.
+    pub fn peers(&self) -> impl Iterator<Item = NodeId> + use<'_> {
+        self.peers.keys().copied()
+    }
+
+    /// Returns the peer's host and the id of the last message that a shard sent to it, unless it
+    /// was dropped.
+    pub fn last_message_id(&self, host: usize, to: NodeId, shard: usize) -> Option<(usize, MessageId)> {
+        let peer = self.peers.get(&to)?;
+        let (sequence, place) = peer.last[shard]?;
+        let (path, shard) = ((host, peer.host), shard as u32);
+        Some((peer.host, MessageId::Envelope { path, link: peer.link, shard, sequence, place }))
+    }
+
+    /// Queues a message of a shard. It is dropped if the link is down or its queue is full. Returns
+    /// the encoded message.
+    pub fn send(&mut self, to: NodeId, shard: usize, envelope: &Envelope) -> &[u8] {
+        let Some(peer) = self.peers.get_mut(&to) else { return encoded(envelope, &mut self.lost) };
+        match peer.out[shard].push(envelope) {
+            Ok((sequence, bytes)) => {
+                let place = match peer.last[shard] {
+                    Some((last, place)) if last == sequence => place + 1,
+                    _ => 0,
+                };
+                peer.last[shard] = Some((sequence, place));
+                bytes
+            }
+            Err(lost) => {
+                self.dropped_full += u64::from(lost == SendError::Full);
+                peer.last[shard] = None;
+                encoded(envelope, &mut self.lost)
+            }
+        }
+    }
+
+    /// Reads a peer's datagram. Returns an error if the peer has a wrong identity or the datagram
+    /// is invalid.
+    pub fn receive(
+        &mut self,
+        now_ms: u64,
+        (host, datagram): (usize, &Bytes),
+        known: &mut KnownPeers,
+    ) -> Result<(NodeId, Received), String> {
+        let mut received = Received::default();
+        let mut from = None;
+        let mut rest = datagram.clone();
+        let (meant_for, address) = take_header(&mut rest)?;
+        let is_here = address == self.own.address.as_bytes();
+        while !rest.is_empty() {
+            let fixed = rest.first_chunk::<FIXED_BYTES>().ok_or("a handshake is cut short")?;
+            let length = Hello::length(fixed).map_err(|error| error.to_string())?;
+            let hello = self.heard.decode(&rest[..length.min(rest.len())]).map_err(|error| error.to_string())?;
+            rest.advance(length);
+            let peer_status = self.peer_status(hello.from);
+            let is_newer = hello.members > self.own.members && peer_status == PeerStatus::Unknown;
+            if is_newer && hello.to == self.own.from {
+                self.add_peer(hello.from, host);
+            }
+            let is_member = is_newer || matches!(peer_status, PeerStatus::Member(_));
+            let is_peer = self.peers.contains_key(&hello.from) && is_member;
+            if hello.to != self.own.from || !is_peer || !is_here {
+                // It is for a previous node on this host, or from a node that is not a member yet,
+                // or not any more.
+                if !is_member && known.clone().judge(&self.own, peer_status, &hello, AUTHENTICATED).is_ok() {
+                    return Err(format!("node {} is accepted, although it is {peer_status:?}", hello.from));
+                }
+                received.refused += 1;
+                return Ok((hello.from, received));
+            }
+            match known.judge(&self.own, peer_status, &hello, AUTHENTICATED) {
+                Ok(_) => {}
+                Err(HandshakeError::Removed(_) | HandshakeError::TooOld { .. }) => {
+                    received.refused += 1;
+                    return Ok((hello.from, received));
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+            from = Some(hello.from);
+            let peer = self.peers.get_mut(&hello.from).ok_or("a stranger")?;
+            let mut frames = Vec::new();
+            while let Some(header) = rest.first_chunk::<{ frame::HEADER_BYTES }>()
+                && rest.starts_with(frame::MAGIC)
+            {
+                let length = frame::length(header).map_err(|error| error.to_string())?;
+                frames.push(rest.split_to((frame::HEADER_BYTES + length).min(rest.len())));
+            }
+            if meant_for != self.start {
+                received.late += frames.len() as u64;
+                frames.clear();
+            }
+            peer.receive(now_ms, (&hello, self.own.common_format(&hello)), frames, &mut received)?;
+        }
+        Ok((from.ok_or("an empty datagram")?, received))
+    }
+
+    /// Returns the datagram of a stranger that knows the name and the disk of a member. Only one
+    /// thing is wrong: the cluster or the disk. The datagram also contains a frame.
+    pub fn forged_datagram(&self, peer: NodeId, of_another_cluster: bool, known: &KnownPeers) -> Option<Bytes> {
+        let incarnation = *known.incarnations.get(&peer)?;
+        let link = (self.peers.get(&peer)?.start + 1) * LINKS_PER_START;
+        let mut hello = Hello { from: peer, incarnation, to: self.own.from, link, ..self.own.clone() };
+        match of_another_cluster {
+            true => hello.cluster.0 ^= 1,
+            false => hello.incarnation.0 ^= 1,
+        }
+        let mut datagram = Vec::new();
+        put_header(self.start, &self.own.address, &mut datagram);
+        datagram.extend_from_slice(&hello.encode());
+        frame::encode(link, 1, &[], &mut datagram);
+        Some(datagram.into())
+    }
+
+    /// Returns whether an outsider without the cluster secret would be accepted as a founding
+    /// member that this node has never met.
+    pub fn accepts_outsider_as(&self, peer: NodeId, known: &KnownPeers) -> bool {
+        let mut known = known.clone();
+        known.incarnations.remove(&peer);
+        let hello = Hello { from: peer, incarnation: Incarnation(1), to: self.own.from, ..self.own.clone() };
+        let origin = Origin { dialed: false, authenticated: false };
+        known.judge(&self.own, self.peer_status(peer), &hello, origin).is_ok()
+    }
+
+    /// Breaks the link to a peer. Returns false if it was not up.
+    pub fn disconnect(&mut self, now_ms: u64, peer: NodeId) -> bool {
+        let Some(peer) = self.peers.get_mut(&peer).filter(|peer| peer.up) else { return false };
+        peer.disconnect(now_ms);
+        true
+    }
+
+    /// Closes the links on which nothing has arrived for too long. Returns their peers.
+    pub fn close_silent(&mut self, now_ms: u64) -> Vec<NodeId> {
+        let mut silent = Vec::new();
+        for (&node, peer) in &mut self.peers {
+            if peer.up && now_ms > peer.received_ms + SILENCE_MS_MAX {
+                peer.disconnect(now_ms);
+                silent.push(node);
+            }
+        }
+        silent
+    }
+
+    /// Closes the links to processes that have ended. Returns their peers. `refuses` returns
+    /// whether a host refuses connections, if that can be known.
+    pub fn close_refused(&mut self, now_ms: u64, refuses: impl Fn(usize) -> Option<bool>) -> Vec<NodeId> {
+        let mut closed = Vec::new();
+        for (&node, peer) in &mut self.peers {
+            if peer.up && refuses(peer.host) == Some(true) {
+                peer.disconnect(now_ms);
+                closed.push(node);
+            }
+        }
+        closed
+    }
+
+    /// Dials peers whose links are down, if it is time. Returns the peers whose processes have
+    /// ended. `refuses` returns whether a host refuses connections, if that can be known.
+    pub fn dial(&mut self, now_ms: u64, refuses: impl Fn(usize) -> Option<bool>) -> Vec<NodeId> {
+        let mut gone = Vec::new();
+        for (&node, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.up) {
+            if now_ms < peer.dial_ms {
+                continue;
+            }
+            let (refused, takes_ms) = match refuses(peer.host) {
+                Some(refused) => (refused, 0),
+                None => (false, CONNECT_MS_MAX),
+            };
+            let failed = peer.redial.failed(refused);
+            peer.whereabouts.failed();
+            let others = peer.named.iter().chain(&self.configured_addresses).map(String::as_str);
+            let others = others.filter(|address| host_of_address(address) == peer.host);
+            peer.dialed = peer.whereabouts.next(&peer.listed, others).to_owned();
+            peer.dial_ms = now_ms + takes_ms + failed.wait_ms;
+            if failed.is_gone {
+                gone.push(node);
+            }
+        }
+        gone
+    }
+
+    /// Sends the datagrams of this tick.
+    pub fn flush(&mut self, now_ms: u64, mut send: impl FnMut(NodeId, usize, Bytes)) {
+        for (&to, peer) in &mut self.peers {
+            let waiting_bytes: usize = peer.out.iter().map(Outbox::waiting_bytes).sum();
+            let is_hello_due = peer.sent_ms.is_none_or(|sent_ms| now_ms >= sent_ms + HELLO_EVERY_MS);
+            if waiting_bytes == 0 && !is_hello_due {
+                continue;
+            }
+            let mut datagram = Vec::with_capacity(HEADERS_BYTES * peer.out.len() + waiting_bytes);
+            put_header(peer.start, &peer.dialed, &mut datagram);
+            if peer.hellos.is_empty() {
+                let hello = |shard| Hello { to, link: peer.link, shard, ..self.own.clone() }.encode();
+                peer.hellos = (0..self.own.shards).map(hello).collect();
+            }
+            if waiting_bytes == 0 {
+                datagram.extend_from_slice(&peer.hellos[0]);
+            }
+            for (outbox, hello) in
+                peer.out.iter_mut().zip(&peer.hellos).filter(|(outbox, _)| outbox.waiting_bytes() > 0)
+            {
+                datagram.extend_from_slice(hello);
+                outbox.take(&mut self.frames);
+                datagram.extend_from_slice(&self.frames);
+            }
+            peer.sent_ms = Some(now_ms);
+            send(to, peer.host, datagram.into());
+        }
+    }
+}
+
+/// Writes the beginning of a datagram: the process that it is for, and its address.
+fn put_header(start: u64, address: &str, datagram: &mut Vec<u8>) {
+    datagram.extend_from_slice(&start.to_le_bytes());
+    datagram.push(address.len() as u8);
+    datagram.extend_from_slice(address.as_bytes());
+}
+
+fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes), &'static str> {
+    let cut_short = "a datagram is cut short";
+    let start = u64::from_le_bytes(*datagram.first_chunk().ok_or(cut_short)?);
+    datagram.advance(size_of_val(&start));
+    let length = usize::from(*datagram.first().ok_or(cut_short)?);
+    datagram.advance(1);
+    if length > datagram.len() {
+        return Err(cut_short);
+    }
+    Ok((start, datagram.split_to(length)))
+}
+
+fn encoded<'a>(envelope: &Envelope, out: &'a mut Vec<u8>) -> &'a [u8] {
+    out.clear();
+    frame::encode_envelope(envelope, out);
+    out
+}
+
+impl ReceivedFrame {
+    /// Returns the id of the message at this position, as its sender named it.
+    pub fn message_id(&self, path: (usize, usize), place: usize) -> Option<MessageId> {
+        let (link, sequence) = frame::link_and_sequence(self.bytes.first_chunk()?);
+        Some(MessageId::Envelope { path, link, shard: self.shard, sequence, place })
+    }
+}

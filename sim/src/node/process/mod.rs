@@ -1,0 +1,496 @@
+//! A node's running process: its shards, driven by core's own `turn`, and the effects that they
+//! have asked for and that are not complete yet.
+
+pub mod effects;
+mod inspection;
+mod jobs;
+mod messages;
+mod pending;
+mod status;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+
+use drey_core::config::{Config, LiveSettings, Timing};
+use drey_core::log::SegmentId;
+use drey_core::mutation::{Mutation, is_on};
+use drey_core::operation::{Operation, Request};
+use drey_core::placement::shard_of;
+use drey_core::recovery::lost_store::Positions;
+use drey_core::storage::{StorageJob, StorageWorker};
+use drey_core::wire::format::FORMAT;
+use drey_core::wire::known_peers::KnownPeers;
+use drey_core::{DiskSpace, Error, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
+
+use crate::checkers::Violation;
+use crate::driver::Net;
+use crate::faults::Fault;
+use crate::faults::disk_space::{AMPLE, is_full};
+use crate::faults::network::CLIENTS;
+use crate::node::disk::Disk;
+use crate::node::links::Links;
+use crate::node::process::effects::Performer;
+use crate::node::store::SharedStore;
+use crate::node::{Clock, Death, Doom};
+use crate::plan::{Plan, StoragePlan};
+use crate::rng::Rng;
+use crate::timeline::describe;
+use crate::trace::fingerprint::InputFingerprint;
+use crate::world::TICK_MS;
+use crate::world::shared::Shared;
+use status::StatusAsked;
+
+pub use pending::{Completion, Pending};
+
+/// The most rounds of turns within one tick. A disk without latency must not stop time.
+const ROUNDS_MAX: usize = 6;
+/// A request that is not answered this long after its deadline was forgotten.
+const FORGOTTEN_AFTER_MS: u64 = 1_000;
+/// The most storage jobs of a shard. The shard limits them itself, to less than this.
+const JOBS_MAX: usize = 4_096;
+
+/// How long to wait before a segment is tried again that could not be created.
+pub const PREPARE_RETRY_MS: u64 = 500;
+
+/// The first request id of the requests that a node makes for itself.
+const SUBMITTED: u64 = 1 << 62;
+const SUBMIT_TIMEOUT_MS: u64 = 2_000;
+
+/// A shard and its storage thread.
+pub struct Running {
+    shard: Shard,
+    inbox: Inbox,
+    worker: StorageWorker<SharedStore>,
+    /// The jobs of the storage thread.
+    pub jobs: VecDeque<StorageJob>,
+    /// When the storage thread will have finished all of them.
+    pub busy_until_ms: u64,
+    last_turn_ms: u64,
+    /// When the shard was last told that a log write is synced.
+    synced_ms: u64,
+}
+
+/// A process.
+pub struct Process {
+    host: usize,
+    node: NodeId,
+    config: Config,
+    storage: StoragePlan,
+    hand_over_every_ms: u64,
+    /// States are compared at indexes that are multiples of this.
+    compare_every: u64,
+    false_reports_every_ms: u64,
+    rng: Rng,
+    /// The process's clocks.
+    pub clock: Clock,
+    shards: Vec<Running>,
+    links: Links,
+    pending: Pending,
+    /// Requests of clients that are not answered, with their deadlines.
+    unanswered: BTreeMap<RequestId, u64>,
+    /// Requests that all shards answer together.
+    statuses: Vec<StatusAsked>,
+    /// The number of requests that it has made for itself.
+    submitted: u64,
+    replies: Vec<u8>,
+    earlier_epochs: Vec<SegmentId>,
+    carried: usize,
+    /// How it will end.
+    pub doom: Option<Doom>,
+    /// When its disk has hung for long enough, and how it ends then.
+    stall: Option<(u64, Death)>,
+    /// How it ended.
+    pub died: Option<Death>,
+    /// A sync of its log or a call of its store failed.
+    disk_failed: bool,
+    /// No log write is synced before this time.
+    pub disk_hangs_until_ms: u64,
+    /// It is suspended until this time.
+    pub paused_until_ms: u64,
+    /// The time and the kind of its latest output, apart from heartbeats.
+    pub last_work: (u64, &'static str),
+    /// The free disk space.
+    space: DiskSpace,
+    outputs: Vec<Output>,
+    /// The last hash of each group's state, and the store's number of batches at that time.
+    hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
+}
+
+impl Process {
+    /// Creates a process from shards that have just started.
+    pub fn new(
+        (host, config, storage): (usize, Config, StoragePlan),
+        plan: &Plan,
+        rng: Rng,
+        clock: Clock,
+        shards: Vec<(Shard, StorageWorker<SharedStore>)>,
+        links: Links,
+        earlier_epochs: Vec<SegmentId>,
+    ) -> Process {
+        let running = |(shard, worker)| Running {
+            shard,
+            worker,
+            inbox: Inbox::default(),
+            jobs: VecDeque::new(),
+            busy_until_ms: 0,
+            last_turn_ms: 0,
+            synced_ms: 0,
+        };
+        let mut shards: Vec<Running> = shards.into_iter().map(running).collect();
+        // The writes of the recovery must not wait for the first tick.
+        shards.iter_mut().for_each(|shard| shard.inbox.push(Input::Tick));
+        Process {
+            host,
+            node: config.node,
+            config,
+            storage,
+            hand_over_every_ms: plan.hand_over_every_ms,
+            compare_every: plan.compare_every(),
+            false_reports_every_ms: plan.network.false_reports_every_ms,
+            rng,
+            clock,
+            shards,
+            links,
+            pending: Pending::default(),
+            unanswered: BTreeMap::new(),
+            statuses: Vec::new(),
+            submitted: 0,
+            replies: Vec::new(),
+            earlier_epochs,
+            carried: 0,
+            doom: None,
+            stall: None,
+            died: None,
+            disk_failed: false,
+            disk_hangs_until_ms: 0,
+            paused_until_ms: 0,
+            last_work: (0, "nothing"),
+            space: AMPLE,
+            outputs: Vec::new(),
+            hashes: RefCell::default(),
+        }
+    }
+
+    /// Returns whether the process has ended.
+    pub fn is_dead(&self) -> bool {
+        self.died.is_some()
+    }
+
+    /// Ends the faults of its disk and store.
+    pub fn stop_faults(&mut self, storage: StoragePlan) {
+        self.storage = storage;
+        (self.doom, self.stall) = (None, None);
+        self.paused_until_ms = 0;
+    }
+
+    /// Stops the requests to transfer its leadership, and false reports that a peer has ended.
+    pub fn stop_disturbances(&mut self) {
+        (self.hand_over_every_ms, self.false_reports_every_ms) = (0, 0);
+    }
+
+    /// Breaks the link to a peer. It will be restored.
+    pub fn break_link(&mut self, peer: NodeId, shared: &mut Shared) {
+        if self.links.disconnect(shared.now_ms, peer) {
+            shared.record_fault(self.host, Fault::LinkBroken, format_args!("to node {peer}"));
+            self.send_to_all_shards(&Input::PeerDown(peer), shared);
+        }
+    }
+
+    /// Sets the free disk space.
+    pub fn set_disk_space(&mut self, space: DiskSpace, shared: &mut Shared) {
+        self.space = space;
+        self.send_to_all_shards(&Input::DiskSpace(space), shared);
+    }
+
+    /// Changes its settings.
+    pub fn change_settings(&mut self, settings: LiveSettings, shared: &mut Shared) {
+        self.send_to_all_shards(&Input::Settings(settings), shared);
+    }
+
+    /// Makes its disk hang from now on. Then the process ends.
+    pub fn stall(&mut self, until_ms: u64, death: Death) {
+        self.disk_hangs_until_ms = until_ms;
+        self.stall = Some((until_ms, death));
+    }
+
+    /// Lets its store begin no new job before this time.
+    pub fn stall_store(&mut self, until_ms: u64) {
+        self.shards.iter_mut().for_each(|shard| shard.busy_until_ms = until_ms.max(shard.busy_until_ms));
+    }
+
+    fn shard_of(&self, group: GroupId) -> usize {
+        shard_of(group, self.config.shards).0 as usize
+    }
+
+    /// Runs one tick.
+    pub fn tick(&mut self, disk: &mut Disk, known: &mut KnownPeers, shared: &mut Shared, net: &mut dyn Net) {
+        if self.is_dead() || shared.now_ms < self.paused_until_ms {
+            return;
+        }
+        if shared.format_is_raised && self.config.format < FORMAT {
+            // The operator replaces it with the current version.
+            self.died = Some(Death::Kill);
+            return;
+        }
+        if let Some((at_ms, death)) = self.stall
+            && shared.now_ms >= at_ms
+        {
+            shared.record_fault(self.host, Fault::DiedStalled, format_args!("node {}", self.node));
+            self.died = Some(death);
+            return;
+        }
+        for datagram in shared.receive(net, self.host) {
+            match datagram.from {
+                CLIENTS => self.receive_requests(&datagram, shared),
+                _ => self.receive_from_peer(&datagram, known, shared),
+            }
+        }
+        for peer in self.links.close_silent(shared.now_ms) {
+            self.send_to_all_shards(&Input::PeerDown(peer), shared);
+        }
+        self.dial(shared);
+        // A request to transfer leadership does not always mean that the process is about to end.
+        if self.occurs_now(self.hand_over_every_ms) {
+            shared.faults.record(Fault::HandedOver);
+            self.send_to_all_shards(&Input::HandOver, shared);
+        }
+        if self.occurs_now(self.false_reports_every_ms) {
+            let peers: Vec<NodeId> = self.links.peers().collect();
+            if !peers.is_empty() {
+                let peer = *self.rng.pick(&peers);
+                self.report_peer_gone(peer, shared);
+            }
+        }
+        for _ in 0..ROUNDS_MAX {
+            self.complete(disk, shared);
+            if !self.take_turns(disk, shared) || self.is_dead() {
+                break;
+            }
+        }
+        // Messages that were sent before the process ended may or may not have left the machine.
+        if self.is_dead() && self.rng.chance(500) {
+            return;
+        }
+        self.flush(shared, net);
+        if self.is_dead() {
+            return;
+        }
+        self.check_unanswered(shared);
+    }
+
+    /// Draws whether something happens now that happens once in `every_ms` on average; 0: never.
+    fn occurs_now(&mut self, every_ms: u64) -> bool {
+        every_ms > 0 && self.rng.below(every_ms / TICK_MS) == 0
+    }
+
+    fn send_to_all_shards(&mut self, input: &Input, shared: &mut Shared) {
+        shared
+            .trace
+            .event_hashed_as(&(self.node, InputFingerprint(input)), format_args!("n{} <- {input:?}", self.node));
+        let own = self.host;
+        shared.trace.timeline_event(|| describe::input(own, input));
+        shared.coverage.inputs(input, self.shards.len());
+        if matches!(input, Input::PeerDown(_)) {
+            *shared.exchange.links_lost.entry(self.host).or_default() += 1;
+        }
+        self.shards.iter_mut().for_each(|shard| shard.inbox.push(input.clone()));
+    }
+
+    /// Tells the shards which effects are complete.
+    fn complete(&mut self, disk: &mut Disk, shared: &mut Shared) {
+        while let Some(completion) = self.pending.pop(shared.now_ms) {
+            let (number, input) = match completion {
+                Completion::Log(number, ticket, op) => {
+                    disk.finish(op);
+                    self.shards[number].synced_ms = shared.now_ms;
+                    (number, Input::LogSynced(ticket))
+                }
+                Completion::LogFails(number, ticket, op) => {
+                    shared.record_fault(
+                        self.host,
+                        Fault::SyncFailed,
+                        format_args!("node {} shard {number}", self.node),
+                    );
+                    disk.fail(op, &mut shared.faults);
+                    if is_on(Mutation::FailedSyncTakenAsDone) {
+                        (number, Input::LogSynced(ticket))
+                    } else {
+                        self.disk_failed = true;
+                        (number, Input::LogFailed(ticket, "the disk says so".to_owned()))
+                    }
+                }
+                Completion::Segment(number, segment, op) => {
+                    disk.finish(op);
+                    (number, Input::SegmentReady(segment))
+                }
+                Completion::Job(number) => {
+                    let Some(job) = self.shards[number].jobs.pop_front() else { continue };
+                    let done = self.run_job(number, job, shared);
+                    if Positions::are_due(&done) {
+                        disk.positions.update(self.shards[number].worker.positions());
+                    }
+                    (number, Input::Storage(done))
+                }
+                Completion::Retry(number, segment) => {
+                    self.prepare_again(number, segment, disk, shared);
+                    continue;
+                }
+                Completion::Wake(number) => (number, Input::Tick),
+            };
+            let synced = disk.synced_hash();
+            let fingerprint = (self.node, number, InputFingerprint(&input), synced);
+            shared
+                .trace
+                .event_hashed_as(&fingerprint, format_args!("n{}.{number} <- {input:?} disk {synced:016x}", self.node));
+            shared.coverage.input(&input);
+            let own = self.host;
+            shared.trace.timeline_event(|| describe::input(own, &input));
+            self.shards[number].inbox.push(input);
+        }
+    }
+
+    /// Tries again to prepare a segment that could not be created for lack of disk space.
+    fn prepare_again(&mut self, number: usize, segment: SegmentId, disk: &mut Disk, shared: &mut Shared) {
+        let at_ms = shared.now_ms + PREPARE_RETRY_MS;
+        if is_full(self.space) {
+            return self.pending.push(at_ms, Completion::Retry(number, segment));
+        }
+        match disk.prepare_for(&self.config.log_config(), segment, &mut shared.faults) {
+            Ok(op) => self.pending.push(at_ms, Completion::Segment(number, segment, op)),
+            Err(seen) => {
+                let seen = format!("node {} shard {number}: {seen}", self.node);
+                shared.record_violation(Violation::new("the log's rules for its files", seen));
+            }
+        }
+    }
+
+    /// Gives a turn to every shard that has input, or that has not seen the time for a tick.
+    /// Returns whether there was any.
+    fn take_turns(&mut self, disk: &mut Disk, shared: &mut Shared) -> bool {
+        let now = self.clock.read(shared.now_ms);
+        let tick_ms = self.config.timing.tick_ms;
+        let mut any = false;
+        for number in 0..self.shards.len() {
+            let running = &mut self.shards[number];
+            if running.inbox.is_empty() {
+                if shared.now_ms < running.last_turn_ms + tick_ms {
+                    continue;
+                }
+                shared.trace.hash_only(&InputFingerprint(&Input::Tick));
+                shared.coverage.input(&Input::Tick);
+                running.inbox.push(Input::Tick);
+            }
+            // The time is an input of the turn.
+            shared.trace.hash_only(&(self.node, number, now.mono_ms, now.wall_ms));
+            running.last_turn_ms = shared.now_ms;
+            any = true;
+            shared.coverage.turns += 1;
+            let Running { shard, inbox, jobs, busy_until_ms, synced_ms, .. } = running;
+            let mut performer = Performer {
+                host: self.host,
+                node: self.node,
+                number,
+                config: &self.config,
+                storage: &self.storage,
+                is_full: is_full(self.space),
+                disk_hangs_until_ms: &mut self.disk_hangs_until_ms,
+                rng: &mut self.rng,
+                jobs,
+                busy_until_ms,
+                synced_ms: *synced_ms,
+                links: &mut self.links,
+                pending: &mut self.pending,
+                disk,
+                shared,
+                doom: &mut self.doom,
+                stall: &mut self.stall,
+                died: &mut self.died,
+                last_work: &mut self.last_work,
+                answers: Vec::new(),
+                new_members: None,
+                removed_peers: Vec::new(),
+                submitted: Vec::new(),
+                carried: &mut self.carried,
+            };
+            turn(shard, now, inbox, &mut self.outputs, &mut performer);
+            let Performer { answers, new_members, removed_peers, submitted, .. } = performer;
+            for (id, answer) in answers {
+                self.answer(id, answer, shared);
+            }
+            for peer in removed_peers {
+                self.send_to_all_shards(&Input::PeerDown(peer), shared);
+            }
+            if let Some(members) = new_members {
+                shared.exchange.members.insert(self.host, members.clone());
+                self.send_to_all_shards(&Input::Members(members), shared);
+            }
+            for command in submitted {
+                self.submit(command, now.mono_ms, shared);
+            }
+            if self.is_dead() {
+                return true;
+            }
+            self.check_shard(number, shared);
+            if self.is_dead() {
+                return true;
+            }
+        }
+        self.release_earlier_epochs(disk);
+        any
+    }
+
+    fn check_shard(&mut self, number: usize, shared: &mut Shared) {
+        let running = &self.shards[number];
+        if let Some(why) = running.shard.failed() {
+            if self.disk_failed {
+                // The content of the disk is unknown now. The process ends, and the next one reads
+                // what there is.
+                self.died = Some(Death::Kill);
+                return self.check_failed_shard(number, shared);
+            }
+            let seen = format!("node {} shard {number}: {why}", self.node);
+            shared.record_violation(Violation::new("a shard serves while nothing failed", seen));
+        }
+        if let cleared @ 2.. = running.shard.segments_being_cleared() {
+            let seen = format!("node {} shard {number}: {cleared} segments are being cleared", self.node);
+            shared.record_violation(Violation::new("new entries wait for the copies of one segment at most", seen));
+        }
+        if running.jobs.len() > JOBS_MAX {
+            let seen = format!("node {} shard {number}: {} storage jobs wait", self.node, running.jobs.len());
+            shared.record_violation(Violation::new("queues are bounded", seen));
+        }
+    }
+
+    /// A real process needs a moment to end. Requests that arrive meanwhile must be refused.
+    fn check_failed_shard(&mut self, number: usize, shared: &mut Shared) {
+        let (now, mut outputs) = (self.clock.read(shared.now_ms), Vec::new());
+        let request = Request { deadline_ms: u64::MAX, operation: Operation::Status };
+        self.shards[number].shard.step(now, Input::Request(RequestId(0), request), &mut outputs);
+        if !matches!(outputs[..], [Output::Reply(_, Err(Error::NotReady(_)))]) {
+            let seen = format!("node {} shard {number} has failed, and answers {outputs:?}", self.node);
+            shared.record_violation(Violation::new("each request is answered once", seen));
+        }
+    }
+
+    fn release_earlier_epochs(&mut self, disk: &mut Disk) {
+        if self.carried == self.shards.len() {
+            std::mem::take(&mut self.earlier_epochs).into_iter().for_each(|segment| disk.delete(segment));
+        }
+    }
+
+    fn check_unanswered(&mut self, shared: &mut Shared) {
+        // Requests are numbered in the order in which they are sent, so the oldest come first, give
+        // or take the length of a deadline.
+        let Timing { leader_wait_ms, .. } = self.config.timing;
+        let Some((&id, &deadline_ms)) = self.unanswered.first_key_value() else { return };
+        let since_pause_ms = shared.now_ms.saturating_sub(self.paused_until_ms);
+        if shared.now_ms > deadline_ms + FORGOTTEN_AFTER_MS && since_pause_ms > FORGOTTEN_AFTER_MS {
+            let seen = format!(
+                "node {} forgot {id}: its deadline passed {} ms ago (a leader is waited for {leader_wait_ms} ms)",
+                self.node,
+                shared.now_ms - deadline_ms
+            );
+            shared.record_violation(Violation::new("each request is answered once", seen));
+        }
+    }
+}
