@@ -11,15 +11,15 @@ use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_tls::{CertificateFiles, SecretSource};
 use futures_lite::future::block_on;
 
-use crate::access::AnonymousClients;
-use crate::admission::TooManyConnections;
-use crate::identity::{FoundingMember, Identity, JoinedCluster};
-use crate::resolve::resolve;
+use crate::auth::access::AnonymousClients;
+use crate::files::identity::{FoundingMember, Identity, JoinedCluster};
+use crate::net::admission::TooManyConnections;
+use crate::net::resolve::resolve;
+use crate::net::stream::Stream;
 use crate::runtime::RuntimeChoice;
 use crate::settings::{Directories, LiveSettings};
-use crate::shard_handle::ShardHandle;
+use crate::shard::handle::ShardHandle;
 use crate::store::Engine;
-use crate::stream::Stream;
 
 /// The default of [`Config::min_free_disk`], in bytes.
 pub const MIN_FREE_DISK: u64 = 256 << 20;
@@ -98,7 +98,7 @@ pub struct Config {
     /// Whether clients may call without authenticating.
     pub anonymous_clients: AnonymousClients,
     /// The maximum number of client connections. The default is 4,096, or fewer if
-    /// [`crate::open_files`] has too few descriptors. Peers have their own limit.
+    /// [`crate::net::open_files`] has too few descriptors. Peers have their own limit.
     pub connections_max: Option<usize>,
     /// Raft's times.
     pub timing: Timing,

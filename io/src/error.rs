@@ -6,12 +6,14 @@ use drey_core::RecoverError;
 use drey_core::log::Damage;
 use thiserror::Error;
 
-use crate::directories::{DirectoryError, environment};
-use crate::identity::IdentityError;
-use crate::listener::BindError;
-use crate::lock::LockError;
-use crate::log_files::LogFileError;
-use crate::{open_files, runtime};
+use crate::files::directories::DirectoryError;
+use crate::files::identity::IdentityError;
+use crate::files::io_errors;
+use crate::files::lock::LockError;
+use crate::files::log_files::LogFileError;
+use crate::net::listener::BindError;
+use crate::net::open_files;
+use crate::runtime;
 
 /// Why a node did not start. Each message says what to do.
 #[derive(Debug, Error)]
@@ -62,7 +64,7 @@ pub enum StartError {
     Invalid(String),
     #[error("{0}")]
     NotJoined(String),
-    #[error("cannot {operation}: {}", environment::explain(.source))]
+    #[error("cannot {operation}: {}", io_errors::explain(.source))]
     Io { operation: String, source: std::io::Error },
 }
 
@@ -107,7 +109,7 @@ impl StartError {
             | StartError::Locked(LockError::Io { source, .. })
             | StartError::LogFile(LogFileError { source, .. })
             | StartError::Directory(DirectoryError::Unusable { source, .. })
-            | StartError::Io { source, .. } => environment::remedy(source),
+            | StartError::Io { source, .. } => io_errors::remedy(source),
             _ => None,
         }
     }

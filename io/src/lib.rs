@@ -31,93 +31,31 @@
 //! epoll ([`runtime`]), the log on disk, links between members, and stores.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod access;
-mod activity;
-mod address_updates;
-pub mod admission;
-mod authentication;
+mod auth;
 mod backup;
+#[doc(hidden)]
 pub mod calls;
-mod catch_up;
-mod cluster_id;
 mod config;
-pub mod cpus;
-mod critical_thread;
-mod damaged_store;
-pub mod directories;
-mod disk_space;
-mod effects;
 mod embedded;
 mod error;
-mod handle;
-pub mod hyper_io;
-mod identity;
-mod incoming;
+mod files;
 #[cfg(feature = "join")]
-mod initial_members;
-mod inspect;
-#[cfg(feature = "join")]
-mod invitation;
-#[cfg(feature = "join")]
-mod invite;
-#[cfg(feature = "join")]
-mod join;
-pub mod listener;
-pub mod lock;
-pub mod log_files;
-mod log_scrub;
-mod mail;
-pub mod mailbox;
-mod maintenance;
-#[cfg(feature = "join")]
-mod member_client;
+mod membership;
 pub mod metrics;
+mod net;
 mod node;
-pub mod notify;
-pub mod open_files;
-#[cfg(feature = "join")]
-mod other_members;
-mod own_address;
-mod peer_addresses;
-mod peer_link;
-mod positions;
-pub mod private_files;
-mod program;
-mod quorum;
-pub mod quorum_loss;
-mod readiness;
-mod recovery;
-#[cfg(feature = "join")]
+mod peers;
 mod repair;
-#[cfg(feature = "join")]
-mod replacement;
-pub mod resolve;
-mod roster;
-#[cfg(feature = "join")]
-mod running_members;
 pub mod runtime;
-mod salvage;
-mod sessions;
 mod settings;
-mod shard_handle;
-mod shard_loop;
-mod shared;
+mod shard;
 mod status;
-mod storage_jobs;
-mod storage_thread;
 pub mod store;
-mod store_renewal;
-mod stream;
-mod survivor;
-mod trust;
-mod usage;
+mod threads;
 
-pub use access::{AccessRules, AnonymousClients};
-pub use activity::{ActivityStep, STEP as ACTIVITY_STEP};
-pub use admission::{Admission, TooManyConnections};
+pub use auth::access::{AccessRules, AnonymousClients};
 pub use backup::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 pub use config::{Config, ConnectionHandler};
-pub use disk_space::{disk_space, has_space_to_start, is_disk_space_low};
 pub use drey_core::name::KeyRange;
 pub use drey_core::operation::{BucketInfo, Change, ChangeKind, Condition, Entry, OpResult, ReadMode as Read};
 pub use drey_core::{Error, NodeId, Version};
@@ -126,34 +64,43 @@ pub use embedded::{
     Entries, IntoBytes, PutOptions, PutReply, Scan, Txn, TxnReply, Watch, WatchStream,
 };
 pub use error::{EndError, StartError};
-pub use futures_lite::future::block_on;
-pub use handle::NodeHandle;
-pub use identity::{
+pub use files::disk_space::{disk_space, has_space_to_start, is_disk_space_low};
+pub use files::identity::{
     BeforeJoin, DataDir, FoundingMember, IdentityError, JoinedCluster, Member, StandaloneNode, inspect_data_dir,
 };
-pub use inspect::{FileCheck, NodeFiles};
+pub use files::lock::LockError;
+pub use futures_lite::future::block_on;
 #[cfg(feature = "join")]
-pub use invitation::{AcceptedInvitation, Invitation};
-#[cfg(feature = "join")]
-pub use invite::InvitedMember;
-#[cfg(feature = "join")]
-pub use join::{JoinAttempt, JoinError};
-pub use listener::BindError;
-pub use lock::LockError;
+pub use membership::{
+    forwarding::OtherMember,
+    invitee::{AcceptedInvitation, Invitation},
+    inviter::InvitedMember,
+    join::{JoinAttempt, JoinError},
+    liveness_probe::RunningMember,
+    rejoin::{Repair, RepairAttempt, RepairError},
+};
+pub use metrics::activity::{ActivityStep, STEP as ACTIVITY_STEP};
+pub use metrics::usage::{Process, Usage};
+pub use net::admission::{Admission, TooManyConnections};
+pub use net::listener::BindError;
+pub use net::stream::{Proof, Stream};
 pub use node::Node;
-#[cfg(feature = "join")]
-pub use other_members::OtherMember;
-pub use program::Program;
-pub use readiness::Readiness;
-#[cfg(feature = "join")]
-pub use repair::{Repair, RepairAttempt, RepairError};
-#[cfg(feature = "join")]
-pub use running_members::RunningMember;
-pub use salvage::{SalvageReport, SalvagedEntry};
+pub use node::handle::NodeHandle;
+pub use node::program::Program;
+pub use node::readiness::Readiness;
+pub use repair::inspect::{FileCheck, NodeFiles};
+pub use repair::salvage::{SalvageReport, SalvagedEntry};
+pub use repair::survivor::{SurvivingGroup, Survivor};
 pub use settings::LiveSettings;
-pub use shard_handle::ShardHandle;
+pub use shard::handle::ShardHandle;
 pub use status::{NodeStatus, Role};
 pub use store::Engine;
-pub use stream::{Proof, Stream};
-pub use survivor::{SurvivingGroup, Survivor};
-pub use usage::{Process, Usage};
+
+// Only drey's own server needs these modules. Their paths are released, so they stay valid.
+#[doc(hidden)]
+pub use self::{
+    files::{directories, lock, log_files, private_files},
+    net::{admission, hyper_io, listener, open_files, resolve},
+    repair::quorum_loss,
+    threads::{cpus, mailbox, notify},
+};

@@ -12,8 +12,8 @@ use drey_core::wire::format::FORMAT;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 use drey_core::{DiskSpace, DiskSpaceLevel, NodeId, ShardId};
 
-use crate::program::{Program, VERSION};
-use crate::shared::Shared;
+use crate::node::program::{Program, VERSION};
+use crate::node::shared::Shared;
 
 /// This node's view of itself and its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use drey_core::Error;
 
-use crate::handle::NodeHandle;
-use crate::mailbox::{self, Reply};
+use crate::node::handle::NodeHandle;
+use crate::threads::mailbox::{self, Reply};
 
 pub use restore::{RestoreOptions, Restored, Upload};
 pub use save::Backup;

@@ -26,9 +26,9 @@ use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
 use crate::calls::buckets;
 use crate::embedded::{Batch, Bucket, BucketOptions};
-use crate::handle::NodeHandle;
-use crate::mailbox::Reply;
+use crate::node::handle::NodeHandle;
 use crate::runtime;
+use crate::threads::mailbox::Reply;
 
 /// How many batches are written at the same time.
 const BATCHES_MAX: usize = 16;

@@ -12,7 +12,7 @@ use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
 use crate::embedded::{IntoBytes, Scan};
-use crate::handle::NodeHandle;
+use crate::node::handle::NodeHandle;
 use crate::runtime;
 
 /// How many parts of an archive may wait until they are taken. Each has about 256 KiB.

@@ -12,8 +12,9 @@ use time::OffsetDateTime;
 
 use super::restore::{RestoreOptions, Restored, restore};
 use super::{Backup, spawn, stopped};
-use crate::handle::NodeHandle;
-use crate::{disk_space, identity::json_file, private_files};
+use crate::files::identity::json_file;
+use crate::files::{disk_space, private_files};
+use crate::node::handle::NodeHandle;
 
 /// The directory of the snapshots in the data directory.
 const DIRECTORY: &str = "snapshots";

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::calls::unexpected;
 use crate::config::whole_ms;
-use crate::handle::NodeHandle;
+use crate::node::handle::NodeHandle;
 
 /// A bucket of the node in this program. Cheap to clone, and usable from any thread and runtime.
 ///

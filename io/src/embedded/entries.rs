@@ -15,8 +15,8 @@ use futures_lite::Stream;
 use super::Scan;
 use crate::calls::unexpected;
 use crate::config::whole_ms;
-use crate::handle::NodeHandle;
-use crate::mailbox::reply;
+use crate::node::handle::NodeHandle;
+use crate::threads::mailbox::reply;
 
 /// The maximum size of the entries that [`Entries::collect`] returns, in bytes.
 const COLLECTED_BYTES_MAX: usize = 64 << 20;

@@ -26,7 +26,7 @@ pub use watch::{Watch, WatchStream};
 use crate::calls::buckets;
 pub use crate::calls::buckets::BucketOptions;
 use crate::calls::members::{self, MemberRef};
-use crate::handle::NodeHandle;
+use crate::node::handle::NodeHandle;
 
 impl NodeHandle {
     /// Returns a bucket by its name. The bucket `default` always exists. This checks nothing: the

@@ -16,7 +16,7 @@ use super::IntoBytes;
 use super::range::key_range;
 use crate::calls::watch::{self, WAIT, Watcher};
 use crate::config::whole_ms;
-use crate::handle::NodeHandle;
+use crate::node::handle::NodeHandle;
 
 /// The range and the options of a watch. By default, it returns the changes of all keys from now
 /// on.

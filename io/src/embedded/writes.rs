@@ -1,7 +1,7 @@
 //! Writes of an embedded node, which are repeated while that is safe and there is time.
 //!
 //! If the leader fails during a write, the write may or may not be applied. So it has an id (see
-//! [`crate::sessions`]), and is repeated under the same id, which applies it only once. A node that
+//! [`crate::node::sessions`]), and is repeated under the same id, which applies it only once. A node that
 //! is the only member leads all groups, and needs no ids.
 
 use std::time::Instant;
@@ -11,8 +11,8 @@ use drey_core::operation::{Command, Operation, Reply, Write};
 
 use crate::calls::unexpected;
 use crate::config::whole_ms;
-use crate::handle::NodeHandle;
-use crate::sessions::{Begin, SessionWrite};
+use crate::node::handle::NodeHandle;
+use crate::node::sessions::{Begin, SessionWrite};
 
 /// The maximum number of attempts. There is no pause in between, because each attempt waits for a
 /// leader.

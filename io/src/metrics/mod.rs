@@ -6,10 +6,12 @@
 //! lock, and no thread waits for the memory of another. Readers add up the numbers of all executors
 //! ([`Measured`]).
 
+pub(crate) mod activity;
 mod bucket_sizes;
 mod histogram;
 mod requests;
 mod round_trips;
+pub(crate) mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -23,7 +25,7 @@ pub(crate) use requests::Totals;
 pub use requests::{RequestCount, Requests, Started, name_of};
 pub(crate) use round_trips::RoundTrips;
 
-use crate::usage::{self, Usage};
+use self::usage::Usage;
 
 /// The protocol of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

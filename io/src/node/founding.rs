@@ -9,8 +9,8 @@ use drey_core::limits;
 use drey_core::system::check_name;
 
 use crate::config::Config;
-use crate::identity::{FoundingMember, Identity, IdentityError, StandaloneNode, check_no_store};
-use crate::resolve::reachable_at;
+use crate::files::identity::{FoundingMember, Identity, IdentityError, StandaloneNode, check_no_store};
+use crate::net::resolve::reachable_at;
 
 const NAME_DEFAULT: &str = "n1";
 pub(super) const GROUPS_DEFAULT: u32 = 16;

@@ -1,8 +1,17 @@
-//! A node inside any program: how it starts and stops. [`NodeHandle`] has the calls in between.
+//! A node inside any program: how it starts and stops, and the state that its shards share.
+//! [`NodeHandle`] has the calls on a running node.
 
 mod founding;
+pub(crate) mod handle;
+pub(crate) mod maintenance;
+pub(crate) mod program;
+pub(crate) mod quorum_error;
+pub(crate) mod readiness;
+pub(crate) mod roster;
+pub(crate) mod sessions;
 mod shard_count;
 mod shards;
+pub(crate) mod shared;
 mod start;
 
 use std::net::SocketAddr;
@@ -12,16 +21,16 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io};
 
+use self::handle::NodeHandle;
+use self::maintenance::Maintenance;
 use crate::config::Config;
 use crate::error::{EndError, StartError};
-use crate::handle::NodeHandle;
+use crate::files::lock::DirectoryLock;
 #[cfg(feature = "join")]
-use crate::join::JoinError;
-use crate::listener::Listener;
-use crate::lock::DirectoryLock;
-use crate::mailbox::reply;
-use crate::maintenance::Maintenance;
+use crate::membership::join::JoinError;
+use crate::net::listener::Listener;
 use crate::runtime::Executors;
+use crate::threads::mailbox::reply;
 
 /// How long a node tries to join a cluster. All members may be starting.
 #[cfg(feature = "join")]

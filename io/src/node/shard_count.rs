@@ -2,7 +2,7 @@
 
 use super::founding::GROUPS_DEFAULT;
 use crate::config::Config;
-use crate::identity::Identity;
+use crate::files::identity::Identity;
 
 /// The most shards that a node runs unless it is told to. Each costs about five threads and 32 MB,
 /// even without data. The 16 groups of a cluster with default settings spread evenly over this many.

@@ -17,25 +17,25 @@ use drey_core::store::{MemoryStore, Store, StoreError};
 use drey_core::wire::format::FORMAT;
 use drey_core::{NodeId, RecoverError, Shard, ShardId, start_shard};
 
-use crate::address_updates::update_own_address;
-use crate::catch_up::CatchUp;
-use crate::cluster_id;
+use super::handle::NodeHandle;
+use super::shared::Shared;
 use crate::config::{Config, ConnectionHandler};
-use crate::effects::ShardEffects;
 use crate::error::{EndError, StartError};
-use crate::handle::NodeHandle;
-use crate::identity::{Identity, random_u64};
-use crate::log_files::LogDirectory;
-use crate::mail::Mail;
-use crate::mailbox::{Mailbox, Sender};
+use crate::files::identity::{Identity, random_u64};
+use crate::files::log_files::LogDirectory;
+use crate::files::positions::PositionsFile;
 use crate::metrics::{ExecutorMetrics, ReadRounds};
-use crate::positions::PositionsFile;
+use crate::peers::address_updates::update_own_address;
+use crate::peers::cluster_id;
 use crate::runtime::{self, ExecutorContext};
-use crate::shard_handle::ShardHandle;
-use crate::shared::Shared;
-use crate::storage_jobs::StorageJobs;
+use crate::shard::catch_up::CatchUp;
+use crate::shard::effects::ShardEffects;
+use crate::shard::handle::ShardHandle;
+use crate::shard::mail::Mail;
+use crate::shard::storage_jobs::StorageJobs;
+use crate::shard::{main_loop, storage_thread};
 use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
-use crate::{shard_loop, storage_thread};
+use crate::threads::mailbox::{Mailbox, Sender};
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
 pub(super) struct ReadyShard {
@@ -160,7 +160,7 @@ fn start_storage<S: Store>(
 ) -> Result<(Shard, StorageJobs, JoinHandle<()>), StartError> {
     let name = format!("drey-store-{}", config.shard);
     let seed = random_u64()?;
-    let now = shard_loop::now();
+    let now = main_loop::now();
     let started = without_panic(|| start_shard(config, seed, now, log, store));
     let (shard, worker): (Shard, StorageWorker<S>) =
         started.map_err(|error| RecoverError::Damaged(error.to_string()))??;
@@ -199,8 +199,8 @@ pub(super) fn run(
                     update_own_address(&handle).await;
                 });
             }
-            runtime::spawn(shard_loop::take_mail(handle, ready.mailbox, ready.on_connection));
-            shard_loop::run(ready.shard, effects, ready.tick_ms).await
+            runtime::spawn(main_loop::take_mail(handle, ready.mailbox, ready.on_connection));
+            main_loop::run(ready.shard, effects, ready.tick_ms).await
         })
     }
 }

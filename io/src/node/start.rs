@@ -12,35 +12,39 @@ use drey_core::log::RecoveredLog;
 use drey_core::system::{Members, check_address};
 use drey_core::wire::format::FORMAT;
 
+use super::handle::NodeHandle;
+use super::maintenance::Maintenance;
+use super::readiness::ShardReadiness;
+use super::roster::Roster;
+use super::sessions::Sessions;
+use super::shared::Shared;
 use super::{Node, Running, founding, shards};
-use crate::activity::Activity;
-use crate::admission::Admissions;
+use crate::auth::from_config;
 use crate::backup::Archives;
-use crate::cluster_id::KnownId;
 use crate::config::Config;
 use crate::error::StartError;
-use crate::handle::NodeHandle;
-use crate::identity::{self, Identity};
+use crate::files::identity::{self, Identity};
+use crate::files::lock::DirectoryLock;
+use crate::files::log_files::LogDirectory;
+use crate::files::{directories, log_reader};
 #[cfg(feature = "join")]
-use crate::initial_members;
-use crate::listener::BoundListener;
-use crate::lock::DirectoryLock;
-use crate::log_files::LogDirectory;
-use crate::mail::{MAIL_MAX, Mail};
-use crate::mailbox::mailbox;
-use crate::maintenance::Maintenance;
+use crate::membership::forwarding::OtherMembers;
+#[cfg(feature = "join")]
+use crate::membership::initial_members;
 use crate::metrics::BucketSizes;
-#[cfg(feature = "join")]
-use crate::other_members::OtherMembers;
-use crate::peer_addresses::PeerAddresses;
-use crate::readiness::ShardReadiness;
-use crate::resolve::reachable_at;
-use crate::roster::Roster;
+use crate::metrics::activity::Activity;
+use crate::net::admission::Admissions;
+use crate::net::listener::BoundListener;
+use crate::net::open_files;
+use crate::net::resolve::reachable_at;
+use crate::peers::cluster_id::KnownId;
+use crate::peers::extra_addresses::PeerAddresses;
+use crate::peers::own_address;
+use crate::repair::quorum_loss;
 use crate::runtime::{self, Chosen, ExecutorConfig};
-use crate::sessions::Sessions;
-use crate::shared::Shared;
+use crate::shard::mail::{MAIL_MAX, Mail};
 use crate::store::Engine;
-use crate::{authentication, directories, open_files, own_address, quorum_loss, recovery};
+use crate::threads::mailbox::mailbox;
 
 /// The number of released log segments that are kept for reuse.
 const SPARE_SEGMENTS_MAX: usize = 2;
@@ -71,7 +75,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     let listen = config.listen_address().map_err(StartError::Invalid)?;
     let bound = listen.map(BoundListener::bind).transpose()?;
     let address = bound.as_ref().map(BoundListener::address);
-    let trust = authentication::trust(&config, address)?;
+    let trust = from_config::trust(&config, address)?;
     directories.as_ref().map_or(Ok(()), quorum_loss::complete)?;
     let (identity, is_new) = match &directories {
         Some(directories) => founding::load_or_create(&config, address, &directories.log)?,
@@ -85,7 +89,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
             let log = recover_log(&directory, &identity)?;
             (Some(directory), log)
         }
-        None => (None, recovery::scan(&identity, &[])?),
+        None => (None, log_reader::scan(&identity, &[])?),
     };
     if let Some(address) = address {
         trust.warn(address);
@@ -204,7 +208,7 @@ fn check_listen(
 
 /// Reads all segments of the log, and ends each unfinished chain after its synced part.
 fn recover_log(directory: &LogDirectory, identity: &Identity) -> Result<RecoveredLog, StartError> {
-    let log = recovery::scan(identity, &recovery::segments(directory.path())?)?;
+    let log = log_reader::scan(identity, &log_reader::segments(directory.path())?)?;
     for seal in &log.seals {
         directory.seal(&seal.segment.to_string(), seal.offset, &seal.bytes)?;
     }

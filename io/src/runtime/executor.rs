@@ -30,7 +30,7 @@ use super::{
     watchdog::Watch,
     worker::Worker,
 };
-use crate::cpus;
+use crate::threads::cpus;
 
 /// How long an executor may take to run its first task before it is given up.
 const FIRST_TURN_WAIT: Duration = Duration::from_secs(3);

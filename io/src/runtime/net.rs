@@ -1,4 +1,4 @@
-//! TCP streams on an executor. [`crate::listener`] accepts connections.
+//! TCP streams on an executor. [`crate::net::listener`] accepts connections.
 
 use std::{
     cell::{Cell, RefCell},

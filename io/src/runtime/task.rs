@@ -17,7 +17,7 @@ use std::{
 use pin_project_lite::pin_project;
 
 use super::{RuntimeKind, epoll, kind, uring, worker::Worker};
-use crate::mailbox::reply;
+use crate::threads::mailbox::reply;
 
 /// How long an executor waits for its tasks at its end. Only a log write to a disk that does not
 /// respond takes longer, and it was not acknowledged.

@@ -15,12 +15,10 @@ use std::{
 };
 
 use super::*;
-use crate::{
-    admission::{Admissions, ConnectionLimits},
-    listener::{BoundListener, Connection},
-    log_files::LogDirectory,
-    mailbox::{Mailbox, mailbox},
-};
+use crate::files::log_files::LogDirectory;
+use crate::net::admission::{Admissions, ConnectionLimits};
+use crate::net::listener::{BoundListener, Connection};
+use crate::threads::mailbox::{Mailbox, mailbox};
 
 /// The time limit of each step. It is long, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -63,7 +61,7 @@ fn an_executor_that_parks_with_runnable_tasks_is_woken() {
         // 25 times shorter than usual, so that it often fires before the scheduler's first check.
         config.preempt_timer = Duration::from_micros(200);
         let hogging = Arc::new(AtomicBool::new(true));
-        let hogs: Vec<_> = (0..2 * crate::cpus::allowed().unwrap().len())
+        let hogs: Vec<_> = (0..2 * crate::threads::cpus::allowed().unwrap().len())
             .map(|_| {
                 let hogging = Arc::clone(&hogging);
                 thread::spawn(move || while hogging.load(Ordering::Relaxed) {})
@@ -91,7 +89,7 @@ fn an_executor_that_parks_with_runnable_tasks_is_woken() {
 }
 
 /// Listens, and passes all connections to one executor.
-fn listen() -> (crate::listener::Listener, SocketAddr, Mailbox<Connection>) {
+fn listen() -> (crate::net::listener::Listener, SocketAddr, Mailbox<Connection>) {
     let bound = BoundListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let address = bound.address();
     let (sender, connections) = mailbox(1_024);
@@ -118,7 +116,7 @@ fn drop_sockets_during_syncs(config: &ExecutorConfig) -> u64 {
             let segment = log.create("a.log", vec![]).await.unwrap();
             let acknowledged = Rc::new(RefCell::new([0_u64; WRITERS]));
             let stop = Rc::new(Cell::new(false));
-            let (running, ended) = (Rc::new(Cell::new(WRITERS)), crate::notify::Notify::new());
+            let (running, ended) = (Rc::new(Cell::new(WRITERS)), crate::threads::notify::Notify::new());
             for writer in 0..WRITERS {
                 let (segment, acknowledged) = (segment.clone(), Rc::clone(&acknowledged));
                 let (stop, running, ended) = (Rc::clone(&stop), Rc::clone(&running), ended.clone());

@@ -25,7 +25,7 @@ use std::{
 };
 
 use super::{RuntimeKind, kind, uring};
-use crate::critical_thread;
+use crate::threads::critical;
 
 /// How long a busy executor can sleep while it has work. Waking a sleeping executor costs about 75
 /// us of CPU time, half of it on each thread (on an idle virtual machine with 2 cores). For 1 and
@@ -103,7 +103,7 @@ impl Heart {
 }
 
 fn abort(executor: &str) -> ! {
-    critical_thread::abort(format!(
+    critical::abort(format!(
         "the executor {executor} has not run for {} s (a task blocks or spins on it, or the kernel holds it)",
         (PERIOD * UNSERVED_MAX).as_secs()
     ))
@@ -138,7 +138,7 @@ impl Watch {
         });
         let mut watched = lock(&WATCHDOG.watched);
         if !watched.running {
-            critical_thread::spawn("drey-watchdog", watch)?;
+            critical::spawn("drey-watchdog", watch)?;
             watched.running = true;
         }
         watched.hearts.push(Arc::clone(&heart));

@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use crate::mailbox::{Reply, reply};
+use crate::threads::mailbox::{Reply, reply};
 
 type Job = Box<dyn FnOnce() + Send>;
 

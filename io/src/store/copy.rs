@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::is_own;
-use crate::directories::environment::at;
-use crate::disk_space::free_bytes;
-use crate::private_files;
+use crate::files::disk_space::free_bytes;
+use crate::files::io_errors::at;
+use crate::files::private_files;
 
 /// The suffix of the copy's name.
 const COPY: &str = ".copy";

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use super::is_own;
-use crate::private_files;
+use crate::files::private_files;
 
 /// The directory in which the store is made.
 const UNFINISHED: &str = "drey-unfinished";

@@ -16,7 +16,7 @@
 //!   repeated.
 //! - **Each executor pins 30 MiB** by default ([`IO_MEMORY`] reduces this).
 //! - **A cancelled `accept` leaks a descriptor and loses a connection.** Listeners also set
-//!   `SO_REUSEPORT`, so a second process could share the port unnoticed. [`crate::listener`]
+//!   `SO_REUSEPORT`, so a second process could share the port unnoticed. [`crate::net::listener`]
 //!   accepts on a plain thread instead.
 //! - **A spawned task runs at once**, inside the task that spawns it, which costs one `send` for
 //!   each HTTP/2 request. [`queue`] makes it wait for its turn.

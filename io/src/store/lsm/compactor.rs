@@ -12,7 +12,7 @@ use lsm_tree::SeqNo;
 
 use super::error::failed;
 use super::garbage::{Neighbors, Samples};
-use super::hidden::{Run, Table};
+use super::hidden_api::{Run, Table};
 use super::rewrite::{self, Edit};
 use super::tree::{Installed, Merged, Tree};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use drey_core::store::StoreError;
 
-use crate::directories::environment;
+use crate::files::io_errors;
 
 /// Converts an error of fjall, of its tree, or of the system.
 pub(super) fn failed(error: impl Into<fjall::Error>) -> StoreError {
@@ -18,7 +18,7 @@ pub(super) fn failed(error: impl Into<fjall::Error>) -> StoreError {
     };
     match (&error, system) {
         (_, Some(system)) if is_of_content(system.kind()) => StoreError::Damaged(system.to_string()),
-        (_, Some(system)) => StoreError::Failed(environment::explain(system)),
+        (_, Some(system)) => StoreError::Failed(io_errors::explain(system)),
         (Error::Poisoned | Error::KeyspaceDeleted | Error::Locked, None) => StoreError::Failed(error.to_string()),
         (_, None) => StoreError::Damaged(error.to_string()),
     }
@@ -36,7 +36,7 @@ pub(super) fn damaged(path: &Path, why: &str) -> StoreError {
 
 /// Returns whether an error says that the disk has too little space.
 pub(super) fn is_lack_of_space(error: &lsm_tree::Error) -> bool {
-    matches!(error, lsm_tree::Error::Io(error) if environment::is_disk_full(error))
+    matches!(error, lsm_tree::Error::Io(error) if io_errors::is_disk_full(error))
 }
 
 /// Returns whether an error is about the content of the store: files are missing, unexpected, too

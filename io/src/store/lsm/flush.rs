@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use drey_core::store::StoreError;
 
-use super::budget::{Budget, Hurry};
 use super::buffer::Buffer;
+use super::cpu_budget::{Budget, Hurry};
 
 /// A buffer on its way into the tree.
 pub(super) struct Flush {

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use lsm_tree::Result;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::hidden::{Entry, Run, Table};
+use super::hidden_api::{Entry, Run, Table};
 
 /// The number of samples of a table.
 const SAMPLES: u64 = 64;

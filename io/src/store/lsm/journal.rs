@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::layout;
-use crate::directories::environment::at;
+use crate::files::io_errors::at;
 
 const START: u8 = 1;
 const ITEM: u8 = 2;

@@ -18,7 +18,7 @@ use drey_core::store::StoreError;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::error::{damaged, failed_at};
-use crate::private_files;
+use crate::files::private_files;
 
 /// The file that names the present list.
 pub(super) const CURRENT: &str = "current";

@@ -19,32 +19,32 @@
 //! | [`compactor`] | chooses the next merge or rewrite |
 //! | [`garbage`] | finds the tables with deleted and overwritten data |
 //! | [`rewrite`] | frees that data, and merges tables, with little disk space |
-//! | [`space`] | the disk space that this work may take |
-//! | [`hidden`] | the undocumented items of fjall and lsm-tree |
-//! | [`pace`] | divides the work into small steps |
-//! | [`budget`] | the pauses between the steps |
+//! | [`disk_budget`] | the disk space that this work may take |
+//! | [`hidden_api`] | the undocumented items of fjall and lsm-tree |
+//! | [`throttle`] | divides the work into small steps |
+//! | [`cpu_budget`] | the pauses between the steps |
 
 mod background;
-mod budget;
 mod buffer;
 mod cache;
 mod compactor;
+mod cpu_budget;
+mod disk_budget;
 mod error;
 mod flush;
 mod garbage;
-mod hidden;
+mod hidden_api;
 mod journal;
 mod layout;
 mod manifest;
 mod open;
-mod pace;
 mod rewrite;
-mod space;
-#[cfg(test)]
-mod space_tests;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests;
+mod slow_flush_tests;
+#[cfg(test)]
+mod small_disk_tests;
+mod throttle;
 mod tree;
 mod verify;
 
@@ -59,11 +59,11 @@ use drey_core::store::{Read, Store, StoreError, WriteSet};
 use background::Background;
 use buffer::{Buffer, Layered};
 use cache::ValueCache;
+use disk_budget::Space;
 use flush::Flush;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
 pub(crate) use layout::is_own;
 pub(crate) use open::remove_leftovers;
-use space::Space;
 use tree::{Tree, TreeView};
 pub(crate) use verify::Verify;
 

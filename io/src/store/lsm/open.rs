@@ -13,14 +13,14 @@ use lsm_tree::config::{
 };
 use lsm_tree::{AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter};
 
+use super::disk_budget::Space;
 use super::error::{failed, failed_at};
 use super::layout::{self, DATA_TREE, KEYSPACES, LOCK, OPTIONS_TREE};
-use super::pace::Pace;
-use super::space::Space;
+use super::throttle::Pace;
 use super::tree::Tree;
 use super::verify::{self, Verify};
-use super::{LsmOptions, hidden, journal, manifest};
-use crate::private_files;
+use super::{LsmOptions, hidden_api, journal, manifest};
+use crate::files::private_files;
 use crate::store::create::{is_absent_or_empty, make_if_absent};
 
 /// All data of a node is in one keyspace, because each further one costs files, memory and 26 ms.
@@ -43,7 +43,7 @@ pub(super) fn tree(directory: &Path, options: LsmOptions, depth: Verify, space: 
         }
         // fjall takes the lock itself.
         drop(lock);
-        hidden::flush_journals(directory, KEYSPACE).map_err(|error| failed(error).at(directory.display()))?;
+        hidden_api::flush_journals(directory, KEYSPACE).map_err(|error| failed(error).at(directory.display()))?;
         lock = self::lock(directory)?;
         journal::clear(directory).map_err(failed_at(directory))?;
     }
@@ -101,7 +101,7 @@ impl Opener {
             .data_block_compression_policy(CompressionPolicy::new([Lz4, None, Lz4]))
             .with_compaction_filter_factory(Some(self.pace.of_merges()));
         let tree = config.open().map_err(|error| failed(error).at(self.path.display()))?;
-        self.pace.follow(&self.path, hidden::table_ids(&tree));
+        self.pace.follow(&self.path, hidden_api::table_ids(&tree));
         Ok(tree)
     }
 }

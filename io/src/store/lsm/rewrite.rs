@@ -11,9 +11,9 @@ use std::iter::Peekable;
 use lsm_tree::{AnyTree, Result};
 
 use super::garbage::Neighbors;
-use super::hidden::{self, Entry, Run, Table};
+use super::hidden_api::{self, Entry, Run, Table};
 use super::manifest::{Listed, Manifest};
-use super::pace::Steps;
+use super::throttle::Steps;
 
 /// A change of the list, whose new tables are on disk.
 pub(super) enum Edit {
@@ -122,7 +122,7 @@ impl Rewrite<'_> {
             entry.key().clone_into(&mut last_key);
             Ok((!neighbors.make_garbage(entry.key(), entry.is_tombstone())?).then_some(entry))
         };
-        hidden::write_tables(self.tree, entries.filter_map(|entry| kept(entry).transpose()))
+        hidden_api::write_tables(self.tree, entries.filter_map(|entry| kept(entry).transpose()))
     }
 }
 

@@ -15,16 +15,16 @@ use drey_core::store::{Read, StoreError};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
-use super::budget::Budget;
 use super::buffer::Buffer;
+use super::cpu_budget::Budget;
+use super::disk_budget::Space;
 use super::error::{failed, failed_at, is_lack_of_space};
-use super::hidden::{self, Run, Table};
+use super::hidden_api::{self, Run, Table};
 use super::layout;
 use super::manifest::Manifest;
 use super::open::Opener;
-use super::pace::Pace;
 use super::rewrite::{Edit, Rewrite};
-use super::space::Space;
+use super::throttle::Pace;
 
 /// The size of the first level below the flushed tables.
 const FIRST_LEVEL_BYTES: u64 = 256 << 20;
@@ -136,7 +136,7 @@ impl Tree {
 
     /// Returns the runs of each level.
     pub fn levels(&self) -> Vec<Vec<Run>> {
-        hidden::levels(&self.files())
+        hidden_api::levels(&self.files())
     }
 
     /// Returns a number that grows with each change of the tables.
@@ -190,7 +190,9 @@ impl Tree {
         let (count, bytes) = (tables.len(), tables.iter().map(Table::bytes).sum::<u64>());
         drop(tables);
         if count >= FLUSHES_PER_MERGE.into() && bytes < SMALL_FLUSHES_BYTES.min(self.space().for_rewrite()) {
-            files.compact(hidden::merge_of_level_zero(), self.oldest_needed()).map_err(|error| self.failed(error))?;
+            files
+                .compact(hidden_api::merge_of_level_zero(), self.oldest_needed())
+                .map_err(|error| self.failed(error))?;
             self.note_flushed_tables(&files);
         }
         self.free_old_versions()
@@ -211,7 +213,7 @@ impl Tree {
 
     /// Notes the tables of level 0 as written by flushes, and returns them.
     fn note_flushed_tables(&self, files: &AnyTree) -> Vec<Table> {
-        let tables = hidden::levels(files).first().map_or_else(Vec::new, |level| level.concat());
+        let tables = hidden_api::levels(files).first().map_or_else(Vec::new, |level| level.concat());
         locked(&self.flushed).extend(tables.iter().map(Table::id));
         tables
     }
@@ -229,7 +231,7 @@ impl Tree {
         // lsm-tree takes the product of both as the size of the first level.
         let table_bytes = self.space().table_bytes(FIRST_LEVEL_BYTES / u64::from(flushes));
         let strategy = Leveled::default().with_l0_threshold(flushes).with_table_target_size(table_bytes);
-        if hidden::bytes_to_merge(&files, &strategy) > self.space().for_merge() {
+        if hidden_api::bytes_to_merge(&files, &strategy) > self.space().for_merge() {
             return Ok(Merged::TooLarge);
         }
         let before = self.changes();
@@ -260,7 +262,7 @@ impl Tree {
         floor_bytes: u64,
         work: impl FnOnce() -> lsm_tree::Result<T>,
     ) -> Result<Option<T>, StoreError> {
-        let first_id = hidden::table_ids(files).get();
+        let first_id = hidden_api::table_ids(files).get();
         locked(&self.flushed).retain(|id| *id >= first_id);
         let error = match self.pace().with_floor(floor_bytes, work) {
             Ok(done) => return Ok(Some(done)),
@@ -269,9 +271,9 @@ impl Tree {
         let _flushing = locked(&self.flushing);
         let path = &self.opener.path;
         // Otherwise, the failure came after the list on disk was replaced.
-        if Manifest::read(path)?.number == hidden::list_number(files) {
+        if Manifest::read(path)?.number == hidden_api::list_number(files) {
             // A merge can also fail after the tree has taken its tables.
-            let listed: BTreeSet<u64> = hidden::levels(files).concat().concat().iter().map(Table::id).collect();
+            let listed: BTreeSet<u64> = hidden_api::levels(files).concat().concat().iter().map(Table::id).collect();
             let flushed = locked(&self.flushed);
             layout::remove_tables(path, |id| id >= first_id && !flushed.contains(&id) && !listed.contains(&id))?;
             if is_lack_of_space(&error) {
@@ -302,7 +304,7 @@ impl Tree {
         let mut files = self.unused_files();
         // If this fails, the former tree may lack files. Reads must not report that as damage.
         let opened = self.opener.open().inspect_err(note_broken)?;
-        hidden::table_ids(&opened).fetch_max(hidden::table_ids(&files).get());
+        hidden_api::table_ids(&opened).fetch_max(hidden_api::table_ids(&files).get());
         let former = std::mem::replace(&mut *files, Arc::new(opened));
         drop(files);
         drop(former);
@@ -312,7 +314,7 @@ impl Tree {
 
     /// Deletes the tables that were merged, unless a view needs them.
     pub fn free_old_versions(&self) -> Result<(), StoreError> {
-        hidden::free_old_versions(&self.files(), self.oldest_needed()).map_err(|error| self.failed(error))
+        hidden_api::free_old_versions(&self.files(), self.oldest_needed()).map_err(|error| self.failed(error))
     }
 
     /// Waits for a moment at which nothing uses the tree, and holds back new uses.

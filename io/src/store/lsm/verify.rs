@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::error::{damaged, failed_at};
 use super::layout::{self, DATA_TREE, OPTIONS_TREE, TABLES, VERSION};
 use super::manifest::Manifest;
-use crate::directories::environment;
+use crate::files::io_errors;
 
 const VERSION_CONTENT: &[u8] = b"FJL\x03";
 /// A start reads all of a table up to this size.
@@ -55,7 +55,7 @@ pub(super) fn store(directory: &Path, depth: Verify) -> Result<(), StoreError> {
     tree(&data, depth)?;
     // A copy of a store without tables may lack their directory. lsm-tree creates it.
     let mut directories = [data.join(TABLES), data].into_iter().filter(|path| !matches!(path.try_exists(), Ok(false)));
-    directories.try_for_each(|path| environment::check_writable(&path).map_err(failed_at(&path)))
+    directories.try_for_each(|path| io_errors::check_writable(&path).map_err(failed_at(&path)))
 }
 
 /// Verifies the list and the tables of one tree.

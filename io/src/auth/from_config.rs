@@ -1,0 +1,48 @@
+//! Reads the secret and the certificates that the settings of a node name.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+#[cfg(feature = "join")]
+use drey_tls::Credentials;
+use drey_tls::{Certificates, Keyring};
+
+#[cfg(feature = "join")]
+use super::trust::choose_credentials;
+use super::trust::{Trust, TrustRules};
+use crate::config::Config;
+use crate::error::StartError;
+
+/// Returns the rules for the connections of a node that listens on `address`. Without a secret or a
+/// CA, members cannot authenticate each other. Other machines must not reach the node then, unless
+/// the operator allows this.
+pub(crate) fn trust(config: &Config, address: Option<SocketAddr>) -> Result<Trust, StartError> {
+    let rules = TrustRules {
+        insecure: config.insecure,
+        plaintext_clients: config.plaintext_clients,
+        anonymous_clients: config.anonymous_clients,
+        is_local: address.is_none_or(|address| address.ip().is_loopback()),
+    };
+    let trust = Trust::new(keyring(config)?, certificates(config)?, rules);
+    let reachable = address.filter(|address| !address.ip().is_loopback());
+    if let Some(address) = reachable.filter(|_| trust.credentials().is_none() && !config.insecure) {
+        return Err(StartError::Insecure { address });
+    }
+    Ok(trust)
+}
+
+/// Returns the credentials of a node that does not run yet, for its requests to the members of a
+/// cluster.
+#[cfg(feature = "join")]
+pub(crate) fn credentials(config: &Config) -> Result<Option<Credentials>, StartError> {
+    Ok(choose_credentials(keyring(config)?, certificates(config)?))
+}
+
+fn keyring(config: &Config) -> Result<Option<Arc<Keyring>>, StartError> {
+    Ok(config.cluster_secret.clone().map(Keyring::open).transpose()?.map(Arc::new))
+}
+
+fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, StartError> {
+    let files = config.certificates.clone();
+    Ok(Some(files).filter(|files| !files.is_empty()).map(Certificates::open_for_node).transpose()?.map(Arc::new))
+}

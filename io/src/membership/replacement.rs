@@ -1,0 +1,104 @@
+//! Replaces a member that lost its disk, without an operator.
+//!
+//! With its disk, the member may have lost votes and acknowledged entries, so it must be removed
+//! first. The node then joins under the old name with a new id, like a node with damaged files. The
+//! other members must agree that the old member does not run: two machines may have the same name
+//! by mistake.
+
+use std::time::{Duration, Instant};
+
+use drey_client::Code;
+use drey_client::proto::{Member, StatusResponse};
+
+use super::initial_members;
+use super::join::JoinError;
+use super::rejoin::{Repair, RepairError};
+use super::startup_client::{self, Proof, is_of_cluster};
+use crate::auth::from_config;
+use crate::config::Config;
+use crate::files::identity::Identity;
+
+/// How long to look for a running cluster. All members may be starting.
+const ASK_FOR: Duration = Duration::from_secs(5);
+/// How long the old member may seem to run. The other members notice only late that a machine
+/// failed.
+const STOPS_WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(300);
+
+impl Repair {
+    /// Begins to replace the member with this node's name, if the node has no data and a cluster
+    /// has such a member. Returns `None` if there is nothing to replace.
+    ///
+    /// # Errors
+    /// If the member still runs, or the other members cannot be asked.
+    pub fn of_lost_disk(config: &Config) -> Result<Option<Repair>, RepairError> {
+        let Some(name) = config.name.as_deref().filter(|_| !config.in_memory) else { return Ok(None) };
+        // A founding member that found its cluster too late has an identity, but no data.
+        if Identity::of(&config.data_dir)?.is_some() && !initial_members::is_without_data(config)? {
+            return Ok(None);
+        }
+        let founders = config.initial_members.iter().filter(|founder| founder.name != name);
+        let founders = founders.map(|founder| &founder.address);
+        let others: Vec<String> = config.join.iter().chain(&config.peers).chain(founders).cloned().collect();
+        let proof = (from_config::credentials(config).map_err(JoinError::from)?, config.insecure);
+        let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &proof))? else {
+            return Ok(None);
+        };
+        Ok(Some(Repair::replace_member(config, &status, &former, others)?))
+    }
+}
+
+/// Returns the status of the cluster, and its member with this name, once all agree that it does
+/// not run.
+async fn find(seeds: Vec<String>, name: &str, proof: &Proof) -> Result<Option<(StatusResponse, Member)>, JoinError> {
+    let begun = Instant::now();
+    let mut learned: Vec<String> = Vec::new();
+    loop {
+        let mut answers = ask_each(&seeds, proof).await?;
+        // An address that a member has reported may belong to another cluster by now.
+        let mut more = ask_each(&learned, proof).await?;
+        more.retain(|other| answers.iter().any(|seed| is_of_cluster(other, &seed.cluster, Some(seed.cluster_id()))));
+        answers.extend(more);
+        let members = answers.iter().flat_map(|status| &status.members).filter(|member| member.name != name);
+        let unasked: Vec<String> = members
+            .map(|member| member.address.clone())
+            .filter(|address| !seeds.contains(address) && !learned.contains(address))
+            .collect();
+        if !unasked.is_empty() {
+            learned.extend(unasked);
+            continue;
+        }
+        // Without a leader, there is no cluster yet, or it could not remove the member.
+        let has_leader = |status: &&StatusResponse| status.groups.iter().any(|group| group.id == 0 && group.leader > 0);
+        let former = answers.iter().find(has_leader).map(|status| (status, member(status, name)));
+        let running = answers.iter().filter_map(|status| member(status, name)).find(|former| former.reachable);
+        match (former, running) {
+            (Some((_, None)), _) => return Ok(None),
+            (Some((status, Some(former))), None) => return Ok(Some((status.clone(), former.clone()))),
+            (None, _) if begun.elapsed() >= ASK_FOR => return Ok(None),
+            (_, Some(running)) if begun.elapsed() >= STOPS_WITHIN => {
+                let address = &running.address;
+                return Err(JoinError::Refused {
+                    code: Code::Refused,
+                    message: format!("{name} runs at {address}: choose another --name, or stop that one"),
+                });
+            }
+            _ => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+fn member<'a>(status: &'a StatusResponse, name: &str) -> Option<&'a Member> {
+    status.members.iter().find(|member| member.name == name)
+}
+
+/// Asks each member for its status, because each has its own view of which members are reachable.
+async fn ask_each(others: &[String], proof: &Proof) -> Result<Vec<StatusResponse>, JoinError> {
+    let mut answers = Vec::new();
+    for address in others {
+        let client = startup_client::client(std::slice::from_ref(address), proof)?;
+        answers.extend(client.with_timeout(ANSWER_WITHIN).status().await.ok());
+    }
+    Ok(answers)
+}

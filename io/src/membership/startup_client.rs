@@ -1,0 +1,66 @@
+//! Requests to members of a cluster, from a node that does not run yet.
+
+use std::future::Future;
+use std::thread;
+
+use drey_client::logic::RetryPolicy;
+use drey_client::proto::StatusResponse;
+use drey_client::{Client, Credentials};
+
+use super::join::JoinError;
+use crate::error::StartError;
+
+/// How a node authenticates itself: its credentials, and whether it also connects without TLS.
+pub(crate) type Proof = (Option<Credentials>, bool);
+
+/// Runs a future that sends requests, and blocks until it completes. It runs on a separate thread,
+/// because the caller may be on a runtime, and a thread cannot have two.
+pub(crate) fn run<T, E, F>(requests: impl FnOnce() -> F + Send) -> Result<T, E>
+where
+    T: Send,
+    E: Send + From<JoinError>,
+    F: Future<Output = Result<T, E>>,
+{
+    let on_thread = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|source| {
+            let operation = "start a client for the other members".to_owned();
+            JoinError::Start(StartError::Io { operation, source })
+        })?;
+        runtime.block_on(requests())
+    };
+    thread::scope(|scope| {
+        let panicked = |_| Err(JoinError::Invalid("the thread that asks the other members panicked".to_owned()).into());
+        scope.spawn(on_thread).join().unwrap_or_else(panicked)
+    })
+}
+
+/// Returns a client of the cluster of these members. It also asks other members that it learns of.
+pub(crate) fn cluster_client(addresses: &[String], proof: &Proof) -> Result<Client, JoinError> {
+    connect(addresses, proof, true)
+}
+
+/// Returns a client that only asks these members.
+pub(crate) fn client(addresses: &[String], proof: &Proof) -> Result<Client, JoinError> {
+    connect(addresses, proof, false)
+}
+
+/// Returns whether a status is that of the cluster with this founding id and this unique id. Older
+/// versions, and members that have just joined, report only the founding id.
+pub(crate) fn is_of_cluster(status: &StatusResponse, founding_id: &str, unique_id: Option<&str>) -> bool {
+    let found = status.cluster_id();
+    status.cluster == founding_id && (found == founding_id || unique_id.is_none_or(|id| id == found))
+}
+
+/// Creates a client whose calls fail at once if no member can be reached.
+fn connect(addresses: &[String], (credentials, insecure): &Proof, discover: bool) -> Result<Client, JoinError> {
+    let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
+    let client = Client::builder(addresses.iter().cloned())
+        .credentials(credentials.clone())
+        .insecure(*insecure)
+        .retry_policy(policy)
+        .discover(discover)
+        .sessions(false)
+        .connect();
+    client.map_err(|error| JoinError::Invalid(format!("cannot ask {}: {}", addresses.join(","), error.message)))
+}

@@ -1,0 +1,9 @@
+//! The connections of a node, whoever is at the other end: it accepts them, limits their number,
+//! resolves names, and adapts streams for TLS and HTTP.
+
+pub mod admission;
+pub mod hyper_io;
+pub mod listener;
+pub mod open_files;
+pub mod resolve;
+pub mod stream;

@@ -1,0 +1,280 @@
+//! The state that all executors of a node share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
+
+use drey_core::wire::format::FORMAT;
+use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
+use drey_core::wire::known_peers::{KnownPeers, Origin};
+use drey_core::{Incarnation, NodeId, ShardId};
+
+use super::program::Program;
+use super::readiness::ShardReadiness;
+use super::roster::Roster;
+use super::sessions::Sessions;
+use crate::auth::trust::Trust;
+use crate::backup::Archives;
+use crate::files::identity::{self, Identity};
+#[cfg(feature = "join")]
+use crate::membership::forwarding::OtherMembers;
+use crate::metrics::activity::Activity;
+use crate::metrics::usage::Usage;
+use crate::metrics::{BucketSizes, ExecutorMetrics};
+use crate::net::admission::Admissions;
+use crate::peers::cluster_id::KnownId;
+use crate::peers::extra_addresses::PeerAddresses;
+use crate::runtime::Chosen;
+use crate::settings::{Directories, LiveSettings};
+
+/// The shared state of one node.
+pub(crate) struct Shared {
+    pub identity: Identity,
+    pub cluster_id: KnownId,
+    /// Whether the identity was created at this start.
+    pub is_new: bool,
+    pub roster: Roster,
+    /// The address at which others reach this node since this start; empty if they cannot.
+    pub address: String,
+    pub peer_addresses: PeerAddresses,
+    pub shards: u32,
+    /// The latest settings of the operator. The periodic work passes them to the shards.
+    pub settings: Mutex<LiveSettings>,
+    /// The runtime of the executors.
+    pub runtime: Chosen,
+    /// `None` if the node keeps everything in memory, and has no files.
+    pub directories: Option<Directories>,
+    pub started: Instant,
+    pub trust: Trust,
+    pub known_peers: Mutex<KnownPeers>,
+    /// A random number of this start: see [`Hello::process`].
+    pub process: u64,
+    /// The processes that this node's shards are linked to. Each runs at the address of its member.
+    pub linked_processes: Mutex<BTreeMap<(NodeId, ShardId), u64>>,
+    /// Whether a request of a client was accepted since this start.
+    pub has_served: AtomicBool,
+    /// The programs of the peers, as of their latest links.
+    pub programs: Mutex<BTreeMap<NodeId, Program>>,
+    /// The number of shards that still need the log's earlier epochs.
+    pub need_earlier_epochs: AtomicU32,
+    /// Whether an invitation to another cluster is being checked, or was accepted.
+    pub is_invited: AtomicBool,
+    /// The number of the next link. It grows over restarts, unless there is more than one link per
+    /// millisecond.
+    pub next_link: AtomicU64,
+    /// Why the node stops by itself. Every turn checks this without a lock.
+    pub ending: OnceLock<Ending>,
+    /// The number of bytes that waited for a link when a message was last added to one.
+    pub link_bytes: AtomicU64,
+    /// The number of messages that were dropped because too many waited for their link.
+    pub link_refused: AtomicU64,
+    /// The number of requests that were refused because an inbox or a mailbox was full.
+    pub inbox_refused: AtomicU64,
+    /// The open connections.
+    pub admissions: Arc<Admissions>,
+    /// The groups that the shards can serve.
+    pub readiness: ShardReadiness,
+    /// Whether the system group was ready at some time since the start.
+    pub has_caught_up: AtomicBool,
+    /// The maximum number of open files of the process.
+    pub open_files_max: usize,
+    /// The resource usage when it was last measured.
+    pub usage: Mutex<Usage>,
+    /// The metrics of each executor.
+    pub metrics: Vec<Arc<ExecutorMetrics>>,
+    pub bucket_sizes: BucketSizes,
+    pub activity: Activity,
+    #[cfg(feature = "join")]
+    pub other_members: OtherMembers,
+    /// The sessions in which the program around the node writes.
+    pub sessions: Arc<Sessions>,
+    /// Each archive that is being read or written holds a clone, which counts it.
+    pub archives: Archives,
+}
+
+/// Removes the entry of a process when the link to it ends.
+struct LinkedProcess<'a> {
+    shared: &'a Shared,
+    link: (NodeId, ShardId),
+}
+
+impl Drop for LinkedProcess<'_> {
+    fn drop(&mut self) {
+        self.shared.linked_processes.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.link);
+    }
+}
+
+/// Why a node stops by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// It was removed from its cluster, in every group.
+    Left,
+    /// It accepted an invitation to another cluster.
+    Invited,
+    /// It cannot continue.
+    Failed(String),
+    /// Its files are damaged.
+    Damaged(String),
+    /// Its cluster continued without it.
+    LeftBehind(String),
+}
+
+impl Shared {
+    /// Returns the resource usage when it was last measured.
+    pub fn usage(&self) -> Usage {
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether this node has applied everything that the system group had decided before it
+    /// started.
+    pub fn has_caught_up(&self) -> bool {
+        if !self.has_caught_up.load(Ordering::Relaxed) && self.readiness.now(self.identity.groups).cluster {
+            self.has_caught_up.store(true, Ordering::Relaxed);
+        }
+        self.has_caught_up.load(Ordering::Relaxed)
+    }
+
+    /// Returns this node's id.
+    pub fn node(&self) -> NodeId {
+        NodeId(self.identity.node)
+    }
+
+    /// Returns the handshake that this node sends to a peer.
+    pub fn hello(&self, to: NodeId, shard: ShardId) -> Hello {
+        Hello {
+            format: FORMAT,
+            oldest: self.roster.members().format(),
+            cluster: self.identity.cluster(),
+            epoch: self.identity.epoch,
+            from: NodeId(self.identity.node),
+            incarnation: Incarnation(self.identity.incarnation),
+            to,
+            shard: shard.0,
+            shards: self.shards,
+            link: self.next_link.fetch_add(1, Ordering::Relaxed),
+            members: self.roster.changes(),
+            process: self.process,
+            address: self.address.clone(),
+            refused: None,
+        }
+    }
+
+    /// Checks the handshake of a peer. The incarnation of a new peer is on disk before this
+    /// returns.
+    pub fn check_handshake(&self, own: &Hello, peer: &Hello, origin: Origin) -> Result<(), HandshakeError> {
+        if self.trust.is_required() && !origin.authenticated {
+            return Err(HandshakeError::Mismatch(
+                "members of this cluster need its secret: start with --cluster-secret-file".to_owned(),
+            ));
+        }
+        let mut known = self.known_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let judged = known.judge(own, self.roster.peer_status(peer.from), peer, origin);
+        if judged == Ok(true)
+            && let Some(directories) = &self.directories
+            && let Err(error) = identity::save_known_peers(&directories.data, &known)
+        {
+            known.incarnations.remove(&peer.from);
+            return Err(HandshakeError::Mismatch(format!("cannot save the known peers: {error}")));
+        }
+        drop(known);
+        judged.map(drop).inspect_err(|error| self.react_to_refusal(peer, error, origin))
+    }
+
+    /// Refuses a peer if another process uses a copy of its data directory: two nodes with one id
+    /// would both vote. Only the process at the member's address is accepted.
+    pub fn refuse_copy(&self, hello: &Hello) -> Result<(), HandshakeError> {
+        let linked = self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut processes = linked.iter().filter(|((peer, _), _)| *peer == hello.from).map(|(_, process)| *process);
+        // Older versions do not identify their process.
+        if hello.process == 0 || processes.all(|process| process == 0 || process == hello.process) {
+            return Ok(());
+        }
+        let members = self.roster.members();
+        let (name, address) = members.get(hello.from).map_or(("it", ""), |member| (&member.name, &member.address));
+        Err(HandshakeError::Mismatch(format!(
+            "another process runs as {name} at {address}, with a copy of this data directory: stop one of the two. To \
+             add a member, start a node with an empty directory and --join"
+        )))
+    }
+
+    /// Records that a shard is linked to a process of a peer, until the result is dropped.
+    pub fn note_process(&self, peer: NodeId, shard: ShardId, process: u64) -> impl Drop {
+        self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner).insert((peer, shard), process);
+        LinkedProcess { shared: self, link: (peer, shard) }
+    }
+
+    /// Records the program that a peer runs.
+    pub fn note_program(&self, peer: NodeId, program: Program) {
+        self.programs.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, program);
+    }
+
+    /// Stops the node if a peer's refusal means that it must not continue.
+    fn react_to_refusal(&self, peer: &Hello, error: &HandshakeError, origin: Origin) {
+        match error {
+            // Only a peer that this node has connected to can send this.
+            HandshakeError::Refused(Refusal { reason, duration: RefusalDuration::Permanent }) => {
+                if peer.epoch > self.identity.epoch { self.left_behind(reason) } else { self.removed(reason) }
+            }
+            HandshakeError::OtherCluster(other, _) if !origin.dialed => {
+                let name = &self.identity.name;
+                let was_lost = self.is_new && self.identity.members.len() == 1;
+                if was_lost && origin.authenticated && !self.has_served.load(Ordering::Relaxed) {
+                    self.end(Ending::Failed(format!(
+                        "this new node was about to form its own cluster, but members of cluster {other} know its \
+                         address as that of their member {}: if its data directory was lost, remove that member \
+                         there, and start with an empty directory and --join",
+                        peer.to
+                    )));
+                } else {
+                    tracing::warn!(
+                        %other, address = peer.address, name,
+                            "a member of another cluster expects its own member at this address"
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the refusal of a member that was recovered as the only member of the cluster. If
+    /// this node still has a majority, that recovery was a mistake, and must not stop the cluster
+    /// that works.
+    fn left_behind(&self, reason: &str) {
+        if self.readiness.now(self.identity.groups).cluster {
+            tracing::error!(
+                reason,
+                "a member was recovered as the only member of the cluster, although this node has a majority"
+            );
+        } else {
+            self.end(Ending::LeftBehind(reason.to_owned()));
+        }
+    }
+
+    /// Handles the refusal of a cluster that does not have this node as a member any more.
+    fn removed(&self, reason: &str) {
+        let own = NodeId(self.identity.node);
+        if self.roster.members().get(own).is_none_or(|own| own.leaving.is_none()) {
+            return self.end(Ending::Failed(format!("another member refused this node: {reason}")));
+        }
+        if self.ending.set(Ending::Left).is_ok() {
+            tracing::info!("this node has left its cluster");
+            // If this fails, the node gets the same refusal at its next start.
+            if let Some(directories) = &self.directories
+                && let Err(error) = Identity::leave(&directories.data)
+            {
+                tracing::warn!(%error, "cannot save that this node has left");
+            }
+        }
+    }
+
+    /// Returns the settings that can change while the node runs.
+    pub fn settings(&self) -> MutexGuard<'_, LiveSettings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stops the node for this reason. If there are several, the first one counts.
+    pub fn end(&self, ending: Ending) {
+        let _ = self.ending.set(ending);
+    }
+}

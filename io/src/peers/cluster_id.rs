@@ -1,0 +1,149 @@
+//! The unique id of a cluster that several members found together.
+//!
+//! Founders start in any order, and each one needs an id for its log and its handshakes at once. So
+//! they compute the *founding id* from the list of initial members, and two clusters with the same
+//! list have the same one. As soon as the system group has a leader, that leader draws a unique
+//! id. People and clients see that one. The other members learn it from handshakes.
+//!
+//! A cluster keeps its founding id if a single node founded it, which draws that id at random, or
+//! if an older version took part.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use drey_core::placement::SYSTEM_GROUP;
+use drey_core::wire::handshake::AnnouncedId;
+use drey_core::{ClusterId, NodeId};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::link;
+use crate::files::identity::{Identity, IdentityError};
+use crate::runtime;
+use crate::shard::handle::ShardHandle;
+use crate::status::NodeStatus;
+
+/// How often a founder without an id looks for a leader.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause between two rounds of questions to the other founders.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// What a node knows about the id of its cluster.
+pub(crate) struct KnownId {
+    founding: ClusterId,
+    data_dir: Option<PathBuf>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// `None` until the founders have agreed.
+    id: Option<ClusterId>,
+    /// What each peer said in its latest handshake.
+    peers: BTreeMap<NodeId, AnnouncedId>,
+}
+
+impl KnownId {
+    pub fn new(identity: &Identity, data_dir: Option<PathBuf>) -> KnownId {
+        let state = Mutex::new(State { id: identity.agreed_cluster(), peers: BTreeMap::new() });
+        KnownId { founding: identity.cluster(), data_dir, state }
+    }
+
+    /// Returns the id, unless the founders have not agreed yet.
+    pub fn agreed(&self) -> Option<ClusterId> {
+        self.state().id
+    }
+
+    /// Returns the id to show: until the founders have agreed, the founding id.
+    pub fn shown(&self) -> ClusterId {
+        self.agreed().unwrap_or(self.founding)
+    }
+
+    /// Returns what this node says in a handshake.
+    pub fn announced(&self) -> AnnouncedId {
+        self.agreed().map_or(AnnouncedId::Pending, AnnouncedId::Agreed)
+    }
+
+    /// Returns whether a peer runs a version that knows only the founding id.
+    #[cfg(feature = "join")]
+    pub fn is_unknown_to(&self, peer: NodeId) -> bool {
+        self.state().peers.get(&peer) == Some(&AnnouncedId::Unsupported)
+    }
+
+    /// Takes what a member said in an accepted handshake.
+    pub fn hear(&self, peer: NodeId, announced: AnnouncedId, members: usize) {
+        let mut state = self.state();
+        state.peers.insert(peer, announced);
+        let AnnouncedId::Agreed(id) = announced else { return };
+        // Founders get different ids only if a leader fails right after it has drawn one, and the
+        // next leader reaches no founder that knows it. The majority is right then.
+        let has_majority = 2 * state.peers.values().filter(|other| **other == announced).count() > members;
+        let has_none = state.id.is_none_or(|own| own == self.founding);
+        if id != self.founding && state.id != Some(id) && (has_none || has_majority) {
+            self.adopt(&mut state, id);
+        }
+    }
+
+    /// Takes an id, unless a peer has told one. `may_draw` means that this node leads, and that a
+    /// majority has just answered.
+    fn decide(&self, may_draw: bool, random: ClusterId) {
+        let mut state = self.state();
+        if state.id.is_some() {
+            return;
+        }
+        if state.peers.values().any(|announced| *announced != AnnouncedId::Pending) {
+            // Clients may know the cluster by its founding id.
+            self.adopt(&mut state, self.founding);
+        } else if may_draw {
+            self.adopt(&mut state, random);
+        }
+    }
+
+    fn adopt(&self, state: &mut State, id: ClusterId) {
+        state.id = Some(id);
+        tracing::info!(cluster = %id, "the members have agreed on the id of their cluster");
+        let save = |data_dir: &PathBuf| Identity::save_agreed_cluster(data_dir, id);
+        if let Err::<(), IdentityError>(error) = self.data_dir.as_ref().map_or(Ok(()), save) {
+            tracing::warn!(%error, "cannot save the id of the cluster: after a restart, the peers tell it again");
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Agrees with the other founders on the id, unless this node has one.
+///
+/// The id cannot be a write to the system group: while a founder is absent, the cluster keeps the
+/// oldest format, which has no such write.
+pub(crate) async fn agree(handle: &ShardHandle) {
+    let shared = &handle.node.shared;
+    // Both numbers are random. The id is public, so it must not reveal them.
+    let random = ClusterId(xxh3_128(&(shared.process ^ shared.identity.incarnation).to_le_bytes()));
+    let mut pause = PAUSE;
+    while shared.cluster_id.agreed().is_none() {
+        runtime::sleep(pause).await;
+        let Some((leader, status)) = system_leader(handle).await else { continue };
+        // A new handshake tells what a peer knows now.
+        let mut answers = 1;
+        for peer in status.members.iter().filter(|member| status.reachable.contains(&member.id)) {
+            if shared.cluster_id.agreed().is_none()
+                && (leader == status.node || leader == peer.id || pause == PAUSE_MAX)
+            {
+                answers += usize::from(link::exchange_handshakes(handle, peer).await);
+            }
+        }
+        let leads = |leader| leader == status.node;
+        let still_leads = leads(leader) && system_leader(handle).await.is_some_and(|(leader, _)| leads(leader));
+        shared.cluster_id.decide(still_leads && 2 * answers > status.members.len(), random);
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}
+
+/// Returns the leader of the system group, if there is one, and the status of this node.
+async fn system_leader(handle: &ShardHandle) -> Option<(NodeId, NodeStatus)> {
+    let status = handle.status().await.ok()?;
+    let leader = status.groups.iter().find(|(_, group)| group.group == SYSTEM_GROUP)?.1.leader?;
+    Some((leader, status))
+}

@@ -1,0 +1,438 @@
+//! Links to peers. Each shard connects to each peer, and sends messages on this link. It receives
+//! messages on the links that the peers open.
+//!
+//! A link sends one frame per turn. Messages are dropped while there is no link, or while too many
+//! wait for a slow one. Core decides when ([`Outbox`]), and when to connect again ([`Redial`]).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use drey_core::placement::shard_of;
+use drey_core::system::Member;
+use drey_core::wire::Envelope;
+use drey_core::wire::frame::{self, FrameReader};
+use drey_core::wire::handshake::{
+    AnnouncedId, FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration,
+};
+use drey_core::wire::known_peers::Origin;
+use drey_core::wire::outbox::{Outbox, SendError};
+use drey_core::wire::redial::Redial;
+use drey_core::wire::whereabouts::Whereabouts;
+use drey_core::{Input, NodeId, ShardId};
+use drey_tls::Credentials;
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use futures_rustls::{TlsConnector, TlsStream};
+
+use super::address_updates::update_address;
+use crate::net::admission::{Admission, ConnectionClass};
+use crate::net::resolve::resolve;
+use crate::net::stream::{Proof, Stream};
+use crate::node::program::{Program, VERSION};
+use crate::node::shared::Shared;
+use crate::runtime::{self, ReadHalf, TaskHandle, TcpStream};
+use crate::shard::handle::ShardHandle;
+use crate::shard::mail::Mail;
+use crate::threads::notify::Notify;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_BYTES: usize = 64 << 10;
+/// The number of reads after which a link yields to other tasks.
+const READS_MAX: u32 = 8;
+/// The size above which a frame gets its own allocation. Smaller frames share one, and the log
+/// keeps entries that refer to it for a long time. A large frame in the same allocation would stay
+/// in memory for as long.
+const LARGE_FRAME_BYTES: usize = 64 << 10;
+
+/// The sending side of a link.
+pub(crate) struct PeerLink {
+    outbox: RefCell<Outbox>,
+    wake: Notify,
+    peer: Member,
+    dialing: RefCell<Option<TaskHandle>>,
+}
+
+impl PeerLink {
+    /// Connects to a peer, and reconnects for as long as the executor runs.
+    pub fn start(handle: Rc<ShardHandle>, peer: Member) -> Rc<PeerLink> {
+        let link =
+            Rc::new(PeerLink { outbox: RefCell::default(), wake: Notify::new(), peer, dialing: RefCell::default() });
+        let dialing = runtime::spawn(dial(Rc::clone(&link), handle));
+        *link.dialing.borrow_mut() = Some(dialing);
+        link
+    }
+
+    /// Returns the address of the peer.
+    pub fn address(&self) -> &str {
+        &self.peer.address
+    }
+
+    /// Closes the link for good.
+    pub fn end(&self, handle: &ShardHandle) {
+        if let Some(dialing) = self.dialing.take() {
+            dialing.cancel();
+        }
+        if self.outbox.borrow().is_up() {
+            self.outbox.borrow_mut().down();
+            handle.push(Input::PeerDown(self.peer.id));
+        }
+    }
+
+    /// Adds a message to the frame of this turn. Returns whether there was a link with room for it.
+    pub fn send(&self, envelope: &Envelope, shared: &Shared) -> bool {
+        let sent = self.outbox.borrow_mut().push(envelope).map(drop);
+        if sent == Err(SendError::Full) {
+            shared.link_refused.fetch_add(1, Ordering::Relaxed);
+        }
+        sent.is_ok()
+    }
+
+    /// Sends the frame of the turn that has ended.
+    pub fn flush(&self, shared: &Shared) {
+        let waiting_bytes = self.outbox.borrow().waiting_bytes();
+        if waiting_bytes > 0 {
+            shared.link_bytes.store(waiting_bytes as u64, Ordering::Relaxed);
+            self.wake.notify();
+        }
+    }
+}
+
+/// Connects to the peer, and reconnects when the link breaks.
+async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
+    let peer = &link.peer;
+    let id = peer.id;
+    let mut redial = Redial::default();
+    let mut whereabouts = Whereabouts::default();
+    // The last error that was logged for each address.
+    let mut errors = BTreeMap::new();
+    loop {
+        let others = handle.node.shared.peer_addresses.of(id).await;
+        let address = whereabouts.next(&peer.address, others.iter().map(String::as_str));
+        let wait_ms = match connect(&handle, peer, address).await {
+            Ok(Linked { stream, number, format, process }) => {
+                let _process = handle.node.shared.note_process(id, handle.shard, process);
+                tracing::info!(peer = peer.name, shard = handle.shard.0, "connected to a peer");
+                errors.clear();
+                // It is enough if one shard reports the new address.
+                let _update = (address != peer.address && handle.shard.0 == 0).then(|| {
+                    let (handle, peer, address) = (Rc::clone(&handle), peer.clone(), address.to_owned());
+                    CancelOnDrop(runtime::spawn(async move { update_address(&handle, &peer, &address).await }))
+                });
+                link.outbox.borrow_mut().up(number, format);
+                handle.push(Input::PeerUp(id, format));
+                let up = Instant::now();
+                let error = send_frames(&link, stream).await;
+                link.outbox.borrow_mut().down();
+                handle.round_trips.lost(id);
+                handle.push(Input::PeerDown(id));
+                tracing::warn!(peer = peer.name, error, "lost the connection to a peer");
+                redial.broke(up.elapsed().as_millis() as u64)
+            }
+            Err(error) => {
+                whereabouts.failed();
+                let failed = redial.failed(error.refused);
+                if failed.is_gone {
+                    handle.push(Input::PeerGone(id));
+                }
+                // Each error is logged once, not at every attempt.
+                if !error.is_temporary && errors.get(address) != Some(&error.why) {
+                    tracing::warn!(peer = peer.name, address, error = error.why, "cannot connect to a peer");
+                    errors.insert(address.to_owned(), error.why);
+                }
+                failed.wait_ms
+            }
+        };
+        runtime::sleep(Duration::from_millis(wait_ms)).await;
+    }
+}
+
+/// Why there is no link.
+struct LinkError {
+    why: String,
+    /// No process listens at the address.
+    refused: bool,
+    /// The peer accepts this node as soon as it has connected to it in turn.
+    is_temporary: bool,
+}
+
+impl From<String> for LinkError {
+    fn from(why: String) -> LinkError {
+        LinkError { why, refused: false, is_temporary: false }
+    }
+}
+
+impl From<std::io::Error> for LinkError {
+    fn from(error: std::io::Error) -> LinkError {
+        let refused = error.kind() == ErrorKind::ConnectionRefused;
+        LinkError { why: error.to_string(), refused, is_temporary: false }
+    }
+}
+
+impl From<HandshakeError> for LinkError {
+    fn from(error: HandshakeError) -> LinkError {
+        let is_temporary =
+            matches!(error, HandshakeError::Refused(Refusal { duration: RefusalDuration::UntilDialed, .. }));
+        LinkError { why: error.to_string(), refused: false, is_temporary }
+    }
+}
+
+/// A link that a peer has accepted.
+struct Linked {
+    stream: Stream,
+    number: u64,
+    format: u16,
+    process: u64,
+}
+
+async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<Linked, LinkError> {
+    let shared = &handle.node.shared;
+    let mut stream = open(shared, address).await?;
+    let own = shared.hello(peer.id, handle.shard);
+    stream.write_all(&own.encode_announcing(VERSION, shared.cluster_id.announced())).await?;
+    stream.flush().await?;
+    let (answer, version, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
+    shared.cluster_id.hear(peer.id, id, shared.roster.members().iter().count());
+    shared.note_program(peer.id, Program { version: version.unwrap_or_default(), format: answer.format });
+    Ok(Linked { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
+}
+
+/// Opens a link to a peer only for the handshakes. Returns whether the peer has accepted it.
+pub(crate) async fn exchange_handshakes(handle: &ShardHandle, peer: &Member) -> bool {
+    let others = handle.node.shared.peer_addresses.of(peer.id).await;
+    for address in std::iter::once(&peer.address).chain(&others) {
+        if connect(handle, peer, address).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Connects with TLS if this node has credentials. If the peer does not use TLS, and this is
+/// allowed, connects without it.
+async fn open(shared: &Shared, address: &str) -> std::io::Result<Stream> {
+    let plain = connect_to_any(address).await?;
+    let Some(credentials) = shared.trust.credentials() else { return Ok(Stream::Plain(plain)) };
+    let (config, name) = credentials.peer(address).map_err(std::io::Error::other)?;
+    let connecting = async {
+        let proof = match &credentials {
+            Credentials::Secret(_) => Proof::Secret,
+            Credentials::Certificates(_) => Proof::NodeCertificate(address.into()),
+        };
+        let connected = TlsConnector::from(config).connect(name, plain).await;
+        connected.map(|stream| Stream::Tls(Box::new(TlsStream::Client(stream)), proof))
+    };
+    let timeout = async {
+        runtime::sleep(HANDSHAKE_TIMEOUT).await;
+        Err(ErrorKind::TimedOut.into())
+    };
+    match futures_lite::future::or(connecting, timeout).await {
+        Err(error) if !shared.trust.is_required() && drey_tls::is_without_tls(&error) => {
+            tracing::warn!(address, "connecting without TLS: this peer has no cluster secret or certificate");
+            Ok(Stream::Plain(connect_to_any(address).await?))
+        }
+        connected => {
+            connected.map_err(|error| std::io::Error::new(error.kind(), credentials.explain_handshake(&error)))
+        }
+    }
+}
+
+/// Connects to the first address of a name that accepts. A name can have several, as `localhost`
+/// often does.
+async fn connect_to_any(name: &str) -> std::io::Result<TcpStream> {
+    let mut last = std::io::Error::from(std::io::ErrorKind::NotFound);
+    for address in resolve(name).await? {
+        match runtime::connect(address, CONNECT_TIMEOUT).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Sends frames until the link breaks, and returns why it broke.
+async fn send_frames(link: &PeerLink, stream: Stream) -> String {
+    let (mut read, mut write) = runtime::split(stream);
+    let closed = Rc::new(Cell::new(false));
+    // However this function ends, even if it is cancelled, this task must not keep the socket open.
+    let _watcher = CancelOnDrop(runtime::spawn({
+        // A peer sends nothing on this link, so a read only completes when the link is closed.
+        let (closed, wake) = (Rc::clone(&closed), link.wake.clone());
+        async move {
+            let _ = read.read(&mut [0; 1]).await;
+            closed.set(true);
+            wake.notify();
+        }
+    }));
+    let mut bytes = Vec::new();
+    loop {
+        link.wake.notified().await;
+        if closed.get() {
+            break "closed by the peer".to_owned();
+        }
+        link.outbox.borrow_mut().take(&mut bytes);
+        let written = async {
+            write.write_all(&bytes).await?;
+            write.flush().await
+        };
+        if let Err(error) = written.await {
+            break error.to_string();
+        }
+    }
+}
+
+/// Cancels a task when this is dropped.
+struct CancelOnDrop(TaskHandle);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// Serves a link that a peer opened, until it breaks.
+pub(crate) async fn receive(handle: Rc<ShardHandle>, stream: Stream, admission: Admission) {
+    let from = stream.peer();
+    if let Err(error) = serve(&handle, stream, &admission).await {
+        tracing::info!(%from, error, "a peer disconnected");
+    }
+}
+
+async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) -> Result<(), String> {
+    let shared = &handle.node.shared;
+    let (hello, _, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    let own = shared.hello(hello.from, handle.shard);
+    let origin = Origin { dialed: false, authenticated: stream.is_authenticated() };
+    let judged =
+        shared.check_handshake(&own, &hello, origin).and_then(|()| shared.refuse_copy(&hello)).and_then(|()| {
+            admission.admit(ConnectionClass::Peer).map_err(|error| HandshakeError::Mismatch(error.to_string()))
+        });
+    let answer = match &judged {
+        Ok(()) => own.clone(),
+        Err(error) => own.refuse(&hello, refusal(error)),
+    };
+    stream
+        .write_all(&answer.encode_announcing(VERSION, shared.cluster_id.announced()))
+        .await
+        .map_err(|error| error.to_string())?;
+    stream.flush().await.map_err(|error| error.to_string())?;
+    judged.map_err(|error| error.to_string())?;
+    shared.cluster_id.hear(hello.from, id, shared.roster.members().iter().count());
+    shared.peer_addresses.report(hello.from, &hello.address);
+    let (read, write) = runtime::split(stream);
+    let stop = Notify::new();
+    if shared.roster.peer_status(hello.from) == PeerStatus::Removed {
+        // The peer was removed while the reply was on its way.
+        stop.notify();
+    }
+    handle.incoming_links.borrow_mut().push((hello.from, stop.clone()));
+    let stopped = async {
+        stop.notified().await;
+        Err("the peer is no longer a member".to_owned())
+    };
+    let format = own.common_format(&hello);
+    let outcome = futures_lite::future::or(read_frames(handle, hello.from, format, read), stopped).await;
+    handle.incoming_links.borrow_mut().retain(|(_, other)| !other.is(&stop));
+    drop(write);
+    outcome
+}
+
+/// Returns the refusal that a peer gets for an error.
+fn refusal(error: &HandshakeError) -> Refusal {
+    let duration = match error {
+        HandshakeError::Removed(_) => RefusalDuration::Permanent,
+        HandshakeError::Unverified(_) => RefusalDuration::UntilDialed,
+        _ => RefusalDuration::Temporary,
+    };
+    Refusal { reason: error.to_string(), duration }
+}
+
+async fn read_frames(
+    handle: &ShardHandle,
+    from: NodeId,
+    format: u16,
+    mut read: ReadHalf<Stream>,
+) -> Result<(), String> {
+    let mut frames = FrameReader::of(format);
+    let mut buffer = BytesMut::new();
+    let mut landing = vec![0; READ_BYTES];
+    let mut reads = 0_u32;
+    loop {
+        while let Some(bytes) = next_frame(&mut buffer)? {
+            let envelopes = frames.read(bytes).map_err(|error| error.to_string())?;
+            deliver(handle, from, envelopes.unwrap_or_default()).await;
+        }
+        let read = read.read(&mut landing).await.map_err(|error| error.to_string())?;
+        if read == 0 {
+            return Err("closed by the peer".into());
+        }
+        buffer.extend_from_slice(&landing[..read]);
+        // A faulty peer that never stops sending must not block the executor.
+        reads += 1;
+        if reads.is_multiple_of(READS_MAX) {
+            runtime::yield_now().await;
+        }
+    }
+}
+
+/// Takes the first complete frame from the received bytes, if there is one.
+fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
+    let Some(header) = buffer.first_chunk::<{ frame::HEADER_BYTES }>() else { return Ok(None) };
+    let length = frame::HEADER_BYTES + frame::length(header).map_err(|error| error.to_string())?;
+    if buffer.len() < length {
+        buffer.reserve(length - buffer.len());
+        return Ok(None);
+    }
+    let frame = buffer.split_to(length).freeze();
+    if length > LARGE_FRAME_BYTES {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    Ok(Some(frame))
+}
+
+/// Passes messages to the shards of their groups.
+async fn deliver(handle: &ShardHandle, from: NodeId, envelopes: Vec<Envelope>) {
+    let shards = handle.node.shared.shards;
+    if shards == 1 {
+        return envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
+    }
+    let mut others: Vec<Vec<Envelope>> = vec![Vec::new(); shards as usize];
+    for envelope in envelopes {
+        match shard_of(envelope.group, shards) {
+            shard if shard == handle.shard => handle.receive(from, envelope),
+            ShardId(shard) => others[shard as usize].push(envelope),
+        }
+    }
+    for (mailbox, envelopes) in handle.node.mailboxes.iter().zip(others) {
+        if !envelopes.is_empty() {
+            // A closed mailbox means that the node is stopping.
+            let _ = mailbox.send_when_free(Mail::Peer(from, envelopes)).await;
+        }
+    }
+}
+
+/// Reads a peer's handshake, and the version of its program.
+async fn read_hello(stream: &mut Stream) -> Result<(Hello, Option<String>, AnnouncedId), String> {
+    let mut fixed = [0; FIXED_BYTES];
+    let read = stream.read_exact(&mut fixed).await;
+    read.map_err(|error| stream.explain(&error))?;
+    let length = Hello::length(&fixed).map_err(|error| error.to_string())?;
+    let mut bytes = fixed.to_vec();
+    bytes.resize(length, 0);
+    stream.read_exact(&mut bytes[FIXED_BYTES..]).await.map_err(|error| error.to_string())?;
+    let (hello, id) = Hello::decode_announced(&bytes).map_err(|error| error.to_string())?;
+    Ok((hello, Hello::version(&bytes), id))
+}
+
+async fn with_time_limit<T>(limit: Duration, future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let timeout = async {
+        runtime::sleep(limit).await;
+        Err("no reply in time".to_owned())
+    };
+    futures_lite::future::or(future, timeout).await
+}

@@ -1,0 +1,8 @@
+//! The links to the other members of the cluster, the addresses at which members find each other,
+//! and the id of the cluster, which they exchange in handshakes.
+
+pub(crate) mod address_updates;
+pub(crate) mod cluster_id;
+pub(crate) mod extra_addresses;
+pub(crate) mod link;
+pub(crate) mod own_address;

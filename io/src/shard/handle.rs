@@ -1,0 +1,235 @@
+//! The handle of a node on one of its executors. Calls to the executor's own shard are direct, and
+//! those to others go through their mailboxes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, Request};
+use drey_core::placement::{SYSTEM_GROUP, shard_of};
+use drey_core::system::Members;
+use drey_core::wire::Envelope;
+use drey_core::{Error, GroupId, Inbox, Input, NodeId, RequestId, ShardId};
+
+use crate::auth::access::AccessRules;
+use crate::metrics::{ExecutorMetrics, Measured, RoundTrips};
+use crate::node::handle::{NodeHandle, unanswered};
+use crate::node::quorum_error;
+use crate::node::readiness::Readiness;
+use crate::runtime;
+use crate::status::NodeStatus;
+use crate::threads::mailbox::{ReplySender, reply};
+use crate::threads::notify::Notify;
+
+/// The time limit of a request for a read index. Nothing waits for its result.
+const READ_INDEX_TIMEOUT_MS: u64 = 1_000;
+
+/// One executor's access to the node.
+pub struct ShardHandle {
+    pub(crate) node: NodeHandle,
+    pub(crate) shard: ShardId,
+    pub(crate) inbox: RefCell<Inbox>,
+    pub(crate) arrived: Notify,
+    pub(crate) stopping: Cell<bool>,
+    /// The number of jobs that the storage thread got, and whose results are not in the inbox yet.
+    pub(crate) jobs_in_thread: Cell<usize>,
+    /// The links that peers opened, each with the flag that ends it.
+    pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
+    pub(crate) metrics: Arc<ExecutorMetrics>,
+    pub(crate) round_trips: RoundTrips,
+    waiting: RefCell<HashMap<RequestId, ReplySender<Result<Reply, Error>>>>,
+    next_request: Cell<u64>,
+    access: RefCell<Option<Rc<AccessRules>>>,
+}
+
+impl ShardHandle {
+    pub(crate) fn new(node: NodeHandle, shard: ShardId) -> ShardHandle {
+        ShardHandle {
+            metrics: Arc::clone(&node.shared.metrics[shard.0 as usize]),
+            round_trips: RoundTrips::default(),
+            node,
+            shard,
+            inbox: RefCell::default(),
+            arrived: Notify::new(),
+            stopping: Cell::new(false),
+            jobs_in_thread: Cell::new(0),
+            incoming_links: RefCell::default(),
+            waiting: RefCell::default(),
+            next_request: Cell::new(0),
+            access: RefCell::default(),
+        }
+    }
+
+    /// Returns the handle for other threads.
+    pub fn node(&self) -> &NodeHandle {
+        &self.node
+    }
+
+    /// Returns the number of groups that hold buckets.
+    pub fn groups(&self) -> u32 {
+        self.node.groups()
+    }
+
+    /// Performs an operation on the shard of its group, within `timeout_ms`. [`Operation::Status`]
+    /// goes to this shard. If the group has no quorum, the error names the missing members
+    /// ([`Error::Explained`]).
+    ///
+    /// The operation is sent at once, so that the future does not have to hold it.
+    pub fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
+        let group = operation.group(self.groups());
+        let shard = group.map_or(self.shard, |group| shard_of(group, self.node.shared.shards));
+        let asked = self.call_shard(shard, operation, timeout_ms);
+        async move {
+            match (asked.await, group) {
+                (Err(error), Some(group)) => {
+                    let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
+                    // Boxed, because it is rare, and would otherwise make the future of every call
+                    // larger.
+                    Err(Box::pin(quorum_error::explain(&self.node.shared, group, error, ask)).await)
+                }
+                (answer, _) => answer,
+            }
+        }
+    }
+
+    /// Returns the access rules for clients. This is cheap, because they are cached until they
+    /// change.
+    pub fn access(&self) -> Rc<AccessRules> {
+        let roster = &self.node.shared.roster;
+        let mut access = self.access.borrow_mut();
+        match &*access {
+            Some(rules) if rules.is_certain && rules.changes == roster.changes() => Rc::clone(rules),
+            _ => {
+                let (members, is_known) = roster.certain_members();
+                // After a downtime, the node may not know yet that a token was revoked.
+                let is_certain = is_known && (members.identities().is_empty() || self.node.shared.has_caught_up());
+                let rules = Rc::new(self.node.shared.trust.access(members, is_known, is_certain));
+                *access = Some(Rc::clone(&rules));
+                rules
+            }
+        }
+    }
+
+    /// Returns the access rules for these members, which must be the current ones of the system
+    /// group.
+    pub fn access_with(&self, members: Arc<Members>) -> AccessRules {
+        self.node.shared.trust.access(members, true, true)
+    }
+
+    /// Returns whether clients must use TLS.
+    pub fn requires_tls(&self) -> bool {
+        self.node.shared.trust.requires_tls()
+    }
+
+    /// Returns the version of the list of members, which grows with each change. This is cheap.
+    pub fn member_changes(&self) -> u64 {
+        self.node.shared.roster.changes()
+    }
+
+    /// Returns what this node can serve now. This is cheap.
+    pub fn readiness(&self) -> Readiness {
+        let (shared, groups) = (&self.node.shared, self.groups());
+        let served = shared.readiness.now(groups);
+        // Whoever waits for a node then sees the final id of its cluster.
+        Readiness { cluster: served.cluster && shared.cluster_id.agreed().is_some(), ..served }
+    }
+
+    /// Returns the metrics of this executor.
+    pub fn metrics(&self) -> &Arc<ExecutorMetrics> {
+        &self.metrics
+    }
+
+    /// Returns what all executors of this node have measured.
+    pub fn measured(&self) -> Measured {
+        self.node.measured()
+    }
+
+    /// Returns the 100 largest buckets of the groups that this node leads, according to `status`.
+    /// Their sizes may be old if counting them takes long.
+    pub async fn largest_buckets(&self, status: &NodeStatus) -> Vec<BucketInfo> {
+        let led = status.groups.iter().filter(|(_, group)| group.leader == Some(status.node));
+        let groups = led.map(|(_, group)| group.group).filter(|group| *group != SYSTEM_GROUP);
+        let read = |group, op, timeout_ms| self.node.read(group, ReadMode::Local, op, timeout_ms);
+        self.node.shared.bucket_sizes.largest(groups, read).await
+    }
+
+    /// Sends an operation to a shard at once. The future completes with the reply.
+    pub fn call_shard(
+        &self,
+        shard: ShardId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Reply, Error>> + use<> {
+        let (sender, answer) = reply();
+        let unanswered = unanswered(&operation);
+        let sent = if shard == self.shard {
+            self.accept(operation, timeout_ms, sender);
+            Ok(())
+        } else {
+            self.node.send_call(shard, operation, timeout_ms, sender)
+        };
+        async move {
+            sent?;
+            answer.await.unwrap_or(Err(unanswered))
+        }
+    }
+
+    /// Returns the current status of this node and its groups.
+    pub async fn status(&self) -> Result<NodeStatus, Error> {
+        self.node.status().await
+    }
+
+    /// Adds a request of a client to this shard's next turn.
+    pub(crate) fn accept(&self, operation: Operation, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+        let has_served = &self.node.shared.has_served;
+        if !has_served.load(Ordering::Relaxed) && !matches!(operation, Operation::Status) {
+            has_served.store(true, Ordering::Relaxed);
+        }
+        self.enqueue(operation, timeout_ms, sender);
+    }
+
+    /// Requests the read index of a group, by a read whose result is ignored. It does not count as
+    /// a request of a client.
+    pub(crate) fn ask_for_read_index(&self, group: GroupId) {
+        // No bucket has a name with this prefix.
+        let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
+        self.enqueue(Operation::Read(group, ReadMode::Linearizable, nothing), READ_INDEX_TIMEOUT_MS, reply().0);
+    }
+
+    fn enqueue(&self, operation: Operation, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+        let id = RequestId(self.next_request.get());
+        self.next_request.set(id.0 + 1);
+        let request = Request { deadline_ms: runtime::now().mono_ms.saturating_add(timeout_ms), operation };
+        match self.inbox.borrow_mut().request(id, request) {
+            Ok(()) => {
+                self.waiting.borrow_mut().insert(id, sender);
+                self.arrived.notify();
+            }
+            // The caller may no longer wait.
+            Err(error) => {
+                self.node.shared.inbox_refused.fetch_add(1, Ordering::Relaxed);
+                drop(sender.send(Err(error)));
+            }
+        }
+    }
+
+    pub(crate) fn answer(&self, id: RequestId, answer: Result<Reply, Error>) {
+        if let Some(sender) = self.waiting.borrow_mut().remove(&id) {
+            // The caller may no longer wait.
+            let _ = sender.send(answer);
+        }
+    }
+
+    /// Adds a peer's message to the next turn.
+    pub(crate) fn receive(&self, from: NodeId, envelope: Envelope) {
+        self.round_trips.received(from, &envelope);
+        self.push(Input::Message(from, envelope));
+    }
+
+    pub(crate) fn push(&self, input: Input) {
+        self.inbox.borrow_mut().push(input);
+        self.arrived.notify();
+    }
+}

@@ -1,0 +1,113 @@
+//! The main loop of a shard, which runs turns until the node stops, and the tasks that feed it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use drey_core::{Inbox, Input, Shard, Tick, turn};
+
+use super::effects::ShardEffects;
+use super::handle::ShardHandle;
+use super::incoming;
+use super::mail::Mail;
+use crate::config::ConnectionHandler;
+use crate::error::EndError;
+use crate::node::shared::Ending;
+use crate::runtime;
+use crate::threads::mailbox::Mailbox;
+
+/// How long a node that stops waits until others lead its groups, and all requests are answered.
+const HAND_OVER_MS_MAX: u64 = 1_000;
+/// How often a shard reports which groups it can serve.
+const REPORT_EVERY_MS: u64 = 100;
+
+/// Runs turns until the node stops. Returns `None` if it was asked to stop, and otherwise the
+/// reason.
+pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u64) -> Option<EndError> {
+    let handle = Rc::clone(&effects.handle);
+    let ticker = {
+        let handle = Rc::clone(&handle);
+        runtime::spawn(async move {
+            loop {
+                runtime::sleep(Duration::from_millis(tick_ms)).await;
+                handle.push(Input::Tick);
+            }
+        })
+    };
+    let mut out = Vec::new();
+    let mut inbox = Inbox::default();
+    let mut report_at_ms = 0;
+    // The time limit of the shutdown, once it has begun.
+    let mut stop_by_ms = None;
+    loop {
+        let now = now();
+        // Effects may push into the inbox, so it must not be borrowed while they are performed.
+        std::mem::swap(&mut inbox, &mut handle.inbox.borrow_mut());
+        turn(&mut shard, now, &mut inbox, &mut out, &mut effects);
+        effects.flush();
+        if let Some(ending) = handle.node.shared.ending.get() {
+            handle.node.begin_stop();
+            ticker.cancel();
+            return match ending {
+                Ending::Left => None,
+                Ending::Invited => Some(EndError::Invited),
+                Ending::Failed(why) => Some(EndError::Failed(why.clone())),
+                Ending::Damaged(why) => Some(EndError::Damaged(why.clone())),
+                Ending::LeftBehind(why) => Some(EndError::LeftBehind(why.clone())),
+            };
+        }
+        if now.mono_ms >= report_at_ms || effects.catch_up.is_waiting() {
+            report_at_ms = now.mono_ms + REPORT_EVERY_MS;
+            let served = effects.catch_up.served_groups(&shard, now.mono_ms, |group| handle.ask_for_read_index(group));
+            // A node that stops is not ready, so that clients use other nodes.
+            let served = served.into_iter().filter(|_| !handle.stopping.get());
+            handle.node.shared.readiness.report(handle.shard.0, served, effects.catch_up.is_waiting());
+        }
+        if handle.stopping.get() {
+            if stop_by_ms.is_none() {
+                stop_by_ms = Some(now.mono_ms + HAND_OVER_MS_MAX);
+                handle.push(Input::HandOver);
+            } else if !shard.is_needed() || stop_by_ms.is_some_and(|by_ms| now.mono_ms >= by_ms) {
+                ticker.cancel();
+                return None;
+            }
+        }
+        handle.arrived.notified().await;
+    }
+}
+
+/// Returns the current time for a turn.
+pub(crate) fn now() -> Tick {
+    let now = runtime::now();
+    Tick { mono_ms: now.mono_ms, wall_ms: now.wall_ms }
+}
+
+/// Moves messages from the mailbox to the shard's inbox, until the node stops.
+pub(crate) async fn take_mail(
+    handle: Rc<ShardHandle>,
+    mut mailbox: Mailbox<Mail>,
+    on_connection: Option<ConnectionHandler>,
+) {
+    while let Some(mail) = mailbox.receive().await {
+        match mail {
+            Mail::Connection(connection) => {
+                runtime::spawn(incoming::serve(Rc::clone(&handle), connection, on_connection.clone()));
+            }
+            Mail::Call(operation, timeout_ms, sender) => handle.accept(operation, timeout_ms, sender),
+            Mail::Peer(from, envelopes) => {
+                envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
+            }
+            Mail::Members(members) => handle.push(Input::Members(members)),
+            Mail::Stored(finished) => {
+                // A failure can come without a job.
+                handle.jobs_in_thread.update(|jobs| jobs.saturating_sub(finished.len()));
+                finished.into_iter().for_each(|done| handle.push(Input::Storage(done)));
+            }
+            Mail::DiskSpace(space) => handle.push(Input::DiskSpace(space)),
+            Mail::Settings(settings) => handle.push(Input::Settings(settings)),
+            Mail::Stop => {
+                handle.stopping.set(true);
+                handle.arrived.notify();
+            }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! A shard on its executor: [`main_loop`] passes inputs to core's `Shard`, and [`effects`] performs
+//! the outputs. Its storage jobs run inline, or on its [`storage_thread`].
+
+pub(crate) mod catch_up;
+pub(crate) mod effects;
+pub(crate) mod handle;
+pub(crate) mod incoming;
+pub(crate) mod mail;
+pub(crate) mod main_loop;
+pub(crate) mod storage_jobs;
+pub(crate) mod storage_thread;

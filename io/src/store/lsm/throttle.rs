@@ -1,0 +1,177 @@
+//! Divides flushes and merges into small steps, so that requests do not wait long for them.
+//!
+//! After each step, the thread pauses as its [`Budget`] says. After several steps, it starts to
+//! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
+//! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
+//! fjall's sync does both. A merge also looks at the free space then, and ends if it is too little.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::Instant;
+
+use lsm_tree::SequenceNumberCounter;
+use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
+
+use super::cpu_budget::Budget;
+use super::disk_budget::Space;
+use super::layout;
+
+/// The keys and values of one step. It takes about a fifth of a millisecond.
+const STEP_BYTES: usize = 64 << 10;
+/// A pair takes as long as this many further bytes.
+const PAIR_BYTES: usize = 100;
+/// The work after which the new part of a table is sent to the disk.
+const WRITEBACK_BYTES: usize = 1 << 20;
+/// The number of newest tables that are sent. fjall does not tell which of them a thread writes.
+const TABLES_WRITTEN_BACK: u64 = 4;
+
+/// The state that all flushes and merges of a tree share.
+pub(super) struct Pace {
+    /// The directory of the tree, and the id of its next table.
+    tables: Mutex<Option<(PathBuf, SequenceNumberCounter)>>,
+    budget: Budget,
+    space: Space,
+    /// The thread that merges, and the free space at which it stops.
+    floor: Mutex<Option<(ThreadId, u64)>>,
+    is_stopped: AtomicBool,
+}
+
+impl Pace {
+    pub fn new(space: Space) -> Pace {
+        let (tables, budget, floor, is_stopped) = Default::default();
+        Pace { tables, budget, space, floor, is_stopped }
+    }
+
+    /// Names the tree whose tables are sent to the disk.
+    pub fn follow(&self, tree: &Path, table_ids: SequenceNumberCounter) {
+        *self.tables.lock().unwrap_or_else(PoisonError::into_inner) = Some((tree.to_owned(), table_ids));
+    }
+
+    pub fn space(&self) -> &Space {
+        &self.space
+    }
+
+    /// Runs work whose steps fail when less than `floor_bytes` are free.
+    pub fn with_floor<T>(&self, floor_bytes: u64, work: impl FnOnce() -> T) -> T {
+        let set = |floor| *self.floor.lock().unwrap_or_else(PoisonError::into_inner) = floor;
+        set(Some((thread::current().id(), floor_bytes)));
+        let done = work();
+        set(None);
+        done
+    }
+
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    /// Makes merges fail, so that the store closes quickly.
+    pub fn stop_merges(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the steps of one flush or merge.
+    pub fn steps(self: &Arc<Self>) -> Steps {
+        let floor = *self.floor.lock().unwrap_or_else(PoisonError::into_inner);
+        let floor_bytes = floor.filter(|(thread, _)| *thread == thread::current().id()).map(|(_, bytes)| bytes);
+        Steps {
+            pace: Arc::clone(self),
+            began: Instant::now(),
+            bytes: 0,
+            unsent_bytes: 0,
+            floor_bytes,
+            lacks_space: false,
+        }
+    }
+
+    /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a merge.
+    pub fn of_merges(self: &Arc<Self>) -> Arc<dyn Factory> {
+        Arc::new(Merges(Arc::clone(self)))
+    }
+
+    fn write_back(&self) {
+        let Some((directory, next)) = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone() else {
+            return;
+        };
+        let numbers = next.get().saturating_sub(TABLES_WRITTEN_BACK)..next.get();
+        let tables = numbers.filter_map(|number| File::open(layout::table_path(&directory, number)).ok());
+        tables.for_each(|table| start_writeback(&table));
+    }
+}
+
+/// Counts the work of one flush or merge.
+pub(super) struct Steps {
+    pace: Arc<Pace>,
+    /// The start of the present step.
+    began: Instant,
+    /// The work of the present step.
+    bytes: usize,
+    /// The work of the steps since the last writeback.
+    unsent_bytes: usize,
+    floor_bytes: Option<u64>,
+    lacks_space: bool,
+}
+
+impl Steps {
+    /// Counts a pair of this size, and ends the step if it is complete.
+    pub fn count(&mut self, bytes: usize) {
+        self.bytes += PAIR_BYTES + bytes;
+        if self.bytes < STEP_BYTES {
+            return;
+        }
+        self.unsent_bytes += std::mem::take(&mut self.bytes);
+        if self.unsent_bytes >= WRITEBACK_BYTES {
+            self.unsent_bytes = 0;
+            self.pace.write_back();
+            self.lacks_space = self.floor_bytes.is_some_and(|floor| self.pace.space.free_bytes() < floor);
+        }
+        thread::sleep(self.pace.budget.pause(self.began, Instant::now()));
+        self.began = Instant::now();
+    }
+
+    /// Like [`Steps::count`], for work that can be given up. Fails if the store closes, or if the
+    /// disk has too little space.
+    pub fn count_or_stop(&mut self, bytes: usize) -> io::Result<()> {
+        if self.pace.is_stopped.load(Ordering::Relaxed) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        self.count(bytes);
+        if self.lacks_space { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+}
+
+impl CompactionFilter for Steps {
+    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        self.count_or_stop(item.key().len() + item.value()?.len())?;
+        Ok(Verdict::Keep)
+    }
+}
+
+struct Merges(Arc<Pace>);
+
+impl std::panic::RefUnwindSafe for Merges {}
+
+impl Factory for Merges {
+    fn name(&self) -> &str {
+        "pace"
+    }
+
+    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
+        Box::new(self.0.steps())
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
+fn start_writeback(file: &File) {
+    use std::os::fd::AsRawFd;
+    // SAFETY: the call takes no pointer, and the descriptor is open. A length of 0 means all.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+/// Does nothing. A sync could take an error away from fjall, which must see it.
+#[cfg(not(target_os = "linux"))]
+fn start_writeback(_: &File) {}
