@@ -1,36 +1,19 @@
-//! Load generator for drey, and benchmarks that compare it with etcd.
+//! Benchmarks that start clusters of drey and etcd, and measure them with [`drey_load`].
 //!
-//! Both systems are measured by the same code. Clients, connections, keys, values, clocks and
-//! histograms are the same; only the messages differ. The load generator runs on the machine that
-//! it measures, so it uses little CPU time: one thread, gRPC on the `h2` crate without a client
-//! library, and one send per connection and poll. [`run`] measures a running cluster. [`compare()`]
-//! starts nodes of each system and measures them.
+//! [`compare()`] measures throughput and latency, [`kills()`] the loss of a leader, and
+//! [`watches()`] the cost of watchers. [`plots()`] draws the results of a comparison. [`run`]
+//! measures a cluster that is already running.
 
-mod chart;
 mod cluster;
 mod compare;
-mod error;
-mod figures;
-mod grpc;
-mod keys;
 mod kills;
-mod load;
-mod machine;
 mod plots;
-mod report;
-mod target;
+mod statistics;
 mod watches;
 
 pub use cluster::SystemsArgs;
 pub use compare::{CompareArgs, compare};
-pub use error::Error;
-pub use figures::grouped;
-pub use grpc::Access;
-pub use keys::Distribution;
+pub use drey_load::{Access, Distribution, Error, Latency, LoadArgs, Route, Summary, Target, grouped, run};
 pub use kills::{Kill, KillsArgs, Nodes, kill_leaders, kills};
-pub use load::args::LoadArgs;
-pub use load::run;
-pub use load::summary::{Latency, Summary};
 pub use plots::{PlotsArgs, plots};
-pub use target::{Route, Target};
 pub use watches::{WatchesArgs, watches};

@@ -13,7 +13,7 @@ use clap::Parser;
 use drey_bench::{CompareArgs, Error, KillsArgs, LoadArgs, PlotsArgs, WatchesArgs};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-/// The allocator of `drey bench`. The load generator needs less processor time with it.
+/// The allocator of `drey bench`. The load generator needs less CPU time with it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

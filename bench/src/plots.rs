@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use drey_load::Error;
+use drey_load::Summary;
+use drey_load::chart::{Axis, Chart, Line, axis};
+use drey_load::grouped;
 use serde::Deserialize;
 
-use crate::chart::{Axis, Chart, Line, axis};
-use crate::error::Error;
-use crate::figures::{grouped, median};
-use crate::load::summary::Summary;
+use crate::statistics::median;
 
 /// The input and the output of the charts.
 #[derive(Args, Clone, Debug)]

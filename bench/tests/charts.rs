@@ -1,10 +1,8 @@
 //! Tests of the report of a run, and of the charts of a comparison.
 
-#[allow(dead_code, reason = "this test uses a part")]
-mod fake_server;
-
 use drey_bench::{Error, LoadArgs, PlotsArgs, plots, run};
-use fake_server::{Behaviour, FakeServer};
+
+use crate::fake_server::{Behaviour, FakeServer};
 
 fn against(server: &FakeServer) -> LoadArgs {
     let endpoints = vec![server.endpoint.clone()];

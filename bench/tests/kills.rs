@@ -1,16 +1,14 @@
 //! Tests of `drey-bench kills` against in-memory servers with a known election time.
 #![allow(clippy::unwrap_used)]
 
-#[allow(dead_code, reason = "this test uses a part")]
-mod fake_server;
-
 use std::net::TcpListener;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use drey_bench::{Error, Kill, KillsArgs, Nodes, Target, kill_leaders};
-use fake_server::{Behaviour, COMMITTED, FakeServer, Leader};
+
+use crate::fake_server::{Behaviour, COMMITTED, FakeServer, Leader};
 
 /// Time from a kill until the next leader answers.
 const ELECTION: Duration = Duration::from_millis(150);

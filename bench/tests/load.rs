@@ -1,14 +1,12 @@
 //! Tests of the load generator against an in-memory server that can be slow or faulty.
 
-#[allow(dead_code, reason = "this test uses a part")]
-mod fake_server;
-
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use drey_bench::{Distribution, Error, LoadArgs, Route, Target, run};
-use fake_server::{Behaviour, FakeServer, Leader};
+
+use crate::fake_server::{Behaviour, FakeServer, Leader};
 
 fn against(servers: &[&FakeServer]) -> LoadArgs {
     let endpoints = servers.iter().map(|server| server.endpoint.clone()).collect();

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::error::Error;
-use crate::machine;
-use crate::target::Target;
+use drey_load::Error;
+use drey_load::machine;
+use drey_load::protocol::Target;
 
 /// The systems to start, their binaries, and their directory.
 #[derive(Args, Clone, Debug)]

@@ -9,15 +9,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use drey_load::Error;
+use drey_load::generator::runtime;
+use drey_load::machine;
+use drey_load::protocol::{Target, knows_leader};
 use tempfile::TempDir;
 
 pub use self::args::SystemsArgs;
 pub(crate) use self::args::{Place, System};
 use self::node::Node;
-use crate::error::Error;
-use crate::load::runtime;
-use crate::machine;
-use crate::target::{Target, knows_leader};
 
 /// Number of nodes in a cluster.
 const NODES: usize = 3;

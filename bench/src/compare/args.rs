@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use drey_load::Distribution;
+use drey_load::Error;
+use drey_load::protocol::{Route, Target};
 
 use super::row::Row;
 use crate::cluster::{System, SystemsArgs};
-use crate::error::Error;
-use crate::keys::Distribution;
-use crate::target::{Route, Target};
 
 /// The systems to compare, and the load.
 #[derive(Args, Clone, Debug)]

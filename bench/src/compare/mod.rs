@@ -15,13 +15,14 @@ mod table;
 
 use std::ops::ControlFlow;
 
+use drey_load::Error;
+use drey_load::LoadArgs;
+use drey_load::generator::{preload, run};
+
 pub use self::args::CompareArgs;
 use self::row::Row;
 use self::table::{Measured, Table};
 use crate::cluster::{Cluster, Place, System, environment};
-use crate::error::Error;
-use crate::load::args::LoadArgs;
-use crate::load::{preload, run};
 
 /// Runs the comparison and returns the table in Markdown. Calls `line` with each run as a line of
 /// JSON. If `line` returns `Break`, stops the nodes and returns [`Error::Interrupted`].

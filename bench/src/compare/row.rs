@@ -1,6 +1,6 @@
 //! One row of the comparison's table.
 
-use crate::figures::grouped;
+use drey_load::grouped;
 
 /// A load: the share of puts and the number of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use drey_load::Summary;
+use drey_load::grouped;
 use serde::Serialize;
 
 use super::row::Row;
-use crate::figures::{grouped, median, percentile};
-use crate::load::summary::Summary;
+use crate::statistics::{median, percentile};
 
 /// One run of the comparison.
 #[derive(Debug, Serialize)]
@@ -138,8 +139,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::summary::Latency;
-    use crate::target::{Route, Target};
+    use drey_load::Latency;
+    use drey_load::protocol::{Route, Target};
 
     fn run(target: Target, repetition: u32, ops_per_second: f64, p99_us: u64) -> Measured {
         let summary = Summary {

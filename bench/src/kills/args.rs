@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser};
+use drey_load::Error;
 
 use crate::cluster::SystemsArgs;
-use crate::error::Error;
 
 /// The systems whose leaders to kill, and the load.
 #[derive(Args, Clone, Debug)]

@@ -13,6 +13,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use drey_load::Error;
+use drey_load::generator::runtime;
+use drey_load::grpc::{Access, Link};
+use drey_load::protocol::{Progress, Target, leader_of, progress_of};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -20,10 +24,6 @@ pub use self::args::KillsArgs;
 pub use self::table::Kill;
 use self::writer::{Shared, Writer};
 use crate::cluster::{Cluster, environment};
-use crate::error::Error;
-use crate::grpc::{Access, Link};
-use crate::load::runtime;
-use crate::target::{Progress, Target, leader_of, progress_of};
 
 /// How long writes may take to resume after a kill, and how long a killed node may take to catch
 /// up.

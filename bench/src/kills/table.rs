@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use drey_load::grouped;
+use drey_load::protocol::Target;
 use serde::Serialize;
 
-use crate::figures::{grouped, median, percentile};
-use crate::target::Target;
+use crate::statistics::{median, percentile};
 
 /// One kill, and its effect on the clients.
 #[derive(Clone, Debug, Serialize)]

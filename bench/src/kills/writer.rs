@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_load::grpc::{CallError, Connection, Link};
+use drey_load::protocol::{Messages, Target};
 use http::Request;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::acks::Acks;
 use super::args::KillsArgs;
-use crate::grpc::{CallError, Connection, Link};
-use crate::target::{Messages, Target};
 
 /// Pause between two attempts at a write. A longer pause would show in the gap. Without a pause, 64
 /// clients in tight loops would take CPU time from the nodes that elect a leader.

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use drey_load::Error;
+use drey_load::protocol::Target;
 
 use crate::cluster::SystemsArgs;
-use crate::error::Error;
-use crate::target::Target;
 
 /// The nodes, the watchers and the load.
 #[derive(Args, Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Measures what watchers cost three nodes, and how soon changes reach them.
 //!
-//! The same puts run at a fixed rate, alternately without and with watchers. So the processor time
+//! The same puts run at a fixed rate, alternately without and with watchers. So the CPU time
 //! of a put shows their cost. Beside this load, probes measure the time from the acknowledgement of
 //! a put to its arrival at a watcher on another node.
 
@@ -13,6 +13,12 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use drey_load::Error;
+use drey_load::Latency;
+use drey_load::LoadArgs;
+use drey_load::generator::{preload, run_on_this_thread, runtime};
+use drey_load::machine;
+use drey_load::protocol::Target;
 use hdrhistogram::Histogram;
 use tokio::time::sleep;
 
@@ -21,12 +27,6 @@ use self::probe::Probe;
 use self::table::Measured;
 use self::watcher::Watchers;
 use crate::cluster::{Cluster, environment};
-use crate::error::Error;
-use crate::load::args::LoadArgs;
-use crate::load::summary::Latency;
-use crate::load::{preload, run_on_this_thread, runtime};
-use crate::machine;
-use crate::target::Target;
 
 /// The highest delay that is recorded, in microseconds.
 const DELAY_US_MAX: u64 = 60_000_000;

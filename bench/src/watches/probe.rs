@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_load::Error;
+use drey_load::grpc::{Access, CallError, Link};
+use drey_load::protocol::{Messages, Target};
 use hdrhistogram::Histogram;
 use tokio::time::sleep;
 
 use super::watcher::{Watch, key as key_of};
-use crate::error::Error;
-use crate::grpc::{Access, CallError, Link};
-use crate::target::{Messages, Target};
 
 /// The pause between two puts.
 const PAUSE: Duration = Duration::from_millis(5);

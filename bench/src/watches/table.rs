@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use drey_load::grouped;
+use drey_load::{Latency, Summary};
 use serde::Serialize;
 
-use crate::figures::{grouped, median};
-use crate::load::summary::{Latency, Summary};
+use crate::statistics::median;
 
 /// A measurement with a number of watchers.
 #[derive(Debug, Serialize)]

@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use drey_load::Error;
+use drey_load::grpc::{Access, CallError, Link, Messages, write_message};
+use drey_load::keys::write_key;
+use drey_load::protocol::drey::{KeyRange, WATCH, WatchEvents, WatchRequest};
 use prost::Message;
 use tokio::task::JoinSet;
-
-use crate::error::Error;
-use crate::grpc::{Access, CallError, Link, Messages, write_message};
-use crate::keys::write_key;
-use crate::target::drey::{KeyRange, WATCH, WatchEvents, WatchRequest};
 
 /// The number of watches on a connection. drey serves up to 1,024 by default.
 const WATCHES_PER_CONNECTION: usize = 500;
