@@ -8,15 +8,15 @@
 //!   copy its payload.
 //! - Only the accessors that a proto3 file can need are generated.
 //!
+//! The generator is prost-build 0.14, which the server needs anyway. `raft-proto` compiles its
+//! output with prost 0.11, which understands the same attributes.
+//!
 //! Errors are panics, since this crate only runs in build scripts.
 
 mod accessors;
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
-
-use prost_types::FileDescriptorSet;
-use prost11::Message as _;
 
 /// Collects files and include directories, then writes `$OUT_DIR/protos/mod.rs`.
 #[derive(Default)]
@@ -56,9 +56,7 @@ impl Builder {
         let out_dir = Path::new(&env::var("OUT_DIR").expect("run by cargo")).join("protos");
         fs::create_dir_all(&out_dir).expect("the output directory can be made");
 
-        let compiled = protox::compile(&self.files, &self.includes).expect("the proto files compile");
-        let encoded = prost::Message::encode_to_vec(&compiled);
-        let mut set = FileDescriptorSet::decode(encoded.as_slice()).expect("descriptors are plain protobuf");
+        let mut set = protox::compile(&self.files, &self.includes).expect("the proto files compile");
         // rust-protobuf's own options and Google's descriptors are needed to compile the files, but
         // not in the program.
         set.file.retain(|file| !matches!(file.package(), "google.protobuf" | "rustproto"));
@@ -71,7 +69,22 @@ impl Builder {
             module +=
                 &format!("pub mod {package} {{ include!(\"{package}.rs\"); include!(\"{package}_accessors.rs\"); }}\n");
         }
+        let types: Vec<PathBuf> = set.file.iter().map(|file| out_dir.join(format!("{}.rs", file.package()))).collect();
         prost_build::Config::new().bytes(["."]).out_dir(&out_dir).compile_fds(set).expect("prost generates the types");
+        for path in types {
+            let source = fs::read_to_string(&path).expect("prost wrote a file for each package");
+            fs::write(path, with_derives_of_prost_11(&source)).expect("the output directory is writable");
+        }
         fs::write(out_dir.join("mod.rs"), module).expect("the output directory is writable");
     }
+}
+
+/// Removes `Copy`, `Eq` and `Hash` from the messages, so that they have the same traits as with the
+/// published `protobuf-build`.
+fn with_derives_of_prost_11(source: &str) -> String {
+    let derives_message = |line: &str| line.starts_with("#[derive(") && line.ends_with("::prost::Message)]");
+    let lines = source.lines();
+    let lines =
+        lines.map(|line| if derives_message(line) { "#[derive(Clone, PartialEq, ::prost::Message)]" } else { line });
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
