@@ -5,7 +5,6 @@ it. `power_cut.py --engine btree --cuts 100` tests another engine, or more cuts.
 """
 
 import argparse
-import ast
 import os
 import pathlib
 import shutil
@@ -19,8 +18,7 @@ from service import Service, generate_stubs, until_answered
 from harness import Failed, check, note, run_scenario, skip
 from writers import Writers
 
-HERE = pathlib.Path(__file__).resolve().parent
-LOSSYFS = pathlib.Path("../shared/tools/lossyfs.py")
+LOSSY_DISK = pathlib.Path(__file__).resolve().parent.parent / "lossy-disk"
 BUCKETS = [f"bucket-{number}" for number in range(8)]
 WRITERS = 32
 CUTS = 6
@@ -35,7 +33,7 @@ SERVED_WITHIN_S = 30
 
 
 class Disk:
-    """A directory behind lossyfs. Each mount simulates a machine that is switched on."""
+    """A directory behind .ci/lossy-disk. Each mount simulates a machine that is switched on."""
 
     def __init__(self, directory, name):
         self.backing = directory / f"{name}.backing"
@@ -47,7 +45,7 @@ class Disk:
 
     def mount(self, seed):
         """Mounts the disk. Returns the reason if that fails, or None."""
-        command = [sys.executable, "-B", HERE / "lossy_disk.py", self.backing, self.mount_point]
+        command = [sys.executable, "-B", LOSSY_DISK, self.backing, self.mount_point]
         # A separate session: signals of the terminal reach only the script.
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(command + ([] if seed is None else [str(seed)]), stdin=subprocess.DEVNULL,
@@ -69,9 +67,9 @@ class Disk:
             for line in self.log.read_text().splitlines(keepends=True):
                 # The line may still be incomplete.
                 if line.startswith("power cut: ") and line.endswith("\n"):
-                    return ast.literal_eval(line.removeprefix("power cut: "))["lost_blocks"]
+                    return int(line.split()[2])
             time.sleep(0.02)
-        raise Failed(f"{self.mount_point.name}: lossyfs does not cut the power")
+        raise Failed(f"{self.mount_point.name}: the lossy disk does not cut the power")
 
     def unmount(self):
         unmount(self.mount_point, ["fusermount", "-u"])
@@ -94,8 +92,6 @@ def cut_of(number):
 
 
 def script(cleanup, directory, cuts):
-    if not LOSSYFS.exists():
-        skip(f"{LOSSYFS} does not exist")
     if not pathlib.Path("/dev/fuse").exists() or not shutil.which("fusermount"):
         skip("FUSE is not available")
     disks = [Disk(directory, name) for name in ("n1", "n2", "n3")]
@@ -132,7 +128,7 @@ def mount(disks, seed, otherwise):
         # Each disk has its own seed. Otherwise, all would keep the same blocks.
         why = disk.mount(None if seed is None else 10 * seed + number)
         if why:
-            otherwise(f"lossyfs does not work here: {why}")
+            otherwise(f"the lossy disk does not work here: {why}")
 
 
 def fail(why):
