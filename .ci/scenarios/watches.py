@@ -4,6 +4,7 @@ are missing. In the end, its state must be that of a scan.
 """
 
 import argparse
+import os
 import re
 import shutil
 import subprocess
@@ -27,6 +28,8 @@ COUNTED = [f"counter-{number:02}".encode() for number in range(COUNTERS)]
 READY_WITHIN_S = 60
 # How long a node is down or cut off, and how long all of them run in between.
 DOWN_S, UP_S = 4, 2
+# More than twice what the log of a shard keeps.
+FILLER_MIB = 112
 
 
 class Watched:
@@ -90,6 +93,15 @@ class Watched:
         check(snapshots > 0, f"each node lost its store, and got the data again, with {snapshots} snapshots")
 
 
+def truncate_logs(service):
+    """Writes so much that no log keeps the first entries of the bucket's group. A node that loses
+    its store then needs a snapshot, however few writes the load achieves on a busy machine.
+    """
+    value = os.urandom(1 << 20)
+    for _ in range(FILLER_MIB):
+        until_answered(lambda: service.put(BUCKET, b"filler", value, READY_WITHIN_S), READY_WITHIN_S, "a large put")
+
+
 def start_load(cluster, directory, cleanup):
     """Puts keys at a constant rate, until the script ends it."""
     servers = ",".join(node.address for node in cluster.nodes)
@@ -115,6 +127,7 @@ def script(cleanup, directory):
     cluster.start()
     services = {node.name: Service(node.address) for node in cluster.nodes}
     until_answered(lambda: services["n1"].create(BUCKET), READY_WITHIN_S, "a bucket is created", cluster.must_run)
+    truncate_logs(services["n1"])
     watched = Watched(cluster, network, services)
 
     servers = ",".join(node.address for node in cluster.nodes)
