@@ -32,6 +32,8 @@ COUNTERS = 8
 # How long all nodes run the same program under load.
 WRITING_S = 2
 READY_WITHIN_S = 60
+# Programs with an older format than this one mistake newer data for damaged data.
+FORMAT_THAT_KNOWS_NEWER = 6
 
 
 def script(cleanup, directory):
@@ -70,8 +72,10 @@ def script(cleanup, directory):
     check(look(n1)["format"] > seen["format"], f"{time.monotonic() - ready_at:.1f} s later: {format_line(n1)}")
     time.sleep(WRITING_S)
     note(f"the longest time without a write to a bucket: {longest_pause(writers):.1f} s")
-    upgrade.go_back_too_late(cluster.nodes, "unknown format of the members")
-    upgrade.go_back_too_late([n3], "too old")
+    knows_newer = seen["format"] >= FORMAT_THAT_KNOWS_NEWER
+    unreadable = "cannot read its own data"
+    upgrade.go_back_too_late(cluster.nodes, unreadable if knows_newer else "unknown format of the members")
+    upgrade.go_back_too_late([n3], unreadable if knows_newer else "too old")
 
     counters.stop()
     writers.stop()
