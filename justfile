@@ -3,6 +3,7 @@
 check:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
+    .ci/lint
 
 test:
     cargo test --workspace
@@ -16,7 +17,7 @@ fuzz target seconds="60":
     .ci/fuzz {{seconds}} {{target}}
 
 bench:
-    cargo bench -p drey-bench
+    cargo bench -p drey-microbench
 
 # Builds the documentation site in target/site, and checks its links.
 docs:
@@ -26,5 +27,10 @@ docs:
 dist:
     deploy/dist
 
+# Runs the checks that every change must pass.
 ci:
-    bash .ci/run
+    .ci/run
+
+# Runs all other checks, or some of them: just full crashes network
+full *parts:
+    .ci/full {{parts}}

@@ -69,7 +69,8 @@ def start_proxy(name: str, nodes: list[str], directory: pathlib.Path, cleanup: c
     blocks = re.findall(rf"```{name}\n(.*?)```", PAGE.read_text(), re.DOTALL)
     text = {"nginx": NGINX, "haproxy": HAPROXY}[name].format(*blocks)
     documented = re.findall(r"(?:listen |bind :)(\d+)", text)
-    addresses = {port: f"127.0.0.1:{free}" for port, free in zip(documented, free_ports(len(documented)))}
+    ports = zip(documented, free_ports(len(documented)), strict=True)
+    addresses = {port: f"127.0.0.1:{free}" for port, free in ports}
     text = re.sub(r"(listen |bind ):?(\d+)", lambda found: found[1] + addresses[found[2]], text)
     text = re.sub(r"10\.0\.0\.(\d):9000", lambda found: nodes[int(found[1]) - 1], text)
     file = directory / f"{name}.conf"
@@ -156,7 +157,8 @@ def redis(name: str, address: str) -> Later:
 def command_line(name: str, address: str, directory: pathlib.Path, cleanup: contextlib.ExitStack) -> Later:
     command = [PROGRAM, "--server", address, "--timeout", f"{WITHIN_S}s"]
     lines = ["set greeting hello", "get greeting", "scan --keys-only", "cluster", "stat --count 1", "tail --no-follow",
-             "lock job -- true", "backup save saved.drey default", "backup restore saved.drey default=copy", "drop copy"]
+             "lock job -- true", "backup save saved.drey default", "backup restore saved.drey default=copy",
+             "drop copy"]
     for line in lines:
         done = subprocess.run([*command, *line.split()], cwd=directory, stdin=subprocess.DEVNULL, capture_output=True,
                               check=False)

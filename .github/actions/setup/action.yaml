@@ -1,0 +1,13 @@
+name: setup
+description: Installs Rust and micromamba. The scripts of .ci install everything else.
+runs:
+  using: composite
+  steps:
+    # A fixed version, because each new one brings new lints.
+    - run: |
+        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
+        rustup default 1.95.0
+      shell: bash
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
