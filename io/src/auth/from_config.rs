@@ -3,12 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-#[cfg(feature = "join")]
-use drey_tls::Credentials;
 use drey_tls::{Certificates, Keyring};
 
-#[cfg(feature = "join")]
-use super::trust::choose_credentials;
 use super::trust::{Trust, TrustRules};
 use crate::config::Config;
 use crate::error::StartError;
@@ -31,18 +27,13 @@ pub(crate) fn trust(config: &Config, address: Option<SocketAddr>) -> Result<Trus
     Ok(trust)
 }
 
-/// Returns the credentials of a node that does not run yet, for its requests to the members of a
-/// cluster.
-#[cfg(feature = "join")]
-pub(crate) fn credentials(config: &Config) -> Result<Option<Credentials>, StartError> {
-    Ok(choose_credentials(keyring(config)?, certificates(config)?))
-}
-
-fn keyring(config: &Config) -> Result<Option<Arc<Keyring>>, StartError> {
+/// Reads the secret of the cluster, if the settings name one.
+pub(crate) fn keyring(config: &Config) -> Result<Option<Arc<Keyring>>, StartError> {
     Ok(config.cluster_secret.clone().map(Keyring::open).transpose()?.map(Arc::new))
 }
 
-fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, StartError> {
+/// Reads the certificates of the node, if the settings name any.
+pub(crate) fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, StartError> {
     let files = config.certificates.clone();
     Ok(Some(files).filter(|files| !files.is_empty()).map(Certificates::open_for_node).transpose()?.map(Arc::new))
 }

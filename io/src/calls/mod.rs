@@ -12,9 +12,8 @@ pub mod watch;
 use drey_core::Error;
 use drey_core::operation::{Operation, Reply};
 
-#[cfg(feature = "join")]
-use crate::{Invitation, InvitedMember};
-use crate::{NodeHandle, NodeStatus};
+use crate::node::handle::NodeHandle;
+use crate::status::NodeStatus;
 
 /// Sends operations to the shards of a node, within the time that the caller has left.
 pub trait Ask {
@@ -29,7 +28,7 @@ pub trait Ask {
 
     /// Invites the running node at the offer's address to this cluster.
     #[cfg(feature = "join")]
-    fn invite(&self, offer: Invitation) -> impl Future<Output = Result<InvitedMember, Error>>;
+    fn invite(&self, offer: crate::Invitation) -> impl Future<Output = Result<crate::InvitedMember, Error>>;
 }
 
 impl Ask for NodeHandle {
@@ -46,7 +45,7 @@ impl Ask for NodeHandle {
     }
 
     #[cfg(feature = "join")]
-    fn invite(&self, offer: Invitation) -> impl Future<Output = Result<InvitedMember, Error>> {
+    fn invite(&self, offer: crate::Invitation) -> impl Future<Output = Result<crate::InvitedMember, Error>> {
         NodeHandle::invite(self, offer, self.timeout())
     }
 }

@@ -81,18 +81,6 @@ impl NodeHandle {
         buckets::describe(self, drey_core::name::BucketName::new(name.into_bytes())?).await
     }
 
-    /// Adds a running node to this cluster, under this name, and waits until it has joined. It must
-    /// be a standalone node without data, and serve gRPC at this address, as `drey start` does.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the node has data, or if none answers at the address. The message says
-    /// what to do.
-    #[cfg(feature = "join")]
-    pub async fn join(&self, name: &str, address: &str) -> Result<(), Error> {
-        let (name, address) = (name.to_owned(), address.to_owned());
-        members::join(self, members::NewMember::invited(name, address)).await.map(drop)
-    }
-
     /// Removes this node from its cluster. It stops once the removal is complete, and its data
     /// directory cannot be used again.
     ///

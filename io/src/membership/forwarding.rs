@@ -16,6 +16,7 @@ use drey_core::{Error, NodeId};
 use futures_channel::oneshot;
 use tokio::runtime::{Builder, Handle};
 
+use crate::node::handle::NodeHandle;
 use crate::node::shared::Shared;
 use crate::threads::mailbox::reply;
 
@@ -66,10 +67,27 @@ impl Clients {
     }
 }
 
+impl NodeHandle {
+    /// Returns the member with this name, to forward requests to it. Returns `None` if it is this
+    /// node, or if the name is empty.
+    ///
+    /// The caller must check the permissions of the client, because the other member trusts this
+    /// node. If the members have no credentials, the client's token is passed on.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such member.
+    pub fn other_member(&self, name: &str, token: Option<&str>) -> Result<Option<OtherMember>, Error> {
+        let shared = &self.shared;
+        if name.is_empty() || name == shared.identity.name {
+            return Ok(None);
+        }
+        shared.other_members.find(name, shared, token).map(Some)
+    }
+}
+
 impl OtherMembers {
-    /// Returns the member with this name. See
-    /// [`NodeHandle::other_member`](crate::NodeHandle::other_member).
-    pub fn find(&self, name: &str, shared: &Shared, token: Option<&str>) -> Result<OtherMember, Error> {
+    /// Returns the member with this name. See [`NodeHandle::other_member`].
+    fn find(&self, name: &str, shared: &Shared, token: Option<&str>) -> Result<OtherMember, Error> {
         let (members, (credentials, insecure)) = (shared.roster.members(), shared.trust.as_client());
         let member = members.iter().find(|member| member.name == name).ok_or_else(|| {
             Error::NotFound(format!("there is no member named {:?}", printable(name, TEXT_CHARS_MAX)))

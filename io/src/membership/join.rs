@@ -1,8 +1,7 @@
 //! Joins a node to an existing cluster: before it starts, it asks the members to accept it, and
 //! repeats this until one does.
 //!
-//! It asks over gRPC like a client, on a separate thread. The feature `join` includes the client,
-//! so that programs without it need not build one.
+//! It asks over gRPC like a client, on a separate thread.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -14,18 +13,20 @@ use drey_core::wire::format::FORMAT;
 use futures_lite::future::block_on;
 use thiserror::Error as ThisError;
 
-use super::startup_client::{self, Proof};
+use super::startup_client::{self, ClientAuth};
 use crate::auth::from_config;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::files::directories;
 use crate::files::identity::{
-    self, BeforeJoin, DataDir, IdentityError, JoinedCluster, Member, inspect_data_dir, random_u64,
+    BeforeJoin, DataDir, IdentityError, JoinedCluster, Member, former, inspect_data_dir, random_u64,
 };
 use crate::net::listener::BoundListener;
 use crate::net::resolve::{reachable_at, resolve};
 use crate::node::Node;
 
+/// How long a node tries to join a cluster. All members may be starting.
+const JOIN_WITHIN: Duration = Duration::from_secs(60);
 /// The time limit of one round, in which the seeds are asked.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause between two rounds.
@@ -87,6 +88,16 @@ impl fmt::Display for JoinAttempt {
     }
 }
 
+/// Joins the cluster that [`Config::join`] names, and starts the node.
+pub(crate) fn join_and_start(config: Config) -> Result<Node, StartError> {
+    let members = config.join.clone();
+    let joined = Node::join_cluster(config, &members, JOIN_WITHIN, |attempt| tracing::info!("{attempt}"));
+    joined.map_err(|error| match error {
+        JoinError::Start(error) => error,
+        error => StartError::NotJoined(error.to_string()),
+    })
+}
+
 impl Node {
     /// Starts a node that joins a cluster through `seeds`, addresses of members. One running member
     /// is enough. If the data directory belongs to a node that has joined before, or that founded a
@@ -126,7 +137,7 @@ impl Node {
             DataDir::Joined => {}
             // All nodes may be started with the same options, whether they founded the cluster or
             // joined later.
-            DataDir::Founded if identity::was_founded_with(&config.data_dir, seeds)? => {}
+            DataDir::Founded if former::was_founded_with(&config.data_dir, seeds)? => {}
             DataDir::Founded => {
                 return Err(JoinError::HasOwnCluster(format!(
                     "{} belongs to a node that formed its own cluster: only an empty directory can join. Export the \
@@ -141,7 +152,7 @@ impl Node {
                 // A node that cannot start must not become a member.
                 from_config::trust(&config, listen)?;
                 drop(listen.map(BoundListener::bind).transpose().map_err(StartError::from)?);
-                let proof = (from_config::credentials(&config)?, config.insecure);
+                let proof = (startup_client::credentials(&config)?, config.insecure);
                 let answer = startup_client::run(|| ask(&seeds, &proof, request, within, tell))?;
                 config.joined = Some(joined(answer, incarnation, past));
             }

@@ -7,7 +7,6 @@ use drey_client::Code;
 
 use super::join::JoinError;
 use super::startup_client::{self, Proof};
-use crate::auth::from_config;
 use crate::config::Config;
 use crate::files::identity::Member;
 use crate::repair::survivor::Survivor;
@@ -41,7 +40,7 @@ impl Survivor {
     /// # Errors
     /// If no member can be asked.
     pub fn running_members(&self, config: &Config) -> Result<Vec<RunningMember>, JoinError> {
-        let credentials = from_config::credentials(config)?;
+        let credentials = startup_client::credentials(config)?;
         let others: Vec<&Member> = self.members.iter().filter(|member| member.id != self.node).collect();
         let proof = (credentials, config.insecure);
         startup_client::run(|| self.ask(&others, &proof))

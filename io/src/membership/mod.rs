@@ -3,7 +3,7 @@
 //!
 //! | module | who asks whom |
 //! | --- | --- |
-//! | [`join`] | a new node asks the members to accept it |
+//! | [`join`], [`add_member`] | a new node asks the members to accept it |
 //! | [`inviter`], [`invitee`] | a member asks a running node without data to join |
 //! | [`rejoin`] | a member with damaged files asks to be removed, and joins with a new id |
 //! | [`replacement`] | a node that lost its disk does the same |
@@ -12,6 +12,7 @@
 //! | [`startup_client`] | the client for a node that does not run yet |
 //! | [`forwarding`] | a running node passes a client's request to another member |
 
+pub(crate) mod add_member;
 pub(crate) mod forwarding;
 pub(crate) mod initial_members;
 pub(crate) mod invitee;

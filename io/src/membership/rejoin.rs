@@ -20,10 +20,10 @@ use thiserror::Error as ThisError;
 
 use super::join::{JoinAttempt, JoinError};
 use super::startup_client::{self, Proof};
-use crate::auth::from_config;
 use crate::config::Config;
 use crate::files::damaged_store;
-use crate::files::identity::{self, BeforeJoin, Identity, IdentityError, REPAIR_FILE, Remains, json_file};
+use crate::files::identity::former::{self, FormerIdentity};
+use crate::files::identity::{BeforeJoin, Identity, IdentityError, REPAIR_FILE, json_file};
 use crate::files::lock::{DirectoryLock, LockError};
 use crate::node::Node;
 use crate::store::Engine;
@@ -141,21 +141,21 @@ impl Repair {
         if config.in_memory {
             return Err(RepairError::Unknown);
         }
-        let remains = Remains::of(&config.data_dir, &log_dir(config)).ok_or(RepairError::Unknown)?;
-        let own = remains.members.iter().find(|member| member.id == remains.node).ok_or(RepairError::Unknown)?;
-        let others = remains.members.iter().filter(|member| member.id != remains.node);
+        let former = FormerIdentity::of(&config.data_dir, &log_dir(config)).ok_or(RepairError::Unknown)?;
+        let own = former.members.iter().find(|member| member.id == former.node).ok_or(RepairError::Unknown)?;
+        let others = former.members.iter().filter(|member| member.id != former.node);
         let seeds: Vec<String> = others.map(|member| member.address.clone()).collect();
         if seeds.is_empty() {
             return Err(RepairError::Alone);
         }
         let repair = Repair {
             reason: reason.to_owned(),
-            cluster: remains.cluster,
-            unique_id: remains.unique_id,
-            node: remains.node,
+            cluster: former.cluster,
+            unique_id: former.unique_id,
+            node: former.node,
             name: own.name.clone(),
             address: own.address.clone(),
-            engine: remains.engine,
+            engine: former.engine,
             seeds,
             cleared: false,
         };
@@ -195,7 +195,7 @@ impl Repair {
     pub fn run(mut self, mut config: Config, mut tell: impl FnMut(&RepairAttempt) + Send) -> Result<Node, RepairError> {
         let note = config.data_dir.join(REPAIR_FILE);
         if !self.cleared {
-            let credentials = from_config::credentials(&config).map_err(JoinError::from)?;
+            let credentials = startup_client::credentials(&config).map_err(JoinError::from)?;
             let proof = (credentials, config.insecure);
             startup_client::run(|| self.request_removal(&proof, &mut tell))?;
             // The files must stay if they belong to another member by now.
@@ -279,7 +279,7 @@ pub(crate) fn clear(
     for file in log_files(&log_dir)? {
         fs::remove_file(&file).map_err(|source| RepairError::Io { operation: "remove", path: file, source })?;
     }
-    Ok(identity::delete(&config.data_dir, &log_dir)?)
+    Ok(former::delete(&config.data_dir, &log_dir)?)
 }
 
 fn log_dir(config: &Config) -> PathBuf {

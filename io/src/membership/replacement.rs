@@ -14,7 +14,6 @@ use super::initial_members;
 use super::join::JoinError;
 use super::rejoin::{Repair, RepairError};
 use super::startup_client::{self, Proof, is_of_cluster};
-use crate::auth::from_config;
 use crate::config::Config;
 use crate::files::identity::Identity;
 
@@ -41,7 +40,7 @@ impl Repair {
         let founders = config.initial_members.iter().filter(|founder| founder.name != name);
         let founders = founders.map(|founder| &founder.address);
         let others: Vec<String> = config.join.iter().chain(&config.peers).chain(founders).cloned().collect();
-        let proof = (from_config::credentials(config).map_err(JoinError::from)?, config.insecure);
+        let proof = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
         let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &proof))? else {
             return Ok(None);
         };

@@ -8,10 +8,19 @@ use drey_client::proto::StatusResponse;
 use drey_client::{Client, Credentials};
 
 use super::join::JoinError;
+use crate::auth::from_config;
+use crate::auth::trust::choose_credentials;
+use crate::config::Config;
 use crate::error::StartError;
 
 /// How a node authenticates itself: its credentials, and whether it also connects without TLS.
 pub(crate) type Proof = (Option<Credentials>, bool);
+
+/// Returns the credentials of a node that does not run yet, for its requests to the members of a
+/// cluster.
+pub(crate) fn credentials(config: &Config) -> Result<Option<Credentials>, StartError> {
+    Ok(choose_credentials(from_config::keyring(config)?, from_config::certificates(config)?))
+}
 
 /// Runs a future that sends requests, and blocks until it completes. It runs on a separate thread,
 /// because the caller may be on a runtime, and a thread cannot have two.

@@ -13,8 +13,6 @@ use futures_lite::future::poll_once;
 
 use super::quorum_error;
 use super::shared::Shared;
-#[cfg(feature = "join")]
-use crate::membership::forwarding::OtherMember;
 use crate::metrics::Measured;
 use crate::metrics::activity::ActivityStep;
 use crate::settings::LiveSettings;
@@ -121,23 +119,6 @@ impl NodeHandle {
     /// Only includes steps that ended after `since_ms`, in milliseconds since 1970.
     pub fn activity(&self, since_ms: u64) -> Vec<ActivityStep> {
         self.shared.activity.since(since_ms)
-    }
-
-    /// Returns the member with this name, to forward requests to it. Returns `None` if it is this
-    /// node, or if the name is empty.
-    ///
-    /// The caller must check the permissions of the client, because the other member trusts this
-    /// node. If the members have no credentials, the client's token is passed on.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`] if there is no such member.
-    #[cfg(feature = "join")]
-    pub fn other_member(&self, name: &str, token: Option<&str>) -> Result<Option<OtherMember>, Error> {
-        let shared = &self.shared;
-        if name.is_empty() || name == shared.identity.name {
-            return Ok(None);
-        }
-        shared.other_members.find(name, shared, token).map(Some)
     }
 
     /// Returns what the node has measured since it started. Does not send a request to the shards.

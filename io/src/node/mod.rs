@@ -17,8 +17,6 @@ mod start;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::thread::{self, JoinHandle};
-#[cfg(feature = "join")]
-use std::time::Duration;
 use std::{fmt, io};
 
 use self::handle::NodeHandle;
@@ -26,15 +24,9 @@ use self::maintenance::Maintenance;
 use crate::config::Config;
 use crate::error::{EndError, StartError};
 use crate::files::lock::DirectoryLock;
-#[cfg(feature = "join")]
-use crate::membership::join::JoinError;
 use crate::net::listener::Listener;
 use crate::runtime::Executors;
 use crate::threads::mailbox::reply;
-
-/// How long a node tries to join a cluster. All members may be starting.
-#[cfg(feature = "join")]
-const JOIN_WITHIN: Duration = Duration::from_secs(60);
 
 /// A running node. It has all calls of its [`NodeHandle`], which other threads and tasks can clone.
 ///
@@ -75,12 +67,7 @@ impl Node {
     pub fn start_blocking(config: Config) -> Result<Node, StartError> {
         #[cfg(feature = "join")]
         if !config.join.is_empty() {
-            let members = config.join.clone();
-            let joined = Node::join_cluster(config, &members, JOIN_WITHIN, |attempt| tracing::info!("{attempt}"));
-            return joined.map_err(|error| match error {
-                JoinError::Start(error) => error,
-                error => StartError::NotJoined(error.to_string()),
-            });
+            return crate::membership::join::join_and_start(config);
         }
         start::start(config)
     }

@@ -17,8 +17,6 @@ use super::sessions::Sessions;
 use crate::auth::trust::Trust;
 use crate::backup::Archives;
 use crate::files::identity::{self, Identity};
-#[cfg(feature = "join")]
-use crate::membership::forwarding::OtherMembers;
 use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
 use crate::metrics::{BucketSizes, ExecutorMetrics};
@@ -86,7 +84,7 @@ pub(crate) struct Shared {
     pub bucket_sizes: BucketSizes,
     pub activity: Activity,
     #[cfg(feature = "join")]
-    pub other_members: OtherMembers,
+    pub other_members: crate::membership::forwarding::OtherMembers,
     /// The sessions in which the program around the node writes.
     pub sessions: Arc<Sessions>,
     /// Each archive that is being read or written holds a clone, which counts it.

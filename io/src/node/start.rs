@@ -27,10 +27,6 @@ use crate::files::identity::{self, Identity};
 use crate::files::lock::DirectoryLock;
 use crate::files::log_files::LogDirectory;
 use crate::files::{directories, log_reader};
-#[cfg(feature = "join")]
-use crate::membership::forwarding::OtherMembers;
-#[cfg(feature = "join")]
-use crate::membership::initial_members;
 use crate::metrics::BucketSizes;
 use crate::metrics::activity::Activity;
 use crate::net::admission::Admissions;
@@ -64,7 +60,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     directories::prepare(&config)?;
     directories::warn_if_exposed(&config);
     #[cfg(feature = "join")]
-    initial_members::correct(&config)?;
+    crate::membership::initial_members::correct(&config)?;
     let open_files_max = open_files::raise_limit();
     let plan = open_files::plan(open_files_max, open_files::open_now(), shards as usize, config.connections_max)?;
     // Connections are spread evenly, and each executor has links to all peers.
@@ -125,7 +121,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
         bucket_sizes: BucketSizes::default(),
         activity: Activity::default(),
         #[cfg(feature = "join")]
-        other_members: OtherMembers::default(),
+        other_members: Default::default(),
         address: own_address,
         peer_addresses: PeerAddresses::new(config.peer_addresses(&identity)),
         roster: Roster::new(Members::bootstrap(&identity.first_members())),

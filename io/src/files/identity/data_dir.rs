@@ -2,16 +2,8 @@
 
 use std::path::Path;
 
-#[cfg(feature = "join")]
-use super::{
-    ADDRESS_FILE, Member,
-    log_owner::{LOG_OWNER_FILE, LogOwner},
-    members::{MEMBERS_FILE, PEERS_FILE, load_members},
-};
 use super::{IDENTITY_FILE, Identity, IdentityError, JOINING_FILE, json_file, random_u64};
 use crate::files::private_files;
-#[cfg(feature = "join")]
-use crate::store::Engine;
 use crate::store::is_absent_or_empty;
 
 /// The state of a data directory before a node starts in it.
@@ -72,55 +64,4 @@ fn incarnation_of(data_dir: &Path) -> Result<u64, IdentityError> {
     let incarnation = random_u64()?;
     json_file::save(&path, &incarnation)?;
     Ok(incarnation)
-}
-
-/// Returns whether a node founded its cluster together with a member at one of these addresses.
-#[cfg(feature = "join")]
-pub(crate) fn was_founded_with(data_dir: &Path, addresses: &[String]) -> Result<bool, IdentityError> {
-    let identity = Identity::of(data_dir)?;
-    Ok(identity.is_some_and(|identity| {
-        let mut others = identity.members.iter().filter(|member| member.id != identity.node);
-        !identity.joined && others.any(|member| addresses.contains(&member.address))
-    }))
-}
-
-/// What damaged files still tell about a node and the other members.
-#[cfg(feature = "join")]
-pub(crate) struct Remains {
-    pub cluster: String,
-    pub unique_id: Option<String>,
-    pub node: u64,
-    pub engine: Option<Engine>,
-    /// All members, including this node.
-    pub members: Vec<Member>,
-}
-
-#[cfg(feature = "join")]
-impl Remains {
-    /// Returns what is known of the node in `data_dir`, whose log is in `log_dir`. Returns `None`
-    /// if that is not enough to repair the node.
-    pub fn of(data_dir: &Path, log_dir: &Path) -> Option<Remains> {
-        let identity = Identity::of(data_dir).ok().flatten();
-        let owner = json_file::load::<LogOwner>(&log_dir.join(LOG_OWNER_FILE)).ok().flatten();
-        let (cluster, node) = match (&identity, owner) {
-            (Some(identity), _) => (identity.cluster.clone(), identity.node),
-            (None, Some(owner)) => (owner.cluster, owner.node),
-            (None, None) => return None,
-        };
-        let known = load_members(data_dir);
-        let members = known.or_else(|| identity.as_ref().map(|identity| identity.members.clone()))?;
-        let unique_id = identity.as_ref().and_then(|identity| identity.unique_id.clone());
-        let engine = identity.map(|identity| identity.engine);
-        Some(Remains { cluster, unique_id, node, engine, members })
-    }
-}
-
-/// Deletes all files that belong to the identity of a node. The caller deletes its log and its
-/// store.
-#[cfg(feature = "join")]
-pub(crate) fn delete(data_dir: &Path, log_dir: &Path) -> Result<(), IdentityError> {
-    for file in [IDENTITY_FILE, PEERS_FILE, JOINING_FILE, MEMBERS_FILE, ADDRESS_FILE] {
-        json_file::remove(&data_dir.join(file))?;
-    }
-    json_file::remove(&log_dir.join(LOG_OWNER_FILE))
 }

@@ -6,6 +6,8 @@
 
 mod data_dir;
 mod error;
+#[cfg(feature = "join")]
+pub(crate) mod former;
 pub(crate) mod json_file;
 mod log_owner;
 mod members;
@@ -26,8 +28,6 @@ use crate::store::Engine;
 
 pub(crate) use data_dir::check_no_store;
 pub use data_dir::{DataDir, inspect_data_dir};
-#[cfg(feature = "join")]
-pub(crate) use data_dir::{Remains, delete, was_founded_with};
 pub use error::IdentityError;
 pub(crate) use members::{has_peers, load_known_peers, save_known_peers, save_members};
 pub use origin::{BeforeJoin, FoundingMember, JoinedCluster, Member, StandaloneNode};
@@ -254,25 +254,10 @@ impl Identity {
         self.members.iter().filter(is_there).map(founder).collect()
     }
 
-    /// Returns whether this node needs other founding members to form its cluster.
-    #[cfg(feature = "join")]
-    pub(crate) fn awaits_founders(&self) -> bool {
-        !self.joined && !self.continued_alone && self.members.len() > 1
-    }
-
     /// Returns whether the founding members have these names.
     pub(crate) fn has_founders(&self, named: &[FoundingMember]) -> bool {
         let is_known = |founder: &FoundingMember| self.members.iter().any(|member| member.name == founder.name);
         named.len() == self.members.len() && named.iter().all(is_known)
-    }
-
-    /// Returns whether the founding members have these names and addresses, in any order.
-    #[cfg(feature = "join")]
-    pub(crate) fn was_founded_by(&self, founders: &[FoundingMember]) -> bool {
-        let is_known = |founder: &FoundingMember| {
-            self.members.iter().any(|member| member.name == founder.name && member.address == founder.address)
-        };
-        founders.len() == self.members.len() && founders.iter().all(is_known)
     }
 }
 
