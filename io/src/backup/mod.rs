@@ -8,12 +8,12 @@ mod save;
 mod snapshots;
 
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use drey_core::Error;
 
 use crate::node::handle::NodeHandle;
+use crate::threads;
 use crate::threads::mailbox::{self, Reply};
 
 pub use restore::{RestoreOptions, Restored, Upload};
@@ -59,7 +59,7 @@ fn spawn<T: Send + 'static>(
         drop(place);
         drop(sender.send(outcome));
     };
-    let spawned = thread::Builder::new().name("drey-archive".to_owned()).spawn(run);
+    let spawned = threads::spawn("drey-archive", run);
     spawned.map_err(|error| Error::NotReady(format!("cannot start a thread: {error}")))?;
     Ok(reply)
 }

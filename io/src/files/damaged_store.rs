@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::{fs, io, thread};
+use std::{fs, io};
 
 use drey_core::placement::all_groups;
 use drey_core::{GroupId, LogIndex};
@@ -15,6 +15,7 @@ use drey_core::{GroupId, LogIndex};
 use super::disk_space;
 use crate::config::MIN_FREE_DISK;
 use crate::metrics::usage;
+use crate::threads;
 
 /// The directory of the damaged store in the data directory.
 const DIRECTORY: &str = "store.damaged";
@@ -93,7 +94,7 @@ impl DamagedStore {
             tracing::info!("the new store has all data: deleting the damaged one");
             // This can take seconds. If the thread cannot start, the next start deletes the
             // directory.
-            drop(thread::Builder::new().name("drey-remove".to_owned()).spawn(move || remove(&removed)));
+            drop(threads::spawn("drey-remove", move || drop(remove(&removed))));
         }
     }
 }

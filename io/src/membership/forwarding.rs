@@ -4,8 +4,8 @@
 //! needs tokio, so they have a thread of their own, from the first request until the node stops.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use drey_client::logic::RetryPolicy;
@@ -18,6 +18,7 @@ use tokio::runtime::{Builder, Handle};
 
 use crate::node::handle::NodeHandle;
 use crate::node::shared::Shared;
+use crate::threads;
 use crate::threads::mailbox::reply;
 
 /// The time limit of a request to another member.
@@ -59,7 +60,7 @@ impl Clients {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel::<()>();
-        thread::Builder::new().name("drey-questions".to_owned()).spawn(move || {
+        threads::spawn("drey-questions", move || {
             // This completes when the sender is dropped.
             let _ = runtime.block_on(stopped);
         })?;
@@ -171,13 +172,18 @@ impl OtherMember {
         let place = Arc::clone(&self.requests);
         let (sender, answer) = reply();
         let asked = request(self.client.clone());
-        self.runtime.spawn(async move {
+        self.spawn(Box::pin(async move {
             // The caller may no longer wait.
             drop(sender.send(asked.await));
             drop(place);
-        });
+        }));
         let answer = answer.await.map_err(|_| Error::NotReady("the node is stopping".to_owned()))?;
         answer.map_err(|error| self.refused(&error))
+    }
+
+    /// Runs a request on the clients' thread. All types of requests share this one type of task.
+    fn spawn(&self, request: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.runtime.spawn(request);
     }
 
     /// Converts an error of the member to one of this node.

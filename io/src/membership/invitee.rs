@@ -166,7 +166,7 @@ impl ShardHandle {
         tracing::warn!(cluster = invitation.offer.cluster, name = invitation.offer.name, "joining a cluster");
         paused.keep();
         let node = self.node.clone();
-        runtime::spawn(async move {
+        runtime::spawn_boxed(async move {
             runtime::sleep(END_AFTER).await;
             node.shared.end(Ending::Invited);
             node.begin_stop();

@@ -4,7 +4,6 @@
 //! It talks to the node over gRPC like a client, on a separate thread.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_client::logic::RetryPolicy;
@@ -17,7 +16,8 @@ use super::invitee::Invitation;
 use super::startup_client::is_of_cluster;
 use crate::node::handle::NodeHandle;
 use crate::shard::handle::ShardHandle;
-use crate::threads::mailbox::reply;
+use crate::threads;
+use crate::threads::mailbox::{Reply, reply};
 
 /// The maximum number of nodes that a process invites at the same time. Each needs a thread.
 const INVITING_MAX: usize = 4;
@@ -47,6 +47,17 @@ impl NodeHandle {
     /// [`Error::Refused`] if no node answers there, or if it belongs to another cluster or has
     /// data. The message says what to do.
     pub(crate) async fn invite(&self, offer: Invitation, within: Duration) -> Result<InvitedMember, Error> {
+        let answer = self.start_invitation(offer, within)?;
+        answer.await.unwrap_or_else(|_| Err(Error::NotReady("the thread of the invitation panicked".into())))
+    }
+
+    /// Starts the thread of an invitation. This is not `async`, because each crate that awaits an
+    /// `async` function compiles it again, and with it the gRPC client.
+    fn start_invitation(
+        &self,
+        offer: Invitation,
+        within: Duration,
+    ) -> Result<Reply<Result<InvitedMember, Error>>, Error> {
         let place = Place::take()?;
         let (credentials, insecure) = self.shared.trust.as_client();
         // The node names the founding id when it asks to join.
@@ -64,9 +75,9 @@ impl NodeHandle {
             // The caller may no longer wait.
             drop(sender.send(outcome));
         };
-        let started = thread::Builder::new().name("drey-invites".into()).spawn(work);
+        let started = threads::spawn("drey-invites", work);
         started.map_err(|error| Error::NotReady(format!("cannot start a thread for the invitation: {error}")))?;
-        answer.await.unwrap_or_else(|_| Err(Error::NotReady("the thread of the invitation panicked".into())))
+        Ok(answer)
     }
 }
 

@@ -7,9 +7,9 @@ use std::{
     io,
     net::{SocketAddr, ToSocketAddrs},
     sync::atomic::{AtomicUsize, Ordering},
-    thread,
 };
 
+use crate::threads;
 use crate::threads::mailbox::reply;
 
 /// The maximum number of lookups at the same time in this process. There are few peers, and each
@@ -27,7 +27,7 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let lookup = Lookup::start()?;
     let (sender, answer) = reply();
     let name = address.to_owned();
-    thread::Builder::new().name("drey-resolve".to_owned()).spawn(move || {
+    threads::spawn("drey-resolve", move || {
         let found = name.to_socket_addrs().map(|addresses| addresses.collect::<Vec<_>>());
         drop(lookup);
         // The caller may no longer wait.

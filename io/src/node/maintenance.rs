@@ -3,7 +3,7 @@
 //! members, passes changed settings to the shards, and verifies the log.
 
 use std::sync::{PoisonError, mpsc};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use drey_core::DiskSpace;
@@ -18,6 +18,7 @@ use crate::metrics::activity::Recorder;
 use crate::metrics::usage::Usage;
 use crate::settings::LiveSettings;
 use crate::shard::mail::Mail;
+use crate::threads;
 
 /// The interval of the work.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -54,7 +55,7 @@ impl Maintenance {
                 log_scrub.iter_mut().for_each(|scrub| verify_log(scrub, &node));
             }
         };
-        let thread = thread::Builder::new().name("drey-maintain".into()).spawn(work)?;
+        let thread = threads::spawn("drey-maintain", work)?;
         Ok(Maintenance { stop: Some(stop), thread: Some(thread) })
     }
 }

@@ -16,7 +16,7 @@ mod start;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::{fmt, io};
 
 use self::handle::NodeHandle;
@@ -26,6 +26,7 @@ use crate::error::{EndError, StartError};
 use crate::files::lock::DirectoryLock;
 use crate::net::listener::Listener;
 use crate::runtime::Executors;
+use crate::threads;
 use crate::threads::mailbox::reply;
 
 /// A running node. It has all calls of its [`NodeHandle`], which other threads and tasks can clone.
@@ -172,6 +173,6 @@ async fn on_thread<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Sen
     // If the caller no longer waits, the result is dropped.
     let work = move || drop(sender.send(work()));
     let failed = |source| StartError::Io { operation: format!("run the thread {name}"), source };
-    thread::Builder::new().name(name.to_owned()).spawn(work).map_err(failed)?;
+    threads::spawn(name, work).map_err(failed)?;
     done.await.map_err(|_| failed(io::Error::other("it panicked")))
 }

@@ -194,7 +194,7 @@ pub(super) fn run(
             effects.link(&handle.node.shared.roster.members());
             if shard.0 == 0 {
                 let handle = Rc::clone(&handle);
-                runtime::spawn(async move {
+                runtime::spawn_boxed(async move {
                     cluster_id::agree(&handle).await;
                     update_own_address(&handle).await;
                 });

@@ -121,7 +121,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
                 // It is enough if one shard reports the new address.
                 let _update = (address != peer.address && handle.shard.0 == 0).then(|| {
                     let (handle, peer, address) = (Rc::clone(&handle), peer.clone(), address.to_owned());
-                    CancelOnDrop(runtime::spawn(async move { update_address(&handle, &peer, &address).await }))
+                    CancelOnDrop(runtime::spawn_boxed(async move { update_address(&handle, &peer, &address).await }))
                 });
                 link.outbox.borrow_mut().up(number, format);
                 handle.push(Input::PeerUp(id, format));
@@ -260,7 +260,7 @@ async fn send_frames(link: &PeerLink, stream: Stream) -> String {
     let (mut read, mut write) = runtime::split(stream);
     let closed = Rc::new(Cell::new(false));
     // However this function ends, even if it is cancelled, this task must not keep the socket open.
-    let _watcher = CancelOnDrop(runtime::spawn({
+    let _watcher = CancelOnDrop(runtime::spawn_boxed({
         // A peer sends nothing on this link, so a read only completes when the link is closed.
         let (closed, wake) = (Rc::clone(&closed), link.wake.clone());
         async move {

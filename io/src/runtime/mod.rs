@@ -20,7 +20,7 @@ pub use executor::{ExecutorConfig, ExecutorContext, ExecutorError, Executors, Pi
 pub use file::{AlignedBuffer, AlignedFile, BLOCK};
 pub use kind::{Chosen, RuntimeChoice, RuntimeKind};
 pub use net::{ReadHalf, SNIFF_MAX, TcpStream, WriteHalf, connect, split};
-pub use task::{TaskHandle, blocking, spawn, spawn_uncancelled, yield_now};
+pub use task::{TaskHandle, blocking, spawn, spawn_boxed, spawn_uncancelled, yield_now};
 pub use time::{Now, Sleep, now, sleep};
 pub use uring::ProbeError;
 pub use watchdog::take_stall_max;

@@ -193,6 +193,18 @@ pub fn spawn(future: impl Future<Output = ()> + 'static) -> TaskHandle {
     handle
 }
 
+/// Like [`spawn`], for a task that serves no read and no write. [`spawn`] compiles the task code of
+/// both runtimes again for each type of future. Here, all share one copy, at the cost of an
+/// allocation and of a dynamic call for each poll.
+pub fn spawn_boxed(future: impl Future<Output = ()> + 'static) -> TaskHandle {
+    // This is not generic, so other crates do not compile the task code either.
+    #[inline(never)]
+    fn spawn_dynamic(future: Pin<Box<dyn Future<Output = ()>>>) -> TaskHandle {
+        spawn(future)
+    }
+    spawn_dynamic(Box::pin(future))
+}
+
 /// Like [`spawn`], for a task that must finish. It cannot be cancelled, and the executor waits for
 /// it before it ends.
 pub fn spawn_uncancelled(future: impl Future<Output = ()> + 'static) {
@@ -219,10 +231,12 @@ pub fn spawn_uncancelled(future: impl Future<Output = ()> + 'static) {
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     let returned = CALLS.with_borrow(|calls| calls.as_ref().expect("only on an executor").run(work));
     let (sender, result) = reply();
-    spawn_uncancelled(async move {
+    // All callers share one type of task.
+    let forward: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async move {
         // The caller may no longer wait.
         let _ = sender.send(returned.await);
     });
+    spawn_uncancelled(forward);
     result.await.and_then(|returned| returned).map_err(|_| io::Error::other("a blocking call panicked"))
 }
 

@@ -4,9 +4,9 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::mpsc,
-    thread,
 };
 
+use crate::threads;
 use crate::threads::mailbox::{Reply, reply};
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -22,7 +22,7 @@ impl Worker {
     /// Starts the thread. It may run on the CPUs that the calling thread may use.
     pub(super) fn start(name: String) -> io::Result<Worker> {
         let (sender, jobs) = mpsc::channel::<Job>();
-        thread::Builder::new().name(name).spawn(move || jobs.into_iter().for_each(|job| job()))?;
+        threads::spawn(&name, move || jobs.into_iter().for_each(|job| job()))?;
         Ok(Worker { jobs: sender })
     }
 

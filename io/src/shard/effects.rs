@@ -106,7 +106,7 @@ impl ShardEffects {
                 continue;
             }
             let (mailbox, members) = (mailbox.clone(), Arc::clone(&members));
-            runtime::spawn(async move {
+            runtime::spawn_boxed(async move {
                 // A closed mailbox means that the node is stopping.
                 let _ = mailbox.send_when_free(Mail::Members(members)).await;
             });
@@ -140,7 +140,7 @@ impl ShardEffects {
     /// Submits an internal write. Nothing waits for its outcome.
     fn submit(&self, command: Command) {
         let handle = Rc::clone(&self.handle);
-        runtime::spawn(async move {
+        runtime::spawn_boxed(async move {
             if let Err(error) = handle.call(Operation::Write(command), SUBMIT_TIMEOUT_MS).await {
                 tracing::debug!(%error, "an internal write failed, and will be retried");
             }
@@ -173,7 +173,7 @@ impl ShardEffects {
         let segments = Rc::clone(&self.segments);
         let mut header = vec![0; BLOCK_BYTES];
         self.log_config.header(id).encode_into(&mut header);
-        runtime::spawn(async move {
+        runtime::spawn_boxed(async move {
             let segment = loop {
                 match directory.create(&id.to_string(), header.clone()).await {
                     Ok(segment) => break segment,
@@ -189,7 +189,7 @@ impl ShardEffects {
     fn release(&self, ids: Vec<SegmentId>) {
         let Some(directory) = self.log_directory.clone() else { return };
         ids.iter().for_each(|id| drop(self.segments.borrow_mut().remove(id)));
-        runtime::spawn(async move {
+        runtime::spawn_boxed(async move {
             for id in ids {
                 if let Err(error) = directory.release(&id.to_string()).await {
                     tracing::warn!(%error, "cannot release a log segment");

@@ -101,7 +101,7 @@ async fn identify(
 /// open for a while, because closing it with unread data would reset the connection and lose the
 /// alert.
 fn refuse((error, mut stream): (Error, TcpStream), explain: impl FnOnce(&Error) -> String) -> String {
-    runtime::spawn(async move {
+    runtime::spawn_boxed(async move {
         let unread = async {
             stream.close().await?;
             let mut unread = [0; UNREAD_BYTES];

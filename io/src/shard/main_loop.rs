@@ -26,7 +26,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
     let handle = Rc::clone(&effects.handle);
     let ticker = {
         let handle = Rc::clone(&handle);
-        runtime::spawn(async move {
+        runtime::spawn_boxed(async move {
             loop {
                 runtime::sleep(Duration::from_millis(tick_ms)).await;
                 handle.push(Input::Tick);

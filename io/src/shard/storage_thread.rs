@@ -5,7 +5,7 @@
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use drey_core::recovery::lost_store::Positions;
@@ -18,6 +18,7 @@ use crate::files::positions::PositionsFile;
 use crate::metrics::ExecutorMetrics;
 use crate::runtime;
 use crate::store::without_panic;
+use crate::threads;
 use crate::threads::mailbox::Sender;
 
 /// The maximum number of completed jobs in one message.
@@ -36,7 +37,7 @@ pub(crate) fn start<S: Store>(
     let storage = Arc::new(Storage { worker: Mutex::new(worker), metrics, positions });
     let (sender, jobs) = mpsc::channel();
     let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender);
-    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || storage.serve(&jobs, &done))?;
+    let thread = threads::spawn(name, move || storage.serve(&jobs, &done))?;
     Ok((of_shard, thread))
 }
 

@@ -6,17 +6,17 @@
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// The time limit for the last message of a process: standard error may be a pipe that no process
 /// reads.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
+const LAST_MESSAGE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Starts a thread whose panic aborts the process.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let thread = name.to_owned();
-    thread::Builder::new().name(thread.clone()).spawn(move || {
+    super::spawn(name, move || {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             abort(format!("the thread {thread} panicked"));
         }
@@ -32,8 +32,8 @@ pub(crate) fn abort(why: String) -> ! {
         let _ = writeln!(io::stderr(), "drey: {why}: aborting, so that the other members of the cluster take over");
         let _ = said.send(());
     };
-    if thread::Builder::new().name("drey-last-words".to_owned()).spawn(say).is_ok() {
-        let _ = is_said.recv_timeout(LAST_WORDS_WITHIN);
+    if super::spawn("drey-abort", say).is_ok() {
+        let _ = is_said.recv_timeout(LAST_MESSAGE_WITHIN);
     }
     std::process::abort();
 }

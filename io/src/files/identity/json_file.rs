@@ -17,7 +17,12 @@ const CHECKSUM: &str = "#xxh3 ";
 
 /// Reads a file. Returns `None` if it does not exist.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, IdentityError> {
-    let damaged = |reason: String| IdentityError::Damaged { path: path.to_owned(), reason };
+    let Some(json) = read_checked(path)? else { return Ok(None) };
+    serde_json::from_slice(&json).map(Some).map_err(|error| damaged(path, error.to_string()))
+}
+
+/// Returns the JSON of a file, after a check of its checksum.
+fn read_checked(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         // If the directory is missing, the code that needs it reports the error.
@@ -26,15 +31,22 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Identi
         }
         Err(source) => return Err(IdentityError::Io { operation: "read", path: path.to_owned(), source }),
     };
-    let json = checked(&bytes).ok_or_else(|| damaged("its checksum does not match".to_owned()))?;
-    serde_json::from_slice(json).map(Some).map_err(|error| damaged(error.to_string()))
+    let json = checked(&bytes).ok_or_else(|| damaged(path, "its checksum does not match".to_owned()))?;
+    Ok(Some(json.to_vec()))
+}
+
+fn damaged(path: &Path, reason: String) -> IdentityError {
+    IdentityError::Damaged { path: path.to_owned(), reason }
 }
 
 /// Writes a file. After a crash, it has either the old content or the new one.
 pub(crate) fn save(path: &Path, content: &impl Serialize) -> Result<(), IdentityError> {
+    let json = serde_json::to_vec_pretty(content).map_err(|error| damaged(path, error.to_string()))?;
+    write_with_checksum(path, json)
+}
+
+fn write_with_checksum(path: &Path, mut text: Vec<u8>) -> Result<(), IdentityError> {
     let failed = |operation| move |source| IdentityError::Io { operation, path: path.to_owned(), source };
-    let mut text = serde_json::to_vec_pretty(content)
-        .map_err(|error| IdentityError::Damaged { path: path.to_owned(), reason: error.to_string() })?;
     text.push(b'\n');
     let line = format!("{CHECKSUM}{:016x}\n", xxh3_64(&text));
     text.extend_from_slice(line.as_bytes());

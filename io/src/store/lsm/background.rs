@@ -13,6 +13,7 @@ use super::compactor::Compactor;
 use super::flush::{Flush, Progress};
 use super::tree::Tree;
 use crate::store::without_panic;
+use crate::threads;
 
 /// Above this many unmerged flushes, each flush waits for merges, one for each flush too many. This
 /// slows the writers down until the merges keep up.
@@ -48,7 +49,7 @@ impl Background {
 
     fn spawn(&mut self, name: &str, run: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared))?);
+        self.threads.push(threads::spawn(name, move || run(&shared))?);
         Ok(())
     }
 
