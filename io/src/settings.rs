@@ -10,7 +10,7 @@ pub struct LiveSettings {
     pub min_free_disk: u64,
     /// See [`Config::snapshot_rate`](crate::Config::snapshot_rate).
     pub snapshot_rate: u64,
-    /// The time between two comparisons of all replicas, in milliseconds; 0 means never.
+    /// The time between two scrubs, which compare all replicas, in milliseconds; 0 means never.
     pub scrub_interval_ms: u64,
     /// How long the cluster waits for a new member to start, in milliseconds.
     pub join_timeout_ms: u64,

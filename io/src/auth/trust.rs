@@ -23,7 +23,7 @@ pub(crate) struct Trust {
     certificates: Option<Arc<Certificates>>,
     rules: TrustRules,
     /// What was logged last, to avoid repetitions.
-    logged: Mutex<Logged>,
+    logged: Mutex<LoggedWarnings>,
 }
 
 /// The settings that decide whom a node trusts without proof.
@@ -39,14 +39,14 @@ pub(crate) struct TrustRules {
 }
 
 #[derive(Debug, Default)]
-struct Logged {
+struct LoggedWarnings {
     /// Why the secrets and the certificates could not be read again.
     trouble: [String; 2],
     expiry: Option<SystemTime>,
 }
 
 /// How a TLS connection is accepted.
-pub(crate) enum Accepting {
+pub(crate) enum TlsAcceptance {
     /// With the cluster secret.
     Secret(Arc<ServerConfig>),
     /// With the operator's certificates.
@@ -126,12 +126,12 @@ impl Trust {
 
     /// Returns the settings for a TLS connection whose client asks for the server `name`. Only
     /// clients with the cluster secret ask for the name in the members' certificates.
-    pub fn accept(&self, name: Option<&str>) -> Result<Accepting, &'static str> {
+    pub fn accept(&self, name: Option<&str>) -> Result<TlsAcceptance, &'static str> {
         let certificates = self.certificates.as_ref().and_then(|certificates| certificates.server());
         match (&self.keyring, certificates) {
-            (Some(keyring), None) => Ok(Accepting::Secret(keyring.server())),
-            (Some(keyring), _) if Keyring::is_member_name(name) => Ok(Accepting::Secret(keyring.server())),
-            (_, Some(config)) => Ok(Accepting::Certificates(config)),
+            (Some(keyring), None) => Ok(TlsAcceptance::Secret(keyring.server())),
+            (Some(keyring), _) if Keyring::is_member_name(name) => Ok(TlsAcceptance::Secret(keyring.server())),
+            (_, Some(config)) => Ok(TlsAcceptance::Certificates(config)),
             (None, None) => Err("it uses TLS, but this node has neither a certificate nor a cluster secret"),
         }
     }

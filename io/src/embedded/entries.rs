@@ -21,7 +21,7 @@ use crate::threads::mailbox::reply;
 /// The maximum size of the entries that [`Entries::collect`] returns, in bytes.
 const COLLECTED_BYTES_MAX: usize = 64 << 20;
 
-type Fetching = Pin<Box<dyn Future<Output = Result<Page, Error>> + Send>>;
+type PageFuture = Pin<Box<dyn Future<Output = Result<Page, Error>> + Send>>;
 
 /// The entries of a scan, in order: a [`Stream`], which [`Entries::next`] reads without any other
 /// crate.
@@ -34,7 +34,7 @@ pub struct Entries {
     group: GroupId,
     page: vec::IntoIter<Entry>,
     /// The page that is being fetched.
-    fetching: Option<Fetching>,
+    fetching: Option<PageFuture>,
     /// The view from which the next page is read.
     view: Option<ViewId>,
     version: Version,

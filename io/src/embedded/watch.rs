@@ -71,7 +71,7 @@ impl Watch {
     }
 }
 
-type Reading = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send>>;
+type ReplyFuture = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send>>;
 
 /// The changes of a watch, each once and in order: a [`Stream`], which [`WatchStream::next`] reads
 /// without any other crate.
@@ -85,7 +85,7 @@ pub struct WatchStream {
     /// The version after those of `changes`.
     next: Version,
     /// The read of the next changes.
-    reading: Option<Reading>,
+    reading: Option<ReplyFuture>,
     end: Option<Error>,
 }
 

@@ -1,8 +1,8 @@
 //! Writes of an embedded node, which are repeated while that is safe and there is time.
 //!
 //! If the leader fails during a write, the write may or may not be applied. So it has an id (see
-//! [`crate::node::sessions`]), and is repeated under the same id, which applies it only once. A node that
-//! is the only member leads all groups, and needs no ids.
+//! [`crate::node::sessions`]), and is repeated under the same id, which applies it only once. A
+//! node that is the only member leads all groups, and needs no ids.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use drey_core::operation::{Command, Operation, Reply, Write};
 use crate::calls::unexpected;
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
-use crate::node::sessions::{Begin, SessionWrite};
+use crate::node::sessions::{NextStep, SessionWrite};
 
 /// The maximum number of attempts. There is no pause in between, because each attempt waits for a
 /// leader.
@@ -74,11 +74,11 @@ impl NodeHandle {
     async fn begin(&self, command: &Command, until: Instant) -> Result<Option<SessionWrite>, Error> {
         loop {
             match self.shared.sessions.begin(command.group(self.groups())) {
-                Begin::Write(write) => return Ok(Some(write)),
-                Begin::Full => return Ok(None),
+                NextStep::Write(write) => return Ok(Some(write)),
+                NextStep::Full => return Ok(None),
                 // The next iteration checks whether the session was opened.
-                Begin::Wait(opened) => drop(opened.await),
-                Begin::Open(opening) => {
+                NextStep::Wait(opened) => drop(opened.await),
+                NextStep::Open(opening) => {
                     let open = Command { bucket: command.bucket.clone(), id: None, write: Write::OpenSession };
                     match self.call(Operation::Write(open), left_ms(until)).await {
                         Ok(Reply::SessionOpened { session }) => opening.opened(session),

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 /// Returns what the operator can do about an error of the system, if its cause is outside the file.
 pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
-    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<AtPath>()).map_or(error, |at| &at.source);
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<PathError>()).map_or(error, |at| &at.source);
     if matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE)) {
         return Some("raise the limit of open files (`ulimit -n`, or LimitNOFILE of systemd)");
     }
@@ -43,12 +43,12 @@ pub(crate) fn check_writable(directory: &Path) -> io::Result<()> {
 
 /// Adds a path to the text of an error, and keeps its kind.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |source| io::Error::new(source.kind(), AtPath { path: path.into(), source })
+    move |source| io::Error::new(source.kind(), PathError { path: path.into(), source })
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}", .path.display())]
-struct AtPath {
+struct PathError {
     path: Box<Path>,
     source: io::Error,
 }

@@ -23,7 +23,7 @@ use super::identity::{IdentityError, json_file};
 const FILE: &str = "positions.json";
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Note {
+struct SavedPositions {
     /// The epoch of the log, which each start raises.
     epoch: u32,
     groups: BTreeMap<u32, Position>,
@@ -82,14 +82,14 @@ impl PositionsFile {
         };
         let members = positions.members.as_ref().map(|members| BASE64_STANDARD.encode(members.encode()));
         let groups = positions.groups.iter().map(position).collect();
-        json_file::save(&self.path, &Note { epoch: self.epoch, groups, members })
+        json_file::save(&self.path, &SavedPositions { epoch: self.epoch, groups, members })
     }
 }
 
 /// Reads the positions that the last run of a node saved. `epoch` is the epoch of its next start.
 pub(crate) fn load(data_dir: &Path, epoch: u32) -> Option<Positions> {
     // The file is optional: without it, the node can still be replaced.
-    let note: Note = json_file::load(&data_dir.join(FILE)).ok().flatten()?;
+    let note: SavedPositions = json_file::load(&data_dir.join(FILE)).ok().flatten()?;
     if note.epoch.checked_add(1) != Some(epoch) {
         return None;
     }

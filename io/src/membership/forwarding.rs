@@ -60,7 +60,7 @@ impl Clients {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel::<()>();
-        threads::spawn("drey-questions", move || {
+        threads::spawn("drey-forward", move || {
             // This completes when the sender is dropped.
             let _ = runtime.block_on(stopped);
         })?;

@@ -25,7 +25,7 @@ use crate::files::damaged_store;
 use crate::files::identity::{BeforeJoin, INVITATION_FILE, IdentityError, StandaloneNode, json_file};
 use crate::node::Node;
 use crate::node::handle::NodeHandle;
-use crate::node::shared::Ending;
+use crate::node::shared::StopReason;
 use crate::runtime;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
@@ -158,7 +158,7 @@ impl ShardHandle {
             // be accepted until then.
             if let Err(error) = json_file::remove(&note) {
                 paused.keep();
-                shared.end(Ending::Failed(format!("{why}; cannot remove it either: {error}")));
+                shared.end(StopReason::Failed(format!("{why}; cannot remove it either: {error}")));
                 self.node.begin_stop();
             }
             return Err(Error::NotReady(why));
@@ -168,7 +168,7 @@ impl ShardHandle {
         let node = self.node.clone();
         runtime::spawn_boxed(async move {
             runtime::sleep(END_AFTER).await;
-            node.shared.end(Ending::Invited);
+            node.shared.end(StopReason::Invited);
             node.begin_stop();
         });
         Ok(())

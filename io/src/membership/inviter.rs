@@ -58,7 +58,7 @@ impl NodeHandle {
         offer: Invitation,
         within: Duration,
     ) -> Result<Reply<Result<InvitedMember, Error>>, Error> {
-        let place = Place::take()?;
+        let permit = Permit::take()?;
         let (credentials, insecure) = self.shared.trust.as_client();
         // The node names the founding id when it asks to join.
         let offer = Invitation { cluster: self.founding_id(), ..offer };
@@ -66,12 +66,12 @@ impl NodeHandle {
         let (sender, answer) = reply();
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let invitation = Inviting { offer, unique_id, credentials, insecure, until: Instant::now() + within };
+            let invitation = Inviter { offer, unique_id, credentials, insecure, until: Instant::now() + within };
             let outcome = match runtime {
                 Ok(runtime) => runtime.block_on(invitation.run()),
                 Err(error) => Err(Error::NotReady(format!("cannot start a client for the node: {error}"))),
             };
-            drop(place);
+            drop(permit);
             // The caller may no longer wait.
             drop(sender.send(outcome));
         };
@@ -93,26 +93,26 @@ impl ShardHandle {
 }
 
 /// Counts an invitation as in progress until it is dropped.
-struct Place;
+struct Permit;
 
-impl Place {
-    fn take() -> Result<Place, Error> {
-        let place = Place;
+impl Permit {
+    fn take() -> Result<Permit, Error> {
+        let permit = Permit;
         if INVITING.fetch_add(1, Ordering::AcqRel) < INVITING_MAX {
-            return Ok(place);
+            return Ok(permit);
         }
         Err(Error::Overloaded(format!("{INVITING_MAX} nodes are being invited: try again in a moment")))
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         INVITING.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
 /// An invitation in progress.
-struct Inviting {
+struct Inviter {
     offer: Invitation,
     unique_id: Option<String>,
     credentials: Option<Credentials>,
@@ -120,7 +120,7 @@ struct Inviting {
     until: Instant,
 }
 
-impl Inviting {
+impl Inviter {
     async fn run(&self) -> Result<InvitedMember, Error> {
         let offer = &self.offer;
         let found = self.client()?.status().await.map_err(|error| no_answer(offer, &error))?;

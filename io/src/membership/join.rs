@@ -152,8 +152,8 @@ impl Node {
                 // A node that cannot start must not become a member.
                 from_config::trust(&config, listen)?;
                 drop(listen.map(BoundListener::bind).transpose().map_err(StartError::from)?);
-                let proof = (startup_client::credentials(&config)?, config.insecure);
-                let answer = startup_client::run(|| ask(&seeds, &proof, request, within, tell))?;
+                let auth = (startup_client::credentials(&config)?, config.insecure);
+                let answer = startup_client::run(|| ask(&seeds, &auth, request, within, tell))?;
                 config.joined = Some(joined(answer, incarnation, past));
             }
         }
@@ -209,12 +209,12 @@ fn is_own(listen: Option<SocketAddr>, request: &JoinRequest, seed: &str) -> bool
 
 async fn ask(
     seeds: &[String],
-    proof: &Proof,
+    auth: &ClientAuth,
     request: JoinRequest,
     within: Duration,
     mut tell: impl FnMut(&JoinAttempt),
 ) -> Result<JoinResponse, JoinError> {
-    let client = startup_client::cluster_client(seeds, proof)?;
+    let client = startup_client::cluster_client(seeds, auth)?;
     let begun = Instant::now();
     let mut reported: Option<Instant> = None;
     loop {

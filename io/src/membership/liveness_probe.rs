@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drey_client::Code;
 
 use super::join::JoinError;
-use super::startup_client::{self, Proof};
+use super::startup_client::{self, ClientAuth};
 use crate::config::Config;
 use crate::files::identity::Member;
 use crate::repair::survivor::Survivor;
@@ -42,17 +42,17 @@ impl Survivor {
     pub fn running_members(&self, config: &Config) -> Result<Vec<RunningMember>, JoinError> {
         let credentials = startup_client::credentials(config)?;
         let others: Vec<&Member> = self.members.iter().filter(|member| member.id != self.node).collect();
-        let proof = (credentials, config.insecure);
-        startup_client::run(|| self.ask(&others, &proof))
+        let auth = (credentials, config.insecure);
+        startup_client::run(|| self.ask(&others, &auth))
     }
 
-    async fn ask(&self, others: &[&Member], proof: &Proof) -> Result<Vec<RunningMember>, JoinError> {
+    async fn ask(&self, others: &[&Member], auth: &ClientAuth) -> Result<Vec<RunningMember>, JoinError> {
         let begun = Instant::now();
         let mut running: Vec<RunningMember> = Vec::new();
         loop {
             for &member in others {
                 if running.iter().all(|known| known.member != *member) {
-                    running.extend(self.ask_one(member, proof).await?);
+                    running.extend(self.ask_one(member, auth).await?);
                 }
             }
             if self.is_majority_with(&running) || begun.elapsed() >= ASK_FOR {
@@ -62,8 +62,8 @@ impl Survivor {
         }
     }
 
-    async fn ask_one(&self, member: &Member, proof: &Proof) -> Result<Option<RunningMember>, JoinError> {
-        let client = startup_client::client(std::slice::from_ref(&member.address), proof)?;
+    async fn ask_one(&self, member: &Member, auth: &ClientAuth) -> Result<Option<RunningMember>, JoinError> {
+        let client = startup_client::client(std::slice::from_ref(&member.address), auth)?;
         let is_without_us = match client.with_timeout(ANSWER_WITHIN).status().await {
             // A node of another cluster has this address by now.
             Ok(status) if status.cluster != self.cluster => return Ok(None),

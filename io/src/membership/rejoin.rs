@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error as ThisError;
 
 use super::join::{JoinAttempt, JoinError};
-use super::startup_client::{self, Proof};
+use super::startup_client::{self, ClientAuth};
 use crate::config::Config;
 use crate::files::damaged_store;
 use crate::files::identity::former::{self, FormerIdentity};
@@ -196,8 +196,8 @@ impl Repair {
         let note = config.data_dir.join(REPAIR_FILE);
         if !self.cleared {
             let credentials = startup_client::credentials(&config).map_err(JoinError::from)?;
-            let proof = (credentials, config.insecure);
-            startup_client::run(|| self.request_removal(&proof, &mut tell))?;
+            let auth = (credentials, config.insecure);
+            startup_client::run(|| self.request_removal(&auth, &mut tell))?;
             // The files must stay if they belong to another member by now.
             clear(&config, |identity| identity.node == self.node, damaged_store::set_aside)?;
             self.cleared = true;
@@ -221,8 +221,12 @@ impl Repair {
     }
 
     /// Asks the cluster to remove the old member, and waits until it has.
-    async fn request_removal(&self, proof: &Proof, tell: &mut impl FnMut(&RepairAttempt)) -> Result<(), RepairError> {
-        let client = startup_client::cluster_client(&self.seeds, proof)?.with_timeout(ASK_TIMEOUT);
+    async fn request_removal(
+        &self,
+        auth: &ClientAuth,
+        tell: &mut impl FnMut(&RepairAttempt),
+    ) -> Result<(), RepairError> {
+        let client = startup_client::cluster_client(&self.seeds, auth)?.with_timeout(ASK_TIMEOUT);
         let mut reported: Option<Instant> = None;
         loop {
             let why = match self.is_removed(&client).await? {
@@ -238,7 +242,7 @@ impl Repair {
             }
             tokio::time::sleep(PAUSE).await;
             // The secret may change while the others cannot be reached.
-            let _ = proof.0.as_ref().map(|credentials| credentials.refresh());
+            let _ = auth.0.as_ref().map(|credentials| credentials.refresh());
         }
     }
 

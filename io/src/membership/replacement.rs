@@ -13,7 +13,7 @@ use drey_client::proto::{Member, StatusResponse};
 use super::initial_members;
 use super::join::JoinError;
 use super::rejoin::{Repair, RepairError};
-use super::startup_client::{self, Proof, is_of_cluster};
+use super::startup_client::{self, ClientAuth, is_of_cluster};
 use crate::config::Config;
 use crate::files::identity::Identity;
 
@@ -40,8 +40,8 @@ impl Repair {
         let founders = config.initial_members.iter().filter(|founder| founder.name != name);
         let founders = founders.map(|founder| &founder.address);
         let others: Vec<String> = config.join.iter().chain(&config.peers).chain(founders).cloned().collect();
-        let proof = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
-        let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &proof))? else {
+        let auth = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
+        let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &auth))? else {
             return Ok(None);
         };
         Ok(Some(Repair::replace_member(config, &status, &former, others)?))
@@ -50,13 +50,17 @@ impl Repair {
 
 /// Returns the status of the cluster, and its member with this name, once all agree that it does
 /// not run.
-async fn find(seeds: Vec<String>, name: &str, proof: &Proof) -> Result<Option<(StatusResponse, Member)>, JoinError> {
+async fn find(
+    seeds: Vec<String>,
+    name: &str,
+    auth: &ClientAuth,
+) -> Result<Option<(StatusResponse, Member)>, JoinError> {
     let begun = Instant::now();
     let mut learned: Vec<String> = Vec::new();
     loop {
-        let mut answers = ask_each(&seeds, proof).await?;
+        let mut answers = ask_each(&seeds, auth).await?;
         // An address that a member has reported may belong to another cluster by now.
-        let mut more = ask_each(&learned, proof).await?;
+        let mut more = ask_each(&learned, auth).await?;
         more.retain(|other| answers.iter().any(|seed| is_of_cluster(other, &seed.cluster, Some(seed.cluster_id()))));
         answers.extend(more);
         let members = answers.iter().flat_map(|status| &status.members).filter(|member| member.name != name);
@@ -93,10 +97,10 @@ fn member<'a>(status: &'a StatusResponse, name: &str) -> Option<&'a Member> {
 }
 
 /// Asks each member for its status, because each has its own view of which members are reachable.
-async fn ask_each(others: &[String], proof: &Proof) -> Result<Vec<StatusResponse>, JoinError> {
+async fn ask_each(others: &[String], auth: &ClientAuth) -> Result<Vec<StatusResponse>, JoinError> {
     let mut answers = Vec::new();
     for address in others {
-        let client = startup_client::client(std::slice::from_ref(address), proof)?;
+        let client = startup_client::client(std::slice::from_ref(address), auth)?;
         answers.extend(client.with_timeout(ANSWER_WITHIN).status().await.ok());
     }
     Ok(answers)

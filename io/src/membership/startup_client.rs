@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::error::StartError;
 
 /// How a node authenticates itself: its credentials, and whether it also connects without TLS.
-pub(crate) type Proof = (Option<Credentials>, bool);
+pub(crate) type ClientAuth = (Option<Credentials>, bool);
 
 /// Returns the credentials of a node that does not run yet, for its requests to the members of a
 /// cluster.
@@ -45,13 +45,13 @@ where
 }
 
 /// Returns a client of the cluster of these members. It also asks other members that it learns of.
-pub(crate) fn cluster_client(addresses: &[String], proof: &Proof) -> Result<Client, JoinError> {
-    connect(addresses, proof, true)
+pub(crate) fn cluster_client(addresses: &[String], auth: &ClientAuth) -> Result<Client, JoinError> {
+    connect(addresses, auth, true)
 }
 
 /// Returns a client that only asks these members.
-pub(crate) fn client(addresses: &[String], proof: &Proof) -> Result<Client, JoinError> {
-    connect(addresses, proof, false)
+pub(crate) fn client(addresses: &[String], auth: &ClientAuth) -> Result<Client, JoinError> {
+    connect(addresses, auth, false)
 }
 
 /// Returns whether a status is that of the cluster with this founding id and this unique id. Older
@@ -62,7 +62,7 @@ pub(crate) fn is_of_cluster(status: &StatusResponse, founding_id: &str, unique_i
 }
 
 /// Creates a client whose calls fail at once if no member can be reached.
-fn connect(addresses: &[String], (credentials, insecure): &Proof, discover: bool) -> Result<Client, JoinError> {
+fn connect(addresses: &[String], (credentials, insecure): &ClientAuth, discover: bool) -> Result<Client, JoinError> {
     let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
     let client = Client::builder(addresses.iter().cloned())
         .credentials(credentials.clone())

@@ -20,10 +20,10 @@ const TIMEOUT_MS: u64 = 2_000;
 
 /// The sizes that were counted last.
 #[derive(Debug, Default)]
-pub(crate) struct BucketSizes(Mutex<Counted>);
+pub(crate) struct BucketSizes(Mutex<LastCount>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct LastCount {
     /// When the next count may begin.
     again: Option<Instant>,
     largest: Vec<BucketInfo>,
@@ -56,7 +56,7 @@ impl BucketSizes {
                 buckets.truncate(BUCKETS_MAX);
             }
         }
-        let counted = Counted { again: Some(Instant::now() + PAUSE * began.elapsed()), largest: buckets.clone() };
+        let counted = LastCount { again: Some(Instant::now() + PAUSE * began.elapsed()), largest: buckets.clone() };
         *self.counted() = counted;
         buckets
     }
@@ -73,7 +73,7 @@ impl BucketSizes {
         None
     }
 
-    fn counted(&self) -> MutexGuard<'_, Counted> {
+    fn counted(&self) -> MutexGuard<'_, LastCount> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -22,11 +22,11 @@ const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 /// The heartbeats of one executor that are being timed.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    peers: RefCell<BTreeMap<NodeId, Timed>>,
+    peers: RefCell<BTreeMap<NodeId, PeerTimer>>,
 }
 
 #[derive(Debug)]
-struct Timed {
+struct PeerTimer {
     heartbeat: Option<(GroupId, Instant)>,
     durations: Arc<Histogram>,
 }
@@ -38,7 +38,7 @@ impl RoundTrips {
             return;
         }
         let mut peers = self.peers.borrow_mut();
-        let peer = peers.entry(to).or_insert_with(|| Timed { heartbeat: None, durations: metrics.add_peer(to) });
+        let peer = peers.entry(to).or_insert_with(|| PeerTimer { heartbeat: None, durations: metrics.add_peer(to) });
         if peer.heartbeat.is_none_or(|(_, sent)| sent.elapsed() >= GIVEN_UP_AFTER) {
             peer.heartbeat = Some((envelope.group, Instant::now()));
         }

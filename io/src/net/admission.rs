@@ -149,7 +149,7 @@ impl Admissions {
         self.by_executor[executor].fetch_add(1, Ordering::Relaxed);
         self.open[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
         let class = AtomicU8::new(ConnectionClass::Unidentified as u8);
-        Ok(Admission(Arc::new(Place { admissions: Arc::clone(self), number: number.into(), executor, peer, class })))
+        Ok(Admission(Arc::new(Slot { admissions: Arc::clone(self), number: number.into(), executor, peer, class })))
     }
 
     /// If there are too many unidentified connections, closes the one that has been silent for
@@ -217,9 +217,9 @@ fn has_data(socket: &TcpStream) -> bool {
 
 /// The place of a connection among the open ones. It becomes free when the last clone is dropped.
 #[derive(Clone)]
-pub struct Admission(Arc<Place>);
+pub struct Admission(Arc<Slot>);
 
-struct Place {
+struct Slot {
     admissions: Arc<Admissions>,
     number: AtomicU64,
     executor: usize,
@@ -236,7 +236,7 @@ impl Admission {
     /// Marks the connection as active, for instance because a TLS handshake has begun. Older
     /// connections that are still silent are then closed first.
     pub fn mark_active(&self) {
-        let Place { admissions, number, .. } = &*self.0;
+        let Slot { admissions, number, .. } = &*self.0;
         let newest = admissions.next.fetch_add(1, Ordering::Relaxed);
         let mut silent = admissions.silent();
         if let Some(socket) = silent.remove(&number.swap(newest, Ordering::Relaxed)) {
@@ -247,7 +247,7 @@ impl Admission {
     /// Sets the class of the connection: client or peer. If that class is full, the connection
     /// keeps its class, and the caller must close it.
     pub fn admit(&self, class: ConnectionClass) -> Result<(), TooManyConnections> {
-        let Place { admissions, peer, .. } = &*self.0;
+        let Slot { admissions, peer, .. } = &*self.0;
         let was = self.0.class();
         if was == class {
             return Ok(());
@@ -269,7 +269,7 @@ impl Admission {
     }
 }
 
-impl Place {
+impl Slot {
     fn class(&self) -> ConnectionClass {
         let number = self.class.load(Ordering::Relaxed);
         ConnectionClass::ALL.into_iter().find(|class| *class as u8 == number).unwrap_or(ConnectionClass::Unidentified)
@@ -285,7 +285,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.leave(self.class());
         self.admissions.by_executor[self.executor].fetch_sub(1, Ordering::Relaxed);
@@ -307,15 +307,18 @@ mod tests {
 
     use super::*;
 
-    struct Door {
+    struct TestListener {
         listener: TcpListener,
         admissions: Arc<Admissions>,
     }
 
-    impl Door {
-        fn new(unidentified: usize, clients: usize, peers: usize, executors: usize) -> Door {
+    impl TestListener {
+        fn new(unidentified: usize, clients: usize, peers: usize, executors: usize) -> TestListener {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            Door { listener, admissions: Admissions::new(ConnectionLimits { unidentified, clients, peers }, executors) }
+            TestListener {
+                listener,
+                admissions: Admissions::new(ConnectionLimits { unidentified, clients, peers }, executors),
+            }
         }
 
         /// Returns the client's socket, the server's socket, and the admission.
@@ -329,7 +332,7 @@ mod tests {
 
     #[test]
     fn the_connection_that_is_silent_for_longest_is_closed_first() {
-        let door = Door::new(2, 9, 9, 1);
+        let door = TestListener::new(2, 9, 9, 1);
         let (mut oldest, _server, _place) = door.connect();
         let (speaker, _server_2, place_2) = door.connect();
         place_2.admit(ConnectionClass::Client).unwrap();
@@ -345,7 +348,7 @@ mod tests {
     #[test]
     fn a_closed_connection_keeps_its_place_until_its_executor_has_noticed() {
         const NOTICED_AFTER: Duration = Duration::from_millis(200);
-        let door = Door::new(1, 9, 9, 1);
+        let door = TestListener::new(1, 9, 9, 1);
         let (mut oldest, server, place) = door.connect();
         let began = Instant::now();
         thread::scope(|scope| {
@@ -361,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_has_sent_data_is_not_closed() {
-        let door = Door::new(2, 9, 9, 1);
+        let door = TestListener::new(2, 9, 9, 1);
         let (mut first, _server, _place) = door.connect();
         first.write_all(b"hello").unwrap();
         first.set_nonblocking(true).unwrap();
@@ -373,7 +376,7 @@ mod tests {
 
     #[test]
     fn clients_cannot_take_the_places_of_peers() {
-        let door = Door::new(9, 1, 1, 1);
+        let door = TestListener::new(9, 1, 1, 1);
         let connections = [door.connect(), door.connect(), door.connect()];
         let admit = |index: usize, class| connections[index].2.admit(class);
         assert_eq!(admit(0, ConnectionClass::Client), Ok(()));
@@ -391,7 +394,7 @@ mod tests {
 
     #[test]
     fn each_executor_keeps_its_share_when_connections_close() {
-        let door = Door::new(9, 9, 9, 2);
+        let door = TestListener::new(9, 9, 9, 2);
         let mut connections: Vec<_> = (0..4).map(|_| door.connect()).collect();
         connections.retain(|(.., place)| place.executor() == 1);
         assert_eq!(connections.len(), 2);

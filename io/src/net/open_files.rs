@@ -77,7 +77,7 @@ pub fn open_now() -> usize {
 /// Divides `limit` descriptors, of which `taken` are in use. `clients` is the requested maximum of
 /// client connections. Without it, there are up to [`CLIENTS_DEFAULT`].
 pub fn plan(limit: usize, taken: usize, shards: usize, clients: Option<usize>) -> Result<Plan, LimitTooLow> {
-    let shares = Shares::of(limit);
+    let shares = Reserved::of(limit);
     let left = shares.left_for_clients(limit, taken, shards);
     let clients = clients.unwrap_or_else(|| left.clamp(CLIENTS_MIN, CLIENTS_DEFAULT));
     if clients > left {
@@ -88,15 +88,15 @@ pub fn plan(limit: usize, taken: usize, shards: usize, clients: Option<usize>) -
 }
 
 /// The parts that have priority over clients. They grow with the limit.
-struct Shares {
+struct Reserved {
     store_cache: usize,
     peers: usize,
     unidentified: usize,
 }
 
-impl Shares {
-    fn of(limit: usize) -> Shares {
-        Shares {
+impl Reserved {
+    fn of(limit: usize) -> Reserved {
+        Reserved {
             store_cache: (limit / 6).min(STORE_CACHE_MAX),
             peers: (limit / 10).min(PEERS_MAX),
             unidentified: (limit / 20).clamp(1, UNIDENTIFIED_MAX),
@@ -104,7 +104,7 @@ impl Shares {
     }
 
     fn left_for_clients(&self, limit: usize, taken: usize, shards: usize) -> usize {
-        // Merging tables opens half as many files again. There are as many links to peers as from
+        // Compacting tables opens half as many files again. There are as many links to peers as from
         // them. An unidentified connection has two descriptors.
         let growing = self.store_cache * 3 / 2 + 2 * self.peers + 2 * self.unidentified;
         limit.saturating_sub(taken + OTHERS + shards * PER_SHARD + growing)
@@ -113,7 +113,7 @@ impl Shares {
 
 /// Returns the smallest limit with which this number of clients can be served.
 fn needed(taken: usize, shards: usize, clients: usize) -> usize {
-    let is_enough = |limit: usize| Shares::of(limit).left_for_clients(limit, taken, shards) >= clients;
+    let is_enough = |limit: usize| Reserved::of(limit).left_for_clients(limit, taken, shards) >= clients;
     // The parts that grow with the limit are less than two thirds of it.
     let (mut low, mut high) = (0, 3 * (taken + OTHERS + shards * PER_SHARD + clients) + 64);
     while low < high {

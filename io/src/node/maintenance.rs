@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use drey_core::DiskSpace;
 
 use super::handle::NodeHandle;
-use super::shared::Ending;
+use super::shared::StopReason;
 use crate::config::Config;
 use crate::files::ballast::{Ballast, Disk};
 use crate::files::log_scrub::{DamagedSegment, LogScrub};
@@ -40,7 +40,7 @@ impl Maintenance {
     /// Does the work once, and starts the thread that repeats it.
     pub fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
         let settings = vec![config.live(); node.mailboxes.len()];
-        let mut done = Done { members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
+        let mut done = LastRun { members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
         let interval = Duration::from_millis(config.scrub.interval_ms);
         let owner = (node.shared.identity.cluster(), node.shared.node());
         let directories = node.shared.directories.as_ref();
@@ -69,7 +69,7 @@ impl Drop for Maintenance {
 }
 
 /// What was done last, so that unchanged work can be skipped.
-struct Done {
+struct LastRun {
     /// The version of the list of members that was saved.
     members: Option<u64>,
     /// The settings that each shard has received.
@@ -123,14 +123,14 @@ fn verify_log(scrub: &mut LogScrub, node: &NodeHandle) {
              `drey backup save`"
         ),
         Ok(Some(DamagedSegment { segment, offset })) => {
-            node.shared.end(Ending::Damaged(format!("{segment} is damaged after byte {offset}")));
+            node.shared.end(StopReason::Damaged(format!("{segment} is damaged after byte {offset}")));
         }
         Err(error) => tracing::debug!(%error, "cannot read the log again"),
     }
 }
 
 /// Does the work once, and returns the resource usage.
-fn maintain(config: &Config, node: &NodeHandle, done: &mut Done) -> Usage {
+fn maintain(config: &Config, node: &NodeHandle, done: &mut LastRun) -> Usage {
     let settings = *node.shared.settings();
     for (mailbox, has) in node.mailboxes.iter().zip(&mut done.settings).filter(|(_, has)| **has != settings) {
         // If the mailbox is full, the shard gets the settings next time.

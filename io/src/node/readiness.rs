@@ -27,12 +27,12 @@ pub struct Readiness {
 #[derive(Debug)]
 pub(crate) struct ShardReadiness {
     /// One entry for each shard.
-    shards: Vec<Served>,
+    shards: Vec<ServedGroups>,
 }
 
 /// The number of groups that one shard can serve.
 #[derive(Debug, Default)]
-struct Served {
+struct ServedGroups {
     system: AtomicU64,
     buckets: AtomicU64,
     is_catching_up: AtomicBool,
@@ -40,7 +40,7 @@ struct Served {
 
 impl ShardReadiness {
     pub fn new(shards: u32) -> ShardReadiness {
-        ShardReadiness { shards: (0..shards).map(|_| Served::default()).collect() }
+        ShardReadiness { shards: (0..shards).map(|_| ServedGroups::default()).collect() }
     }
 
     /// Records which groups a shard can serve, and whether it is catching up. A shard that stops
@@ -57,7 +57,7 @@ impl ShardReadiness {
 
     /// Returns the readiness of the node. `groups` is the number of groups that hold buckets.
     pub fn now(&self, groups: u32) -> Readiness {
-        let sum = |count: fn(&Served) -> &AtomicU64| -> u64 {
+        let sum = |count: fn(&ServedGroups) -> &AtomicU64| -> u64 {
             self.shards.iter().map(|shard| count(shard).load(Ordering::Relaxed)).sum()
         };
         Readiness {

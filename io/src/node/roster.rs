@@ -10,13 +10,13 @@ use drey_core::wire::handshake::PeerStatus;
 
 /// The list of members. The shard of the system group updates it, and all shards read it.
 pub(crate) struct Roster {
-    known: Mutex<Known>,
+    known: Mutex<MemberList>,
     /// The version of the list in `known`. Calls read it without taking the lock.
     changes: AtomicU64,
     is_alone: AtomicBool,
 }
 
-struct Known {
+struct MemberList {
     members: Arc<Members>,
     /// Whether the list is from the system group. If so, an id that is not in it belongs to a
     /// removed member.
@@ -28,14 +28,14 @@ impl Roster {
     pub fn new(members: Members) -> Roster {
         let changes = AtomicU64::new(members.changes());
         let is_alone = AtomicBool::new(members.iter().count() == 1);
-        Roster { known: Mutex::new(Known { members: Arc::new(members), certain: false }), changes, is_alone }
+        Roster { known: Mutex::new(MemberList { members: Arc::new(members), certain: false }), changes, is_alone }
     }
 
     /// Replaces the list by that of the system group.
     pub fn learn(&self, members: Arc<Members>) {
         self.changes.store(members.changes(), Ordering::Relaxed);
         self.is_alone.store(members.iter().count() == 1, Ordering::Relaxed);
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Known { members, certain: true };
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = MemberList { members, certain: true };
     }
 
     /// Returns all members.

@@ -21,7 +21,7 @@ enum State {
     #[default]
     Closed,
     /// A write opens the session, and the others wait.
-    Opening(Vec<ReplySender<()>>),
+    OpenSession(Vec<ReplySender<()>>),
     Open(Session),
 }
 
@@ -33,11 +33,11 @@ struct Session {
 }
 
 /// What a write has to do next.
-pub(crate) enum Begin {
+pub(crate) enum NextStep {
     /// It has an id, and can be sent.
     Write(SessionWrite),
     /// It has to open the session.
-    Open(Opening),
+    Open(OpenSession),
     /// It has to wait until another write has opened the session, and begin again.
     Wait(Reply<()>),
     /// It is sent without an id: the session already has as many writes in progress as a group
@@ -52,27 +52,27 @@ impl Sessions {
     }
 
     /// Begins a write.
-    pub fn begin(self: &Arc<Self>, group: GroupId) -> Begin {
+    pub fn begin(self: &Arc<Self>, group: GroupId) -> NextStep {
         let mut state = self.of(group);
         match &mut *state {
             State::Closed => {
-                *state = State::Opening(Vec::new());
-                Begin::Open(Opening { sessions: Arc::clone(self), group })
+                *state = State::OpenSession(Vec::new());
+                NextStep::Open(OpenSession { sessions: Arc::clone(self), group })
             }
-            State::Opening(waiting) => {
+            State::OpenSession(waiting) => {
                 let (sender, opened) = reply();
                 waiting.push(sender);
-                Begin::Wait(opened)
+                NextStep::Wait(opened)
             }
             State::Open(session) => {
                 let first = session.in_progress.first().copied().unwrap_or(session.next);
                 if session.next - first >= SESSION_REPLIES_MAX {
-                    return Begin::Full;
+                    return NextStep::Full;
                 }
                 let sequence = session.next;
                 session.next += 1;
                 session.in_progress.insert(sequence);
-                Begin::Write(SessionWrite { sessions: Arc::clone(self), group, session: session.id, sequence })
+                NextStep::Write(SessionWrite { sessions: Arc::clone(self), group, session: session.id, sequence })
             }
         }
     }
@@ -92,23 +92,23 @@ impl Sessions {
 }
 
 /// The task of opening a group's session. If it is dropped, another write tries.
-pub(crate) struct Opening {
+pub(crate) struct OpenSession {
     sessions: Arc<Sessions>,
     group: GroupId,
 }
 
-impl Opening {
+impl OpenSession {
     /// Records that the session is open under this id.
     pub fn opened(self, id: u64) {
         *self.sessions.of(self.group) = State::Open(Session { id, next: 1, in_progress: BTreeSet::new() });
     }
 }
 
-impl Drop for Opening {
+impl Drop for OpenSession {
     fn drop(&mut self) {
         let mut state = self.sessions.of(self.group);
         // This drops the senders of the waiting writes, which also wakes these.
-        if matches!(&*state, State::Opening(_)) {
+        if matches!(&*state, State::OpenSession(_)) {
             *state = State::Closed;
         }
     }

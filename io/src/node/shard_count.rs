@@ -5,7 +5,8 @@ use crate::config::Config;
 use crate::files::identity::Identity;
 
 /// The most shards that a node runs unless it is told to. Each costs about five threads and 32 MB,
-/// even without data. The 16 groups of a cluster with default settings spread evenly over this many.
+/// even without data. The 16 groups of a cluster with default settings spread evenly over this
+/// many.
 const DEFAULT_MAX: u32 = 8;
 
 impl Config {
@@ -22,8 +23,8 @@ impl Config {
         self.shards.unwrap_or_else(|| for_cores.min(DEFAULT_MAX).min(self.expected_groups()).max(1))
     }
 
-    /// Returns the number of groups of the node's cluster. The start reports an identity that cannot
-    /// be read.
+    /// Returns the number of groups of the node's cluster. The start reports an identity that
+    /// cannot be read.
     fn expected_groups(&self) -> u32 {
         let existing = if self.in_memory { None } else { Identity::of(&self.data_dir).ok().flatten() };
         let of_joined = self.joined.as_ref().map(|joined| joined.groups);

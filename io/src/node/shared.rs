@@ -21,7 +21,7 @@ use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
 use crate::metrics::{BucketSizes, ExecutorMetrics};
 use crate::net::admission::Admissions;
-use crate::peers::cluster_id::KnownId;
+use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::runtime::Chosen;
 use crate::settings::{Directories, LiveSettings};
@@ -29,7 +29,7 @@ use crate::settings::{Directories, LiveSettings};
 /// The shared state of one node.
 pub(crate) struct Shared {
     pub identity: Identity,
-    pub cluster_id: KnownId,
+    pub cluster_id: ClusterIdAgreement,
     /// Whether the identity was created at this start.
     pub is_new: bool,
     pub roster: Roster,
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     /// millisecond.
     pub next_link: AtomicU64,
     /// Why the node stops by itself. Every turn checks this without a lock.
-    pub ending: OnceLock<Ending>,
+    pub ending: OnceLock<StopReason>,
     /// The number of bytes that waited for a link when a message was last added to one.
     pub link_bytes: AtomicU64,
     /// The number of messages that were dropped because too many waited for their link.
@@ -105,7 +105,7 @@ impl Drop for LinkedProcess<'_> {
 
 /// Why a node stops by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum StopReason {
     /// It was removed from its cluster, in every group.
     Left,
     /// It accepted an invitation to another cluster.
@@ -218,7 +218,7 @@ impl Shared {
                 let name = &self.identity.name;
                 let was_lost = self.is_new && self.identity.members.len() == 1;
                 if was_lost && origin.authenticated && !self.has_served.load(Ordering::Relaxed) {
-                    self.end(Ending::Failed(format!(
+                    self.end(StopReason::Failed(format!(
                         "this new node was about to form its own cluster, but members of cluster {other} know its \
                          address as that of their member {}: if its data directory was lost, remove that member \
                          there, and start with an empty directory and --join",
@@ -245,7 +245,7 @@ impl Shared {
                 "a member was recovered as the only member of the cluster, although this node has a majority"
             );
         } else {
-            self.end(Ending::LeftBehind(reason.to_owned()));
+            self.end(StopReason::LeftBehind(reason.to_owned()));
         }
     }
 
@@ -253,9 +253,9 @@ impl Shared {
     fn removed(&self, reason: &str) {
         let own = NodeId(self.identity.node);
         if self.roster.members().get(own).is_none_or(|own| own.leaving.is_none()) {
-            return self.end(Ending::Failed(format!("another member refused this node: {reason}")));
+            return self.end(StopReason::Failed(format!("another member refused this node: {reason}")));
         }
-        if self.ending.set(Ending::Left).is_ok() {
+        if self.ending.set(StopReason::Left).is_ok() {
             tracing::info!("this node has left its cluster");
             // If this fails, the node gets the same refusal at its next start.
             if let Some(directories) = &self.directories
@@ -272,7 +272,7 @@ impl Shared {
     }
 
     /// Stops the node for this reason. If there are several, the first one counts.
-    pub fn end(&self, ending: Ending) {
+    pub fn end(&self, ending: StopReason) {
         let _ = self.ending.set(ending);
     }
 }

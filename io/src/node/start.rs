@@ -33,7 +33,7 @@ use crate::net::admission::Admissions;
 use crate::net::listener::BoundListener;
 use crate::net::open_files;
 use crate::net::resolve::reachable_at;
-use crate::peers::cluster_id::KnownId;
+use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::peers::own_address;
 use crate::repair::quorum_loss;
@@ -93,7 +93,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let known_peers = directories.as_ref().map(|directories| identity::load_known_peers(&directories.data));
     let shared = Shared {
-        cluster_id: KnownId::new(&identity, data_dir.map(Path::to_owned)),
+        cluster_id: ClusterIdAgreement::new(&identity, data_dir.map(Path::to_owned)),
         trust,
         known_peers: Mutex::new(known_peers.transpose()?.unwrap_or_default()),
         process: identity::random_u64()?.max(1),

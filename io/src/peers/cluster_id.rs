@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// What a node knows about the id of its cluster.
-pub(crate) struct KnownId {
+pub(crate) struct ClusterIdAgreement {
     founding: ClusterId,
     data_dir: Option<PathBuf>,
     state: Mutex<State>,
@@ -43,10 +43,10 @@ struct State {
     peers: BTreeMap<NodeId, AnnouncedId>,
 }
 
-impl KnownId {
-    pub fn new(identity: &Identity, data_dir: Option<PathBuf>) -> KnownId {
+impl ClusterIdAgreement {
+    pub fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
         let state = Mutex::new(State { id: identity.agreed_cluster(), peers: BTreeMap::new() });
-        KnownId { founding: identity.cluster(), data_dir, state }
+        ClusterIdAgreement { founding: identity.cluster(), data_dir, state }
     }
 
     /// Returns the id, unless the founders have not agreed yet.
@@ -70,8 +70,8 @@ impl KnownId {
         self.state().peers.get(&peer) == Some(&AnnouncedId::Unsupported)
     }
 
-    /// Takes what a member said in an accepted handshake.
-    pub fn hear(&self, peer: NodeId, announced: AnnouncedId, members: usize) {
+    /// Records the id that a member announced in an accepted handshake.
+    pub fn record_announced(&self, peer: NodeId, announced: AnnouncedId, members: usize) {
         let mut state = self.state();
         state.peers.insert(peer, announced);
         let AnnouncedId::Agreed(id) = announced else { return };

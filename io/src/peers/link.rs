@@ -114,7 +114,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
         let others = handle.node.shared.peer_addresses.of(id).await;
         let address = whereabouts.next(&peer.address, others.iter().map(String::as_str));
         let wait_ms = match connect(&handle, peer, address).await {
-            Ok(Linked { stream, number, format, process }) => {
+            Ok(AcceptedLink { stream, number, format, process }) => {
                 let _process = handle.node.shared.note_process(id, handle.shard, process);
                 tracing::info!(peer = peer.name, shard = handle.shard.0, "connected to a peer");
                 errors.clear();
@@ -182,14 +182,14 @@ impl From<HandshakeError> for LinkError {
 }
 
 /// A link that a peer has accepted.
-struct Linked {
+struct AcceptedLink {
     stream: Stream,
     number: u64,
     format: u16,
     process: u64,
 }
 
-async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<Linked, LinkError> {
+async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<AcceptedLink, LinkError> {
     let shared = &handle.node.shared;
     let mut stream = open(shared, address).await?;
     let own = shared.hello(peer.id, handle.shard);
@@ -197,9 +197,9 @@ async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<L
     stream.flush().await?;
     let (answer, version, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
-    shared.cluster_id.hear(peer.id, id, shared.roster.members().iter().count());
+    shared.cluster_id.record_announced(peer.id, id, shared.roster.members().iter().count());
     shared.note_program(peer.id, Program { version: version.unwrap_or_default(), format: answer.format });
-    Ok(Linked { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
+    Ok(AcceptedLink { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
 }
 
 /// Opens a link to a peer only for the handshakes. Returns whether the peer has accepted it.
@@ -322,7 +322,7 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
         .map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
     judged.map_err(|error| error.to_string())?;
-    shared.cluster_id.hear(hello.from, id, shared.roster.members().iter().count());
+    shared.cluster_id.record_announced(hello.from, id, shared.roster.members().iter().count());
     shared.peer_addresses.report(hello.from, &hello.address);
     let (read, write) = runtime::split(stream);
     let stop = Notify::new();

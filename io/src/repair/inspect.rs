@@ -25,7 +25,7 @@ pub struct NodeFiles {
 }
 
 /// An open store. It is dropped before the temporary copy that it reads.
-struct Opened {
+struct OpenStore {
     store: AnyStore,
     _copy: Option<StoreCopy>,
 }
@@ -126,13 +126,13 @@ impl NodeFiles {
     }
 
     /// The outer error says why the store cannot be examined, and the inner one how it is damaged.
-    fn check_store(&self) -> Result<Result<(String, Opened), StartError>, StartError> {
+    fn check_store(&self) -> Result<Result<(String, OpenStore), StartError>, StartError> {
         let (engine, path) = (self.identity.engine, self.data_dir.join("store"));
         let io_failed = |operation| {
             let operation = format!("{operation} {}", path.display());
             |source| StartError::Io { operation, source }
         };
-        let none = |why: &str| Ok(Ok((why.to_owned(), Opened { store: AnyStore::Memory, _copy: None })));
+        let none = |why: &str| Ok(Ok((why.to_owned(), OpenStore { store: AnyStore::Memory, _copy: None })));
         if engine == Engine::Memory {
             return none("the engine memory has no files");
         }
@@ -151,7 +151,7 @@ impl NodeFiles {
         }
     }
 
-    fn check_copy(&self, copy: StoreCopy) -> Result<(String, Opened), StoreError> {
+    fn check_copy(&self, copy: StoreCopy) -> Result<(String, OpenStore), StoreError> {
         let engine = self.identity.engine;
         // Opening the store reports any error of this.
         let cut = if engine == Engine::Lsm { cut_broken_tail(copy.path()).unwrap_or(0) } else { 0 };
@@ -165,7 +165,7 @@ impl NodeFiles {
             ),
         };
         let found = format!("{} records, {} bytes, in the engine {engine}{cut}", pairs.count, pairs.bytes);
-        Ok((found, Opened { store, _copy: Some(copy) }))
+        Ok((found, OpenStore { store, _copy: Some(copy) }))
     }
 
     /// Checks that a node could start with this log and store: the store must reach the start of

@@ -26,13 +26,13 @@ use crate::settings::Directories;
 use crate::store::{AnyStore, without_panic};
 
 const FILE: &str = "recovery.json";
-/// The suffix is that of unfinished files in [`crate::files::log_files`], so the next start deletes the
-/// file.
+/// The suffix is that of unfinished files in [`crate::files::log_files`], so the next start deletes
+/// the file.
 const UNFINISHED: &str = "recovery.new";
 
 /// The content of `recovery.json`.
 #[derive(Debug, Serialize, Deserialize)]
-struct Note {
+struct RecoveryPlan {
     /// The cluster's next epoch.
     epoch: u64,
     /// Whether the recovery may have changed files, so that it must be completed. Earlier versions
@@ -54,17 +54,17 @@ fn may_have_begun() -> bool {
 pub fn begin(files: &NodeFiles) -> Result<(), StartError> {
     let _lock = DirectoryLock::acquire(files.data_dir())?;
     let path = files.data_dir().join(FILE);
-    match json_file::load::<Note>(&path)? {
+    match json_file::load::<RecoveryPlan>(&path)? {
         None => {
             // A pending repair would wait for the lost members forever.
             json_file::remove(&files.data_dir().join(REPAIR_FILE))?;
             let epoch = next_epoch(files.identity());
-            Ok(json_file::save(&path, &Note { epoch, begun: false, done: false })?)
+            Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: false, done: false })?)
         }
-        Some(Note { done: false, .. }) => Ok(()),
+        Some(RecoveryPlan { done: false, .. }) => Ok(()),
         // The option `--recover` may have remained in a service file. The other members may only be
         // starting.
-        Some(Note { done: true, .. }) => Err(StartError::QuorumLoss(
+        Some(RecoveryPlan { done: true, .. }) => Err(StartError::QuorumLoss(
             "its last start has recovered it already, and it has had other members since: start it without \
              --recover. If these members are lost for good as well, start it with --recover after that"
                 .to_owned(),
@@ -77,8 +77,8 @@ pub fn begin(files: &NodeFiles) -> Result<(), StartError> {
 /// start then, and the other members may be back.
 pub fn forget(data_dir: &Path) -> Result<(), StartError> {
     let path = data_dir.join(FILE);
-    match json_file::load::<Note>(&path)? {
-        Some(Note { begun: true, done: false, .. }) | None => Ok(()),
+    match json_file::load::<RecoveryPlan>(&path)? {
+        Some(RecoveryPlan { begun: true, done: false, .. }) | None => Ok(()),
         Some(_) => Ok(json_file::remove(&path)?),
     }
 }
@@ -87,19 +87,19 @@ pub fn forget(data_dir: &Path) -> Result<(), StartError> {
 /// directory.
 pub(crate) fn complete(directories: &Directories) -> Result<(), StartError> {
     let path = directories.data.join(FILE);
-    let Some(Note { epoch, done: false, .. }) = json_file::load(&path)? else { return Ok(()) };
+    let Some(RecoveryPlan { epoch, done: false, .. }) = json_file::load(&path)? else { return Ok(()) };
     let identity = Identity::of(&directories.data)?
         .ok_or_else(|| StartError::QuorumLoss(format!("{} has no identity", directories.data.display())))?;
     identity.check_log_owner(&directories.log)?;
     tracing::warn!(epoch, "the other members are lost: this node becomes the only member of its cluster");
     let log = log_reader::scan(&identity, &log_reader::segments(&directories.log)?)?;
-    json_file::save(&path, &Note { epoch, begun: true, done: false })?;
+    json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: false })?;
     let store = AnyStore::open(identity.engine, &directories.store());
     let store = store.map_err(|error| StartError::QuorumLoss(error.to_string()))?;
     let groups = recover_groups(&identity, epoch, &log, store)?;
     replace_log(&directories.log, &identity, log.next_epoch, groups)?;
     identity.continue_alone(&directories.data, epoch)?;
-    Ok(json_file::save(&path, &Note { epoch, begun: true, done: true })?)
+    Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: true })?)
 }
 
 /// Returns the epoch after a recovery. It contains the time, so that two survivors that are both
@@ -207,7 +207,7 @@ mod tests {
         copy(&before, &regretted);
         forget(&regretted).unwrap();
         assert!(!regretted.join(note).exists(), "nothing has changed yet");
-        json_file::save(&regretted.join(note), &Note { epoch: 1, begun: true, done: false }).unwrap();
+        json_file::save(&regretted.join(note), &RecoveryPlan { epoch: 1, begun: true, done: false }).unwrap();
         forget(&regretted).unwrap();
         assert!(regretted.join(note).exists(), "it must be completed");
         let log = after.join("log");

@@ -288,16 +288,16 @@ where
 
 /// Waits for the first task of an executor. Returns `None` if the executor was created, but did not
 /// run it.
-fn wait_for_first_turn(reported: &mpsc::Receiver<Report>) -> Option<Result<(), String>> {
+fn wait_for_first_turn(reported: &mpsc::Receiver<StartReport>) -> Option<Result<(), String>> {
     match reported.recv_timeout(FIRST_TURN_WAIT) {
-        Ok(Report::Failed(reason)) => Some(Err(reason)),
-        Ok(Report::FirstTurn) => Some(Ok(())),
+        Ok(StartReport::Failed(reason)) => Some(Err(reason)),
+        Ok(StartReport::FirstTurn) => Some(Ok(())),
         Err(mpsc::RecvTimeoutError::Timeout) => None,
         Err(mpsc::RecvTimeoutError::Disconnected) => Some(Err("its thread panicked".to_owned())),
     }
 }
 
-enum Report {
+enum StartReport {
     Failed(String),
     FirstTurn,
 }
@@ -310,7 +310,11 @@ struct Thread {
 }
 
 impl Thread {
-    fn run<S, F, T>(self, body: oneshot::Receiver<Body<S>>, report: mpsc::Sender<Report>) -> Result<T, ExecutorError>
+    fn run<S, F, T>(
+        self,
+        body: oneshot::Receiver<Body<S>>,
+        report: mpsc::Sender<StartReport>,
+    ) -> Result<T, ExecutorError>
     where
         S: FnOnce(ExecutorContext) -> F + 'static,
         F: Future<Output = T> + 'static,
@@ -320,17 +324,17 @@ impl Thread {
         let (executor, watch) = match self.make() {
             Ok(made) => made,
             Err(error) => {
-                let _ = report.send(Report::Failed(error.to_string()));
+                let _ = report.send(StartReport::Failed(error.to_string()));
                 return Err(ExecutorError::NotStarted(name));
             }
         };
-        let _live = Live::new();
+        let _live = LiveExecutor::new();
         let watch = Rc::new(watch);
         let main = {
             let watch = Rc::clone(&watch);
             async move {
                 first_turn(&watch).await;
-                let _ = report.send(Report::FirstTurn);
+                let _ = report.send(StartReport::FirstTurn);
                 drop(report);
                 let Ok((body, context)) = body.await else { return Err(ExecutorError::NotStarted(self.executor)) };
                 let output = body(context).await;
@@ -392,16 +396,16 @@ async fn first_turn(watch: &Watch) {
     task::queue(watch.heartbeat());
 }
 
-struct Live;
+struct LiveExecutor;
 
-impl Live {
-    fn new() -> Live {
+impl LiveExecutor {
+    fn new() -> LiveExecutor {
         LIVE.fetch_add(1, Ordering::Relaxed);
-        Live
+        LiveExecutor
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveExecutor {
     fn drop(&mut self) {
         LIVE.fetch_sub(1, Ordering::Relaxed);
     }

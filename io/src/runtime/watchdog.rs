@@ -49,7 +49,7 @@ const CALM_AFTER: u32 = 8;
 const UNSERVED_MAX: u32 = 1_000;
 
 static WATCHDOG: Watchdog =
-    Watchdog { watched: Mutex::new(Watched { hearts: Vec::new(), running: false }), changed: Condvar::new() };
+    Watchdog { watched: Mutex::new(Watched { heartbeats: Vec::new(), running: false }), changed: Condvar::new() };
 
 struct Watchdog {
     watched: Mutex<Watched>,
@@ -57,12 +57,12 @@ struct Watchdog {
 }
 
 struct Watched {
-    hearts: Vec<Arc<Heart>>,
+    heartbeats: Vec<Arc<Heartbeat>>,
     running: bool,
 }
 
 /// The state that an executor and the watchdog's thread share.
-struct Heart {
+struct Heartbeat {
     executor: String,
     /// The heartbeat task's waker, once it has run.
     waker: Mutex<Option<Waker>>,
@@ -75,7 +75,7 @@ struct Heart {
     started: Instant,
 }
 
-impl Heart {
+impl Heartbeat {
     fn now_us(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
@@ -117,17 +117,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Watches an executor until this is dropped. It must be outside of the executor's future, so that
 /// a panic drops it, too.
 pub(super) struct Watch {
-    heart: Arc<Heart>,
+    heart: Arc<Heartbeat>,
 }
 
 thread_local! {
-    static HEART: Cell<Option<Arc<Heart>>> = const { Cell::new(None) };
+    static HEART: Cell<Option<Arc<Heartbeat>>> = const { Cell::new(None) };
 }
 
 impl Watch {
     /// Registers an executor. The first one starts the watchdog's thread.
     pub(super) fn new(executor: &str) -> std::io::Result<Watch> {
-        let heart = Arc::new(Heart {
+        let heart = Arc::new(Heartbeat {
             executor: executor.to_owned(),
             waker: Mutex::new(None),
             unserved: AtomicU32::new(0),
@@ -141,7 +141,7 @@ impl Watch {
             critical::spawn("drey-watchdog", watch)?;
             watched.running = true;
         }
-        watched.hearts.push(Arc::clone(&heart));
+        watched.heartbeats.push(Arc::clone(&heart));
         WATCHDOG.changed.notify_all();
         Ok(Watch { heart })
     }
@@ -183,7 +183,7 @@ impl Watch {
     /// any more.
     pub(super) fn end(&self) {
         let mut watched = lock(&WATCHDOG.watched);
-        watched.hearts.retain(|heart| !Arc::ptr_eq(heart, &self.heart));
+        watched.heartbeats.retain(|heart| !Arc::ptr_eq(heart, &self.heart));
         let waker = lock(&self.heart.waker).take();
         drop(waker);
         HEART.set(None);
@@ -210,7 +210,7 @@ pub fn take_stall_max() -> Duration {
 fn watch() {
     let mut watched = lock(&WATCHDOG.watched);
     let mut calm_since = Instant::now();
-    while !watched.hearts.is_empty() {
+    while !watched.heartbeats.is_empty() {
         // The calm executors are woken together, because waking this thread costs as much as waking
         // an executor.
         let calm_turn = calm_since.elapsed() >= CALM_PERIOD;
@@ -218,7 +218,7 @@ fn watch() {
             calm_since = Instant::now();
         }
         let mut all_calm = true;
-        for heart in &watched.hearts {
+        for heart in &watched.heartbeats {
             // An executor that does not respond is not calm, whatever it reported last.
             let calm = heart.calm.load(Ordering::Relaxed) && heart.unserved.load(Ordering::Relaxed) == 0;
             all_calm &= calm;

@@ -19,7 +19,7 @@ use super::mail::Mail;
 use super::storage_jobs::StorageJobs;
 use crate::files::log_files::{LogDirectory, LogFileError, Segment};
 use crate::metrics::ReadRounds;
-use crate::node::shared::Ending;
+use crate::node::shared::StopReason;
 use crate::peers::link::PeerLink;
 use crate::runtime;
 
@@ -203,12 +203,12 @@ impl ShardEffects {
         match event {
             Event::Failed(why) => {
                 tracing::error!(shard, why, "the shard has stopped");
-                self.handle.node.shared.end(Ending::Failed(why.clone()));
+                self.handle.node.shared.end(StopReason::Failed(why.clone()));
                 self.handle.arrived.notify();
             }
             Event::Damaged(why) => {
                 tracing::error!(shard, why, "the files are damaged");
-                self.handle.node.shared.end(Ending::Damaged(why.clone()));
+                self.handle.node.shared.end(StopReason::Damaged(why.clone()));
                 self.handle.arrived.notify();
             }
             Event::RolledBack(group, leader, index) => {

@@ -12,7 +12,7 @@ use futures_rustls::rustls::server::Acceptor;
 use futures_rustls::{LazyConfigAcceptor, TlsStream};
 
 use super::handle::ShardHandle;
-use crate::auth::trust::Accepting;
+use crate::auth::trust::TlsAcceptance;
 use crate::config::ConnectionHandler;
 use crate::net::admission::{Admission, ConnectionClass};
 use crate::net::listener::Connection;
@@ -78,11 +78,11 @@ async fn identify(
             let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await;
             let hello = hello.map_err(|error| error.to_string())?;
             let (stream, proof) = match trust.accept(hello.client_hello().server_name())? {
-                Accepting::Secret(config) => {
+                TlsAcceptance::Secret(config) => {
                     let accepted = hello.into_stream(config).into_fallible().await;
                     (accepted.map_err(|refused| refuse(refused, drey_tls::explain_handshake))?, Proof::Secret)
                 }
-                Accepting::Certificates(config) => {
+                TlsAcceptance::Certificates(config) => {
                     let explain =
                         |error: &Error| drey_tls::explain_certificates(error).unwrap_or_else(|| error.to_string());
                     let accepted = hello.into_stream(config).into_fallible().await;

@@ -11,7 +11,7 @@ use super::incoming;
 use super::mail::Mail;
 use crate::config::ConnectionHandler;
 use crate::error::EndError;
-use crate::node::shared::Ending;
+use crate::node::shared::StopReason;
 use crate::runtime;
 use crate::threads::mailbox::Mailbox;
 
@@ -48,11 +48,11 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
             handle.node.begin_stop();
             ticker.cancel();
             return match ending {
-                Ending::Left => None,
-                Ending::Invited => Some(EndError::Invited),
-                Ending::Failed(why) => Some(EndError::Failed(why.clone())),
-                Ending::Damaged(why) => Some(EndError::Damaged(why.clone())),
-                Ending::LeftBehind(why) => Some(EndError::LeftBehind(why.clone())),
+                StopReason::Left => None,
+                StopReason::Invited => Some(EndError::Invited),
+                StopReason::Failed(why) => Some(EndError::Failed(why.clone())),
+                StopReason::Damaged(why) => Some(EndError::Damaged(why.clone())),
+                StopReason::LeftBehind(why) => Some(EndError::LeftBehind(why.clone())),
             };
         }
         if now.mono_ms >= report_at_ms || effects.catch_up.is_waiting() {

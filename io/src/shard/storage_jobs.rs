@@ -1,4 +1,4 @@
-//! Passes the storage jobs of a turn to the storage thread, unless the shard can do them itself.
+//! Passes the storage jobs of a turn to the storage thread, unless the shard can do them inline.
 //!
 //! A handover wakes two threads, which takes longer than a few puts or gets. So the shard does the
 //! jobs of a turn if they are small and need no disk, and if the thread has none that come first.
@@ -10,24 +10,24 @@ use std::sync::{Arc, mpsc};
 use drey_core::storage::{StorageDone, StorageJob};
 
 /// The estimated time of all jobs in a turn up to which the shard does them.
-const AT_ONCE_US_MAX: usize = 300;
+const INLINE_US_MAX: usize = 300;
 
 /// A storage worker of any engine, which its thread may be using.
-pub(crate) trait AtOnce: Send + Sync {
+pub(crate) trait InlineWorker: Send + Sync {
     /// Does a job if that needs neither the disk nor a wait for the thread. Otherwise, returns it.
-    fn run_at_once(&self, job: StorageJob) -> Result<StorageDone, StorageJob>;
+    fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob>;
 }
 
 /// The shard's side of its storage thread.
 pub(crate) struct StorageJobs {
     /// This is dropped before `thread`, so that the thread closes the store.
-    worker: Arc<dyn AtOnce>,
+    worker: Arc<dyn InlineWorker>,
     thread: mpsc::Sender<StorageJob>,
     of_turn: Vec<StorageJob>,
 }
 
 impl StorageJobs {
-    pub fn new(worker: Arc<dyn AtOnce>, thread: mpsc::Sender<StorageJob>) -> StorageJobs {
+    pub fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<StorageJob>) -> StorageJobs {
         StorageJobs { worker, thread, of_turn: Vec::new() }
     }
 
@@ -36,13 +36,13 @@ impl StorageJobs {
         self.of_turn.push(job);
     }
 
-    /// Starts the jobs of the turn that has ended. Reports those that are done at once, and
+    /// Starts the jobs of the turn that has ended. Reports those that are done inline, and
     /// counts the others in `in_thread`.
     pub fn flush(&mut self, in_thread: &Cell<usize>, mut report: impl FnMut(StorageDone)) {
         let cost_us = || self.of_turn.iter().map(StorageJob::cost_us).sum::<Option<usize>>();
-        let are_small = in_thread.get() == 0 && cost_us().is_some_and(|cost_us| cost_us <= AT_ONCE_US_MAX);
+        let are_small = in_thread.get() == 0 && cost_us().is_some_and(|cost_us| cost_us <= INLINE_US_MAX);
         for job in self.of_turn.drain(..) {
-            let done = if are_small && in_thread.get() == 0 { self.worker.run_at_once(job) } else { Err(job) };
+            let done = if are_small && in_thread.get() == 0 { self.worker.run_inline(job) } else { Err(job) };
             match done {
                 Ok(done) => report(done),
                 Err(job) => {
@@ -66,8 +66,8 @@ mod tests {
     /// Does all jobs except those of this group.
     struct Refusing(GroupId);
 
-    impl AtOnce for Refusing {
-        fn run_at_once(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+    impl InlineWorker for Refusing {
+        fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
             match job {
                 StorageJob::Read { group, .. } if group == self.0 => Err(job),
                 _ => Ok(StorageDone::SnapshotClosed),
@@ -80,8 +80,8 @@ mod tests {
         StorageJob::Read { group: GroupId(group), reads: vec![(Ticket(1), get); count], now_ms: 0, clock_ms: 0 }
     }
 
-    /// Returns how many jobs of a turn are done at once. The thread must get the rest, in order.
-    fn done_at_once(earlier: usize, turn: &[StorageJob]) -> usize {
+    /// Returns how many jobs of a turn are done inline. The thread must get the rest, in order.
+    fn done_inline(earlier: usize, turn: &[StorageJob]) -> usize {
         let (sender, thread) = mpsc::channel();
         let mut jobs = StorageJobs::new(Arc::new(Refusing(GroupId(2))), sender);
         turn.iter().for_each(|job| jobs.push(job.clone()));
@@ -94,14 +94,14 @@ mod tests {
 
     #[test]
     fn no_job_overtakes_one_of_the_thread() {
-        assert_eq!(done_at_once(0, &[gets(1, 1), gets(2, 1), gets(1, 1)]), 1);
-        assert_eq!(done_at_once(1, &[gets(1, 1)]), 0);
+        assert_eq!(done_inline(0, &[gets(1, 1), gets(2, 1), gets(1, 1)]), 1);
+        assert_eq!(done_inline(1, &[gets(1, 1)]), 0);
     }
 
     #[test]
     fn the_thread_gets_all_jobs_of_a_large_turn() {
-        assert_eq!(done_at_once(0, &[gets(1, AT_ONCE_US_MAX - 1), gets(1, 1)]), 2);
-        assert_eq!(done_at_once(0, &[gets(1, AT_ONCE_US_MAX), gets(1, 1)]), 0);
-        assert_eq!(done_at_once(0, &[gets(1, 1), StorageJob::Persist]), 0);
+        assert_eq!(done_inline(0, &[gets(1, INLINE_US_MAX - 1), gets(1, 1)]), 2);
+        assert_eq!(done_inline(0, &[gets(1, INLINE_US_MAX), gets(1, 1)]), 0);
+        assert_eq!(done_inline(0, &[gets(1, 1), StorageJob::Persist]), 0);
     }
 }

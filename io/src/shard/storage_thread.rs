@@ -13,7 +13,7 @@ use drey_core::storage::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{Store, StoreError};
 
 use super::mail::Mail;
-use super::storage_jobs::{AtOnce, StorageJobs};
+use super::storage_jobs::{InlineWorker, StorageJobs};
 use crate::files::positions::PositionsFile;
 use crate::metrics::ExecutorMetrics;
 use crate::runtime;
@@ -22,7 +22,7 @@ use crate::threads;
 use crate::threads::mailbox::Sender;
 
 /// The maximum number of completed jobs in one message.
-const DONE_AT_ONCE_MAX: usize = 64;
+const DONE_PER_MESSAGE_MAX: usize = 64;
 /// How often the store can do work that is due by time.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(5);
 
@@ -55,7 +55,7 @@ impl<S: Store> Storage<S> {
         loop {
             let mail = match maintain_at.checked_duration_since(Instant::now()).map(|left| jobs.recv_timeout(left)) {
                 Some(Ok(first)) => {
-                    let jobs = std::iter::once(first).chain(jobs.try_iter()).take(DONE_AT_ONCE_MAX);
+                    let jobs = std::iter::once(first).chain(jobs.try_iter()).take(DONE_PER_MESSAGE_MAX);
                     Some(Mail::Stored(jobs.map(|job| self.run(job)).collect()))
                 }
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
@@ -119,8 +119,8 @@ impl<S: Store> Storage<S> {
     }
 }
 
-impl<S: Store> AtOnce for Storage<S> {
-    fn run_at_once(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+impl<S: Store> InlineWorker for Storage<S> {
+    fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         let Ok(mut worker) = self.worker.try_lock() else { return Err(job) };
         let began = Instant::now();
         let done = match without_panic(|| worker.run_at_once(job)) {

@@ -30,7 +30,7 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> T) -> Result<T, StoreError
 
 /// The size of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pairs {
+pub(crate) struct StoreSize {
     pub count: u64,
     /// The size of all keys and values.
     pub bytes: u64,
@@ -63,19 +63,19 @@ impl AnyStore {
     }
 
     /// Reads all data, which verifies the checksums of its values.
-    pub fn verify(&self) -> Result<Pairs, StoreError> {
+    pub fn verify(&self) -> Result<StoreSize, StoreError> {
         match self {
             AnyStore::Lsm(store) => count(store),
             AnyStore::Btree(store) => count(store),
-            AnyStore::Memory => Ok(Pairs::default()),
+            AnyStore::Memory => Ok(StoreSize::default()),
         }
     }
 }
 
-fn count(store: &impl Read) -> Result<Pairs, StoreError> {
+fn count(store: &impl Read) -> Result<StoreSize, StoreError> {
     /// A bound above all keys: each key begins with the number of its kind.
     const END: &[u8] = &[0xff; 16];
-    let mut pairs = Pairs::default();
+    let mut pairs = StoreSize::default();
     // A get also reads the filters, which a scan does not.
     let mut got = Ok(None);
     store.scan(b"", END, false, &mut |key, value| {

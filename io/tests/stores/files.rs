@@ -135,7 +135,7 @@ fn files_of_other_programs_do_no_harm_to_btree() {
 }
 
 #[test]
-fn the_leftovers_of_an_interrupted_merge_are_deleted() {
+fn the_leftovers_of_an_interrupted_compaction_are_deleted() {
     let (directory, data) = made::<Lsm>();
     let leftovers = ["tables/900", "v900", ".tmpA1b2C3"].map(|name| directory.path().join("keyspaces/1").join(name));
     leftovers.iter().for_each(|path| fs::write(path, "half").unwrap());

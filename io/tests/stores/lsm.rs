@@ -119,7 +119,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn buffers_and_unmerged_tables_are_bounded() {
+fn buffers_and_uncompacted_tables_are_bounded() {
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open_busy(directory.path());
     let (mut most_bytes, mut most_tables) = (0, 0);
@@ -169,7 +169,7 @@ fn an_old_buffer_is_flushed_if_the_disk_has_space() {
 
 /// Otherwise, a node with few writes would rewrite its first level every few minutes.
 #[test]
-fn small_flushes_are_only_merged_with_each_other() {
+fn small_flushes_are_only_compacted_with_each_other() {
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open(directory.path()).unwrap();
     (0..20_000).for_each(|number| store.write(spread(number)).unwrap());
@@ -193,7 +193,7 @@ fn small_flushes_are_only_merged_with_each_other() {
 }
 
 #[test]
-fn merged_tables_are_deleted_when_no_view_needs_them() {
+fn compacted_tables_are_deleted_when_no_view_needs_them() {
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open(directory.path()).unwrap();
     let mut last = 0;
@@ -214,7 +214,7 @@ fn merged_tables_are_deleted_when_no_view_needs_them() {
 }
 
 #[test]
-fn damage_that_is_found_while_tables_are_merged_is_reported() {
+fn damage_that_is_found_while_tables_are_compacted_is_reported() {
     const KEYS: u64 = 2_000;
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open_busy(directory.path());
@@ -238,6 +238,6 @@ fn damage_tables(store: &Path) -> usize {
         let file = fs::OpenOptions::new().write(true).open(path)?;
         file.write_all_at(&[0xa5; 64], file.metadata()?.len() / 3)
     };
-    // A merge may delete a table in the meantime.
+    // A compaction may delete a table in the meantime.
     tables(store).iter().filter(|table| damage(table).is_ok()).count()
 }

@@ -50,7 +50,8 @@ pub struct Identity {
     format: u32,
     /// The id that the cluster was founded with. Logs and handshakes have it.
     cluster: String,
-    /// The id that the founders have agreed on, if it is another one: see [`crate::peers::cluster_id`].
+    /// The id that the founders have agreed on, if it is another one: see
+    /// [`crate::peers::cluster_id`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unique_id: Option<String>,
     /// Whether this node is a founder that has not learned yet what they have agreed on.

@@ -106,13 +106,13 @@ impl Drop for Executor {
 
 pin_project! {
     /// A task whose panic ends the executor. tokio would continue without the task.
-    struct Guarded<F> {
+    struct PanicGuard<F> {
         #[pin]
         future: F,
     }
 }
 
-impl<F: Future<Output = ()>> Future for Guarded<F> {
+impl<F: Future<Output = ()>> Future for PanicGuard<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -132,5 +132,5 @@ impl<F: Future<Output = ()>> Future for Guarded<F> {
 
 /// Queues a task behind those that are ready now.
 pub(super) fn queue(future: impl Future<Output = ()> + 'static) {
-    drop(tokio::task::spawn_local(Guarded { future }));
+    drop(tokio::task::spawn_local(PanicGuard { future }));
 }

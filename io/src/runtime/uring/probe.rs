@@ -96,7 +96,7 @@ fn create(depth: usize) -> Result<OwnedFd, ProbeError> {
     match libc::c_int::try_from(ring) {
         // SAFETY: the descriptor was just made, and is not used elsewhere.
         Ok(ring @ 0..) => Ok(unsafe { OwnedFd::from_raw_fd(ring) }),
-        _ => Err(explain(io::Error::last_os_error(), &Facts::gather())),
+        _ => Err(explain(io::Error::last_os_error(), &SystemFacts::gather())),
     }
 }
 
@@ -106,12 +106,12 @@ pub fn io_uring(depth: usize) -> Result<(), ProbeError> {
     let ring = owned.as_raw_fd();
     let supported = enter(ring).and_then(|()| supported(ring));
     drop(owned);
-    if !supported.map_err(|error| explain(error, &Facts::gather()))? {
-        return Err(ProbeError::OldKernel { release: Facts::gather().release });
+    if !supported.map_err(|error| explain(error, &SystemFacts::gather()))? {
+        return Err(ProbeError::OldKernel { release: SystemFacts::gather().release });
     }
     // glommio requires this limit whether or not the kernel counts rings.
     let limit_bytes = memory_lock_limit_bytes();
-    let charges_rings = Facts::gather().kernel_is_before(KERNEL_WITH_FREE_RINGS);
+    let charges_rings = SystemFacts::gather().kernel_is_before(KERNEL_WITH_FREE_RINGS);
     if limit_bytes < if charges_rings { MEMLOCK_FOR_RINGS_BYTES } else { MEMLOCK_MIN_BYTES } {
         return Err(ProbeError::MemoryLock { limit_bytes });
     }
@@ -166,7 +166,7 @@ fn supported(ring: libc::c_int) -> io::Result<bool> {
 
 /// Facts about the system, which distinguish the causes of one error number.
 #[derive(Debug)]
-struct Facts {
+struct SystemFacts {
     release: String,
     /// `kernel.io_uring_disabled`; none before Linux 6.6.
     disabled: Option<u32>,
@@ -175,10 +175,10 @@ struct Facts {
     memory_lock_limit_bytes: u64,
 }
 
-impl Facts {
-    fn gather() -> Facts {
+impl SystemFacts {
+    fn gather() -> SystemFacts {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        Facts {
+        SystemFacts {
             release: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             disabled: read("/proc/sys/kernel/io_uring_disabled").trim().parse().ok(),
             filtered: read("/proc/thread-self/status")
@@ -194,7 +194,7 @@ impl Facts {
     }
 }
 
-fn explain(error: io::Error, facts: &Facts) -> ProbeError {
+fn explain(error: io::Error, facts: &SystemFacts) -> ProbeError {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => match facts.disabled {
             // With the value 1, a privileged process would have got a ring. So this setting is the
@@ -225,8 +225,8 @@ fn memory_lock_limit_bytes() -> u64 {
 mod tests {
     use super::*;
 
-    fn facts() -> Facts {
-        Facts {
+    fn facts() -> SystemFacts {
+        SystemFacts {
             release: "6.8.0-41-generic".to_owned(),
             disabled: Some(0),
             filtered: false,
@@ -234,7 +234,7 @@ mod tests {
         }
     }
 
-    fn told(errno: i32, facts: &Facts) -> String {
+    fn told(errno: i32, facts: &SystemFacts) -> String {
         explain(io::Error::from_raw_os_error(errno), facts).to_string()
     }
 
@@ -243,16 +243,21 @@ mod tests {
         let told_of = [
             (
                 libc::ENOSYS,
-                Facts { release: "4.19.0-27-amd64".to_owned(), ..facts() },
+                SystemFacts { release: "4.19.0-27-amd64".to_owned(), ..facts() },
                 "(4.19.0-27-amd64)",
                 "use Linux 5.8",
             ),
             (libc::ENOSYS, facts(), "lacks io_uring", "CONFIG_IO_URING"),
-            (libc::ENOSYS, Facts { filtered: true, ..facts() }, "seccomp", "docker run"),
+            (libc::ENOSYS, SystemFacts { filtered: true, ..facts() }, "seccomp", "docker run"),
             (libc::EPERM, facts(), "seccomp", "io_uring_setup"),
-            (libc::EPERM, Facts { disabled: None, ..facts() }, "seccomp", "io_uring_setup"),
-            (libc::EPERM, Facts { disabled: Some(1), ..facts() }, "io_uring_disabled = 1", "io_uring_group"),
-            (libc::EPERM, Facts { disabled: Some(2), filtered: true, ..facts() }, "io_uring_disabled = 2", "sysctl"),
+            (libc::EPERM, SystemFacts { disabled: None, ..facts() }, "seccomp", "io_uring_setup"),
+            (libc::EPERM, SystemFacts { disabled: Some(1), ..facts() }, "io_uring_disabled = 1", "io_uring_group"),
+            (
+                libc::EPERM,
+                SystemFacts { disabled: Some(2), filtered: true, ..facts() },
+                "io_uring_disabled = 2",
+                "sysctl",
+            ),
             (libc::ENOMEM, facts(), "64 KiB", "ulimit -l"),
             (libc::EMFILE, facts(), "descriptor", "ulimit -n"),
             (libc::EFAULT, facts(), "io_uring_setup failed", "man io_uring_setup"),
@@ -267,7 +272,7 @@ mod tests {
     /// Returns whether this machine's administrator forbids io_uring, so that there is nothing to
     /// test.
     fn is_disabled() -> bool {
-        Facts::gather().disabled.is_some_and(|value| value > 0)
+        SystemFacts::gather().disabled.is_some_and(|value| value > 0)
     }
 
     #[test]

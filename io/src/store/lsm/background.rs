@@ -1,5 +1,5 @@
-//! The two threads of the engine. One flushes buffers, and one merges tables, so that a persist
-//! does not wait for a long merge. Both sleep while they have no work.
+//! The two threads of the engine. One flushes buffers, and one compacts tables, so that a persist
+//! does not wait for a long compaction. Both sleep while they have no work.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
@@ -15,9 +15,9 @@ use super::tree::Tree;
 use crate::store::without_panic;
 use crate::threads;
 
-/// Above this many unmerged flushes, each flush waits for merges, one for each flush too many. This
-/// slows the writers down until the merges keep up.
-const UNMERGED_MAX: usize = 16;
+/// Above this many uncompacted flushes, each flush waits for compactions, one for each flush too
+/// many. This slows the writers down until the compactions keep up.
+const UNCOMPACTED_MAX: usize = 16;
 /// How often a flush that waits for disk space looks again.
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -37,13 +37,13 @@ pub(super) struct Background {
 impl Background {
     pub fn start(tree: &Arc<Tree>) -> io::Result<Background> {
         let (sender, jobs) = mpsc::channel();
-        // The last process may have left merges undone.
-        tree.budget().note_unmerged(tree.unmerged_flushes());
-        let merges = Mutex::new(Merges { is_wanted: true, ..Merges::default() });
-        let shared = Shared { tree: Arc::clone(tree), merges, changed: Condvar::new(), failure: OnceLock::new() };
+        // The last process may have left compactions undone.
+        tree.budget().note_uncompacted(tree.uncompacted_flushes());
+        let compactions = Mutex::new(Compactions { is_wanted: true, ..Compactions::default() });
+        let shared = Shared { tree: Arc::clone(tree), compactions, changed: Condvar::new(), failure: OnceLock::new() };
         let mut background = Background { shared: Arc::new(shared), jobs: Some(sender), threads: Vec::new() };
         background.spawn("drey-flush", move |shared| shared.run_flushes(jobs))?;
-        background.spawn("drey-merge", Shared::run_merges)?;
+        background.spawn("drey-compact", Shared::run_compactions)?;
         Ok(background)
     }
 
@@ -65,12 +65,12 @@ impl Background {
         self.send(Job::Free(flush.into_buffer()));
     }
 
-    /// Lets the thread that merges look for work.
-    pub fn merge(&self) {
-        self.shared.update(|merges| merges.is_wanted = true);
+    /// Lets the compaction thread look for work.
+    pub fn compact(&self) {
+        self.shared.update(|compactions| compactions.is_wanted = true);
     }
 
-    /// Returns the first failure of a flush or a merge.
+    /// Returns the first failure of a flush or a compaction.
     pub fn failure(&self) -> Result<(), StoreError> {
         self.shared.failure()
     }
@@ -84,24 +84,24 @@ impl Background {
 impl Drop for Background {
     fn drop(&mut self) {
         self.jobs = None;
-        self.shared.update(|merges| merges.has_ended = true);
-        self.shared.tree.pace().stop_merges();
-        let _hurry = self.shared.tree.budget().hurry();
+        self.shared.update(|compactions| compactions.has_ended = true);
+        self.shared.tree.throttle().stop_compactions();
+        let _full_speed = self.shared.tree.budget().full_speed();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
 
 struct Shared {
     tree: Arc<Tree>,
-    merges: Mutex<Merges>,
+    compactions: Mutex<Compactions>,
     changed: Condvar,
     failure: OnceLock<StoreError>,
 }
 
-/// The state of the thread that merges.
+/// The state of the compaction thread.
 #[derive(Default)]
-struct Merges {
-    /// A merge may be due.
+struct Compactions {
+    /// A compaction may be due.
     is_wanted: bool,
     is_running: bool,
     count: usize,
@@ -115,45 +115,46 @@ impl Shared {
             match job {
                 Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
-                        self.wait_for_merges(tree.unmerged_flushes().saturating_sub(UNMERGED_MAX));
+                        self.wait_for_compactions(tree.uncompacted_flushes().saturating_sub(UNCOMPACTED_MAX));
                         self.wait_for_room(&buffer, &progress)?;
                         tree.flush(&buffer)
                     });
                     progress.end(flushed);
-                    self.update(|merges| merges.is_wanted = true);
+                    self.update(|compactions| compactions.is_wanted = true);
                 }
                 Job::Free(buffer) => {
-                    let mut steps = self.tree.pace().steps();
+                    let mut steps = self.tree.throttle().steps();
                     buffer.free(|| steps.count(0));
                 }
             }
         }
     }
 
-    fn run_merges(&self) {
+    fn run_compactions(&self) {
         let mut compactor = Compactor::new();
         loop {
-            let mut merges = self.wait_until(|merges| merges.is_wanted || merges.has_ended);
-            if merges.has_ended {
+            let mut compactions = self.wait_until(|compactions| compactions.is_wanted || compactions.has_ended);
+            if compactions.has_ended {
                 return;
             }
-            (merges.is_wanted, merges.is_running) = (false, true);
-            drop(merges);
-            let merged = self.work(|tree| compactor.work(tree));
-            self.update(|merges| {
-                merges.is_running = false;
-                merges.count += 1;
-                merges.is_wanted |= merged == Ok(true);
-                merges.has_ended |= merged.is_err();
+            (compactions.is_wanted, compactions.is_running) = (false, true);
+            drop(compactions);
+            let compacted = self.work(|tree| compactor.work(tree));
+            self.update(|compactions| {
+                compactions.is_running = false;
+                compactions.count += 1;
+                compactions.is_wanted |= compacted == Ok(true);
+                compactions.has_ended |= compacted.is_err();
             });
         }
     }
 
-    /// Waits until `count` more merges have ended, or none is due.
-    fn wait_for_merges(&self, count: usize) {
-        let count = self.merges().count + count;
-        let is_idle = |merges: &Merges| merges.has_ended || !(merges.is_wanted || merges.is_running);
-        drop(self.wait_until(|merges| merges.count >= count || is_idle(merges)));
+    /// Waits until `count` more compactions have ended, or none is due.
+    fn wait_for_compactions(&self, count: usize) {
+        let count = self.compactions().count + count;
+        let is_idle =
+            |compactions: &Compactions| compactions.has_ended || !(compactions.is_wanted || compactions.is_running);
+        drop(self.wait_until(|compactions| compactions.count >= count || is_idle(compactions)));
     }
 
     /// Waits until a buffer fits on the disk, because a failed flush would end reads, too. Fails if
@@ -161,7 +162,7 @@ impl Shared {
     fn wait_for_room(&self, buffer: &Buffer, progress: &Progress) -> Result<(), StoreError> {
         loop {
             let room = self.tree.check_room_for(buffer);
-            if room.is_ok() || progress.is_awaited() || self.merges().has_ended {
+            if room.is_ok() || progress.is_awaited() || self.compactions().has_ended {
                 return room;
             }
             thread::sleep(ROOM_CHECK_EVERY);
@@ -173,7 +174,7 @@ impl Shared {
         self.failure()?;
         let done = without_panic(|| {
             let done = work(&self.tree)?;
-            self.tree.budget().note_unmerged(self.tree.unmerged_flushes());
+            self.tree.budget().note_uncompacted(self.tree.uncompacted_flushes());
             Ok(done)
         });
         done.flatten().map_err(|error| self.failure.get_or_init(|| error).clone())
@@ -183,16 +184,18 @@ impl Shared {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    fn update(&self, change: impl FnOnce(&mut Merges)) {
-        change(&mut self.merges());
+    fn update(&self, change: impl FnOnce(&mut Compactions)) {
+        change(&mut self.compactions());
         self.changed.notify_all();
     }
 
-    fn wait_until(&self, holds: impl Fn(&Merges) -> bool) -> MutexGuard<'_, Merges> {
-        self.changed.wait_while(self.merges(), |merges| !holds(merges)).unwrap_or_else(PoisonError::into_inner)
+    fn wait_until(&self, holds: impl Fn(&Compactions) -> bool) -> MutexGuard<'_, Compactions> {
+        self.changed
+            .wait_while(self.compactions(), |compactions| !holds(compactions))
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn merges(&self) -> MutexGuard<'_, Merges> {
-        self.merges.lock().unwrap_or_else(PoisonError::into_inner)
+    fn compactions(&self) -> MutexGuard<'_, Compactions> {
+        self.compactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

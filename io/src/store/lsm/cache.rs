@@ -17,11 +17,11 @@ const PAIR_OVERHEAD_BYTES: usize = 140;
 const PAIR_BYTES_TYPICAL: usize = 512;
 
 /// Keeps the values that are read most often.
-pub(super) struct ValueCache(Box<RefCell<Cache<Key, Bytes, Memory>>>);
+pub(super) struct ValueCache(Box<RefCell<Cache<Key, Bytes, MemoryWeighter>>>);
 
 impl ValueCache {
     pub fn new(bytes_max: usize) -> ValueCache {
-        let cache = Cache::with_weighter(bytes_max / PAIR_BYTES_TYPICAL, bytes_max as u64, Memory);
+        let cache = Cache::with_weighter(bytes_max / PAIR_BYTES_TYPICAL, bytes_max as u64, MemoryWeighter);
         ValueCache(Box::new(RefCell::new(cache)))
     }
 
@@ -43,9 +43,9 @@ impl ValueCache {
 }
 
 #[derive(Clone)]
-struct Memory;
+struct MemoryWeighter;
 
-impl Weighter<Key, Bytes> for Memory {
+impl Weighter<Key, Bytes> for MemoryWeighter {
     fn weight(&self, key: &Key, value: &Bytes) -> u64 {
         (PAIR_OVERHEAD_BYTES + key.len() + value.len()) as u64
     }

@@ -1,8 +1,8 @@
-//! Chooses the next piece of work of the thread that merges.
+//! Chooses the next piece of work of the compaction thread.
 //!
-//! 1. A merge by lsm-tree, if one is due and the disk has space for it.
+//! 1. A compaction by lsm-tree, if one is due and the disk has space for it.
 //! 2. A rewrite of the tables with the most garbage, if the store is quiet or the disk is low.
-//! 3. A small step that merges two runs of level 0, if they pile up for lack of space.
+//! 3. A small step that compacts two runs of level 0, if they pile up for lack of space.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use super::error::failed;
 use super::garbage::{Neighbors, Samples};
 use super::hidden_api::{Run, Table};
 use super::rewrite::{self, Edit};
-use super::tree::{Installed, Merged, Tree};
+use super::tree::{Compacted, Installed, Tree};
 
 /// A table is rewritten if one in this many bytes is garbage, so freeing a byte writes at most
 /// four. On a low disk, any garbage counts.
@@ -24,27 +24,27 @@ const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 /// Unless the disk is low, so does less than this part of the store. Reads wait longer for the
 /// rewrite of a large store, so it must be rarer.
 const STORE_GARBAGE_ONE_IN: u64 = 256;
-/// One rewrite reads about this much, so that merges do not wait long for it.
+/// One rewrite reads about this much, so that compactions do not wait long for it.
 const REWRITE_BYTES: u64 = 256 << 20;
 /// One piece of work samples this many tables.
 const SAMPLED_TABLES_MAX: usize = 16;
 /// A search for garbage is followed by a pause of this many times its duration.
 const SEARCH_PAUSE_FACTOR: u32 = 20;
-/// The merges of a busy store remove most garbage. It is searched only this often.
+/// The compactions of a busy store remove most garbage. It is searched only this often.
 const BUSY_SEARCH_EVERY: Duration = Duration::from_secs(120);
 /// The pause after work that has run out of space.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(20);
-/// Without space for a merge, level 0 is kept at this many runs.
-const UNMERGED_MAX: usize = 8;
+/// Without space for a compaction, level 0 is kept at this many runs.
+const UNCOMPACTED_MAX: usize = 8;
 
-/// The state of the thread that merges.
+/// The state of the compaction thread.
 pub(super) struct Compactor {
     samples: Samples,
     /// The state of the tree, and whether the disk was low, when a search last found nothing to do.
     searched: Option<(SeqNo, bool)>,
     searched_at: Instant,
     search_from: Instant,
-    merge_from: Instant,
+    compaction_from: Instant,
     rewrite_from: Instant,
     /// An edit that waits for old views to close.
     pending: Option<Edit>,
@@ -66,7 +66,7 @@ impl Compactor {
             searched: None,
             searched_at: now,
             search_from: now,
-            merge_from: now,
+            compaction_from: now,
             rewrite_from: now,
             pending: None,
         }
@@ -78,11 +78,11 @@ impl Compactor {
         if self.install(tree)? {
             return Ok(true);
         }
-        let merged = if Instant::now() < self.merge_from { Merged::TooLarge } else { tree.merge()? };
-        match merged {
-            Merged::Changed => return Ok(true),
-            Merged::GivenUp => self.merge_from = Instant::now() + TRY_AGAIN_AFTER,
-            Merged::NoneDue | Merged::TooLarge => {}
+        let compacted = if Instant::now() < self.compaction_from { Compacted::TooLarge } else { tree.compact()? };
+        match compacted {
+            Compacted::Changed => return Ok(true),
+            Compacted::GivenUp => self.compaction_from = Instant::now() + TRY_AGAIN_AFTER,
+            Compacted::NoneDue | Compacted::TooLarge => {}
         }
         if self.pending.is_some() || Instant::now() < self.rewrite_from || tree.has_old_views() {
             return Ok(false);
@@ -90,21 +90,21 @@ impl Compactor {
         if self.is_search_due(tree) && self.free_garbage(tree)? {
             return Ok(true);
         }
-        if merged == Merged::NoneDue || tree.unmerged_flushes() <= UNMERGED_MAX {
+        if compacted == Compacted::NoneDue || tree.uncompacted_flushes() <= UNCOMPACTED_MAX {
             return Ok(false);
         }
         let levels = tree.levels();
         let (count, runs) = (levels.first().map_or(0, Vec::len), levels.concat());
         // The estimate of a step's size leaves a margin.
         let bytes_max = (tree.space().for_rewrite() / 4 * 3).min(REWRITE_BYTES);
-        let edit = tree.rewrite(&runs, |rewrite| rewrite.merge_step(count, bytes_max))?;
+        let edit = tree.rewrite(&runs, |rewrite| rewrite.compaction_step(count, bytes_max))?;
         Ok(self.keep(edit.flatten()))
     }
 
     #[cfg(test)]
     pub fn end_pauses(&mut self) {
         let now = Instant::now();
-        (self.search_from, self.merge_from, self.rewrite_from) = (now, now, now);
+        (self.search_from, self.compaction_from, self.rewrite_from) = (now, now, now);
     }
 
     /// Installs the pending edit, if that is possible. Returns whether it is no longer pending.
@@ -145,7 +145,7 @@ impl Compactor {
         let store_bytes: u64 = runs.iter().flatten().map(Table::bytes).sum();
         let bytes_min = GARBAGE_BYTES_MIN.max(if is_low { 0 } else { store_bytes / STORE_GARBAGE_ONE_IN });
         let has_garbage = candidates.iter().map(|table| table.garbage_bytes).sum::<u64>() >= bytes_min;
-        let chosen = choose(candidates, tree.space().for_merge(), tree.space().for_rewrite());
+        let chosen = choose(candidates, tree.space().for_compaction(), tree.space().for_rewrite());
         if !has_garbage || chosen.is_empty() {
             // Garbage that lacks only space is tried again.
             (self.searched, self.searched_at) = ((!has_garbage).then_some(state), Instant::now());
@@ -163,7 +163,7 @@ impl Compactor {
 
     /// Returns the tables with enough garbage.
     fn candidates<'a>(&self, tree: &Tree, runs: &'a [Run], is_low: bool) -> lsm_tree::Result<Vec<Candidate<'a>>> {
-        let (mut candidates, mut steps) = (Vec::new(), tree.pace().steps());
+        let (mut candidates, mut steps) = (Vec::new(), tree.throttle().steps());
         for (at, table) in runs.iter().enumerate().flat_map(|(at, run)| run.iter().map(move |table| (at, table))) {
             // The lookups for a table take about as long as copying this much.
             steps.count_or_stop(32 << 10)?;

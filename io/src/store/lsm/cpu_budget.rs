@@ -1,4 +1,4 @@
-//! Decides how much of a core a flush or a merge may take.
+//! Decides how much of a core a flush or a compaction may take.
 //!
 //! At full speed, they would slow all requests down for a moment. So they pause after each step
 //! while the store is in use. The pauses shrink as the work piles up, and end when a writer is
@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// With this many unmerged flushes, there are no pauses. For each flush less, a pause is longer by
-/// the time of its step.
-const UNMERGED_HURRIED: usize = 12;
+/// With this many uncompacted flushes, there are no pauses. For each flush less, a pause is longer
+/// by the time of its step.
+const UNCOMPACTED_FULL_SPEED: usize = 12;
 /// A step counts as at most this long. A longer one has waited for a core or for the disk.
 const STEP_MAX: Duration = Duration::from_micros(500);
 /// The store is idle if no handle was used for this long.
@@ -18,22 +18,22 @@ const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// The load and the backlog of a store.
 #[derive(Default)]
-pub(super) struct Budget {
+pub(super) struct CpuBudget {
     /// A handle was used since the last step.
     is_used: AtomicBool,
     /// The time at which a step last found that.
     used_at: Mutex<Option<Instant>>,
-    unmerged_flushes: AtomicUsize,
-    /// Each [`Hurry`] has a clone.
-    hurries: Arc<()>,
+    uncompacted_flushes: AtomicUsize,
+    /// Each [`FullSpeed`] has a clone.
+    full_speed_guards: Arc<()>,
 }
 
 /// There are no pauses while this exists.
-pub(super) struct Hurry {
+pub(super) struct FullSpeed {
     _counted: Arc<()>,
 }
 
-impl Budget {
+impl CpuBudget {
     /// Notes a read or a write.
     pub fn note_use(&self) {
         // A store on each call would move the cache line between the cores of the shards.
@@ -42,22 +42,22 @@ impl Budget {
         }
     }
 
-    /// Notes the number of flushes that wait for a merge.
-    pub fn note_unmerged(&self, flushes: usize) {
-        self.unmerged_flushes.store(flushes, Ordering::Relaxed);
+    /// Notes the number of flushes that wait for a compaction.
+    pub fn note_uncompacted(&self, flushes: usize) {
+        self.uncompacted_flushes.store(flushes, Ordering::Relaxed);
     }
 
     /// Ends the pauses until the result is dropped.
-    pub fn hurry(&self) -> Hurry {
-        Hurry { _counted: Arc::clone(&self.hurries) }
+    pub fn full_speed(&self) -> FullSpeed {
+        FullSpeed { _counted: Arc::clone(&self.full_speed_guards) }
     }
 
     /// Returns the pause after a step that has taken from `began` until `now`.
     pub fn pause(&self, began: Instant, now: Instant) -> Duration {
-        if self.is_idle(now) || Arc::strong_count(&self.hurries) > 1 {
+        if self.is_idle(now) || Arc::strong_count(&self.full_speed_guards) > 1 {
             return Duration::ZERO;
         }
-        let room = UNMERGED_HURRIED.saturating_sub(self.unmerged_flushes.load(Ordering::Relaxed));
+        let room = UNCOMPACTED_FULL_SPEED.saturating_sub(self.uncompacted_flushes.load(Ordering::Relaxed));
         (now - began).min(STEP_MAX) * room as u32
     }
 
@@ -76,13 +76,13 @@ mod tests {
 
     const STEP: Duration = Duration::from_micros(100);
 
-    fn pause_at(budget: &Budget, now: Instant) -> Duration {
+    fn pause_at(budget: &CpuBudget, now: Instant) -> Duration {
         budget.pause(now - STEP, now)
     }
 
     #[test]
     fn only_a_store_in_use_pauses() {
-        let (budget, now) = (Budget::default(), Instant::now());
+        let (budget, now) = (CpuBudget::default(), Instant::now());
         assert_eq!(pause_at(&budget, now), Duration::ZERO);
         budget.note_use();
         assert_eq!(pause_at(&budget, now), 12 * STEP);
@@ -92,19 +92,19 @@ mod tests {
 
     #[test]
     fn the_pauses_shrink_as_flushes_pile_up() {
-        let (budget, now) = (Budget::default(), Instant::now());
+        let (budget, now) = (CpuBudget::default(), Instant::now());
         budget.note_use();
-        for (unmerged, factor) in [(0, 12), (8, 4), (11, 1), (12, 0), (40, 0)] {
-            budget.note_unmerged(unmerged);
-            assert_eq!(pause_at(&budget, now), factor * STEP, "{unmerged} unmerged flushes");
+        for (uncompacted, factor) in [(0, 12), (8, 4), (11, 1), (12, 0), (40, 0)] {
+            budget.note_uncompacted(uncompacted);
+            assert_eq!(pause_at(&budget, now), factor * STEP, "{uncompacted} uncompacted flushes");
         }
     }
 
     #[test]
-    fn the_pauses_return_after_the_last_hurry() {
-        let (budget, now) = (Budget::default(), Instant::now());
+    fn the_pauses_return_when_nothing_needs_full_speed() {
+        let (budget, now) = (CpuBudget::default(), Instant::now());
         budget.note_use();
-        let (first, second) = (budget.hurry(), budget.hurry());
+        let (first, second) = (budget.full_speed(), budget.full_speed());
         drop(first);
         assert_eq!(pause_at(&budget, now), Duration::ZERO);
         drop(second);
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_does_not_lengthen_the_pause() {
-        let (budget, began) = (Budget::default(), Instant::now());
+        let (budget, began) = (CpuBudget::default(), Instant::now());
         budget.note_use();
         assert_eq!(budget.pause(began, began + Duration::from_secs(3)), 12 * STEP_MAX);
     }

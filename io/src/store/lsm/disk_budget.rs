@@ -2,7 +2,7 @@
 //!
 //! | work | must leave free |
 //! | --- | --- |
-//! | a merge by lsm-tree | more than the reserve, so that it never makes the node refuse writes |
+//! | a compaction by lsm-tree | more than the reserve, so that it never makes the node refuse writes |
 //! | a rewrite, which frees space or is small | enough for deletes; if hardly more is free, a quarter of it |
 //! | a flush that can wait | an eighth of the reserve |
 //! | any other flush | a mebibyte |
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::files::disk_space::{enough_to_start, free_bytes};
 
-/// Merges and rewrites take this as the reserve, if that is smaller.
+/// Compactions and rewrites take this as the reserve, if that is smaller.
 const RESERVE_BYTES_MIN: u64 = 8 << 20;
 /// The space for lists of tables, and for the small files of a node.
 const LAST_BYTES: u64 = 1 << 20;
@@ -20,22 +20,22 @@ const LAST_BYTES: u64 = 1 << 20;
 const TABLE_BYTES_MIN: u64 = 1 << 20;
 
 /// The disk of a store.
-pub(super) struct Space {
+pub(super) struct DiskBudget {
     measure: Box<dyn Fn() -> u64 + Send + Sync>,
     reserve_bytes: u64,
     /// The result of the last measurement.
     last_free_bytes: AtomicU64,
 }
 
-impl Space {
-    pub fn of_directory(directory: &Path, reserve_bytes: u64) -> Space {
+impl DiskBudget {
+    pub fn of_directory(directory: &Path, reserve_bytes: u64) -> DiskBudget {
         let directory = directory.to_owned();
-        Space::new(move || free_bytes(&directory).unwrap_or(u64::MAX), reserve_bytes)
+        DiskBudget::new(move || free_bytes(&directory).unwrap_or(u64::MAX), reserve_bytes)
     }
 
     /// `measure` returns the free space.
-    pub fn new(measure: impl Fn() -> u64 + Send + Sync + 'static, reserve_bytes: u64) -> Space {
-        Space { last_free_bytes: AtomicU64::new(measure()), measure: Box::new(measure), reserve_bytes }
+    pub fn new(measure: impl Fn() -> u64 + Send + Sync + 'static, reserve_bytes: u64) -> DiskBudget {
+        DiskBudget { last_free_bytes: AtomicU64::new(measure()), measure: Box::new(measure), reserve_bytes }
     }
 
     pub fn free_bytes(&self) -> u64 {
@@ -49,13 +49,13 @@ impl Space {
         self.free_bytes() < enough_to_start(self.reserve_bytes)
     }
 
-    /// Returns the size of the tables that a merge may begin to write.
-    pub fn for_merge(&self) -> u64 {
-        self.free_bytes().saturating_sub(enough_to_start(self.merge_floor()))
+    /// Returns the size of the tables that a compaction may begin to write.
+    pub fn for_compaction(&self) -> u64 {
+        self.free_bytes().saturating_sub(enough_to_start(self.compaction_floor()))
     }
 
-    /// Returns the free space at which a merge is given up.
-    pub fn merge_floor(&self) -> u64 {
+    /// Returns the free space at which a compaction is given up.
+    pub fn compaction_floor(&self) -> u64 {
         self.reserve_bytes.max(RESERVE_BYTES_MIN)
     }
 
@@ -63,7 +63,7 @@ impl Space {
     pub fn for_rewrite(&self) -> u64 {
         let free = self.free_bytes().saturating_sub(LAST_BYTES);
         // Below a quarter of the reserve, the node refuses deletes until half of it is free again.
-        let reserve = self.merge_floor();
+        let reserve = self.compaction_floor();
         if free > reserve / 2 { free - reserve / 16 * 5 } else { free / 4 * 3 }
     }
 

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use drey_core::store::StoreError;
 
 use super::buffer::Buffer;
-use super::cpu_budget::{Budget, Hurry};
+use super::cpu_budget::{CpuBudget, FullSpeed};
 
 /// A buffer on its way into the tree.
 pub(super) struct Flush {
     buffer: Buffer,
     progress: Arc<Progress>,
-    is_hurried: bool,
+    is_at_full_speed: bool,
 }
 
 /// The state of a flush that its handle shares with the thread.
@@ -20,15 +20,15 @@ pub(super) struct Flush {
 pub(super) struct Progress {
     /// The result, which is set when the flush ends.
     outcome: OnceLock<Result<(), StoreError>>,
-    hurry: Mutex<Option<Hurry>>,
+    full_speed: Mutex<Option<FullSpeed>>,
     is_awaited: AtomicBool,
 }
 
 impl Progress {
-    /// Ends the flush, and its hurry.
+    /// Ends the flush, and lets other work pause again.
     pub fn end(&self, outcome: Result<(), StoreError>) {
-        let mut hurry = self.hurry();
-        *hurry = None;
+        let mut full_speed = self.full_speed();
+        *full_speed = None;
         self.outcome.get_or_init(|| outcome);
     }
 
@@ -37,14 +37,14 @@ impl Progress {
         self.is_awaited.load(Ordering::Relaxed)
     }
 
-    fn hurry(&self) -> MutexGuard<'_, Option<Hurry>> {
-        self.hurry.lock().unwrap_or_else(PoisonError::into_inner)
+    fn full_speed(&self) -> MutexGuard<'_, Option<FullSpeed>> {
+        self.full_speed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Flush {
     pub fn new(buffer: Buffer, progress: Arc<Progress>) -> Flush {
-        Flush { buffer, progress, is_hurried: false }
+        Flush { buffer, progress, is_at_full_speed: false }
     }
 
     pub fn into_buffer(self) -> Buffer {
@@ -60,16 +60,16 @@ impl Flush {
     }
 
     /// Ends the pauses of this flush, and of all work that it waits for.
-    pub fn hurry(&mut self, budget: &Budget) {
-        if !std::mem::replace(&mut self.is_hurried, true) {
-            let mut hurry = self.progress.hurry();
-            *hurry = (!self.has_ended()).then(|| budget.hurry());
+    pub fn unthrottle(&mut self, budget: &CpuBudget) {
+        if !std::mem::replace(&mut self.is_at_full_speed, true) {
+            let mut full_speed = self.progress.full_speed();
+            *full_speed = (!self.has_ended()).then(|| budget.full_speed());
         }
     }
 
-    /// Hurries, and waits until the buffer is durable.
-    pub fn wait(&mut self, budget: &Budget) -> Result<(), StoreError> {
-        self.hurry(budget);
+    /// Ends the pauses, and waits until the buffer is durable.
+    pub fn wait(&mut self, budget: &CpuBudget) -> Result<(), StoreError> {
+        self.unthrottle(budget);
         self.progress.is_awaited.store(true, Ordering::Relaxed);
         self.progress.outcome.wait().clone()
     }

@@ -1,6 +1,6 @@
 //! Finds the tables with many entries that no read returns any more.
 //!
-//! lsm-tree merges by the sizes of its levels, and a tombstone is small, so deletes alone never
+//! lsm-tree compacts by the sizes of its levels, and a tombstone is small, so deletes alone never
 //! free space. Reading all tables again and again would be too much work. So each table is sampled
 //! once, evenly over its bytes, and the filters of the other tables tell which samples are garbage.
 

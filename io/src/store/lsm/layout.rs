@@ -49,8 +49,8 @@ pub(crate) fn is_own(path: &Path) -> bool {
     }
 }
 
-/// Deletes the tables that the list does not name, and unfinished lists. A flush or a merge that
-/// did not end has left them. The tree must not be open.
+/// Deletes the tables that the list does not name, and unfinished lists. A flush or a compaction
+/// that did not end has left them. The tree must not be open.
 pub(super) fn remove_leftovers(tree: &Path) -> Result<(), StoreError> {
     // A killed process may have replaced the list without a sync. The former list must not return.
     fs::File::open(tree).and_then(|tree| tree.sync_all()).map_err(failed_at(tree))?;

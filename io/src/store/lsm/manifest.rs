@@ -30,7 +30,7 @@ const MENDED_BYTES_MAX: usize = 16 << 10;
 
 /// A table in the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct ListedTable {
     pub id: u64,
     pub checksum: u128,
     /// It is added to the sequence numbers in the table.
@@ -41,7 +41,7 @@ pub(super) struct Listed {
 pub(super) struct Manifest {
     pub number: u64,
     /// The runs of each level.
-    pub levels: Vec<Vec<Vec<Listed>>>,
+    pub levels: Vec<Vec<Vec<ListedTable>>>,
     /// The names and contents of all sections.
     sections: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -60,7 +60,7 @@ impl Manifest {
         Manifest::decode(number, &list).ok_or_else(|| damaged(&path, "it is no list of tables"))
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &Listed> {
+    pub fn tables(&self) -> impl Iterator<Item = &ListedTable> {
         self.levels.iter().flatten().flatten()
     }
 
@@ -151,11 +151,11 @@ fn encode_current(number: u64, checksum: u128) -> Vec<u8> {
     [&number.to_le_bytes()[..], &checksum.to_le_bytes(), &[0]].concat()
 }
 
-fn decode_levels(mut bytes: &[u8]) -> Option<Vec<Vec<Vec<Listed>>>> {
-    fn table(bytes: &mut &[u8]) -> Option<Listed> {
+fn decode_levels(mut bytes: &[u8]) -> Option<Vec<Vec<Vec<ListedTable>>>> {
+    fn table(bytes: &mut &[u8]) -> Option<ListedTable> {
         let id = bytes.try_get_u64_le().ok()?;
         bytes.try_get_u8().ok().filter(|checksum_kind| *checksum_kind == 0)?;
-        Some(Listed { id, checksum: bytes.try_get_u128_le().ok()?, seqno: bytes.try_get_u64_le().ok()? })
+        Some(ListedTable { id, checksum: bytes.try_get_u128_le().ok()?, seqno: bytes.try_get_u64_le().ok()? })
     }
     let run = |bytes: &mut &[u8]| (0..bytes.try_get_u32_le().ok()?).map(|_| table(bytes)).collect::<Option<Vec<_>>>();
     let level = |bytes: &mut &[u8]| (0..bytes.try_get_u8().ok()?).map(|_| run(bytes)).collect::<Option<Vec<_>>>();
@@ -163,7 +163,7 @@ fn decode_levels(mut bytes: &[u8]) -> Option<Vec<Vec<Vec<Listed>>>> {
     if bytes.is_empty() { levels } else { None }
 }
 
-fn encode_levels(levels: &[Vec<Vec<Listed>>]) -> io::Result<Vec<u8>> {
+fn encode_levels(levels: &[Vec<Vec<ListedTable>>]) -> io::Result<Vec<u8>> {
     let mut bytes = vec![levels.len().try_into().map_err(io::Error::other)?];
     for level in levels {
         // lsm-tree panics over an empty run.

@@ -14,11 +14,11 @@
 //! | [`verify`] | verifies them first |
 //! | [`manifest`] | the list of tables |
 //! | [`journal`] | checks and clears the journals that earlier versions wrote |
-//! | [`background`] | the threads that flush buffers and merge tables |
+//! | [`background`] | the threads that flush buffers and compact tables |
 //! | [`flush`] | a flush in progress |
-//! | [`compactor`] | chooses the next merge or rewrite |
+//! | [`compactor`] | chooses the next compaction or rewrite |
 //! | [`garbage`] | finds the tables with deleted and overwritten data |
-//! | [`rewrite`] | frees that data, and merges tables, with little disk space |
+//! | [`rewrite`] | frees that data, and compacts tables, with little disk space |
 //! | [`disk_budget`] | the disk space that this work may take |
 //! | [`hidden_api`] | the undocumented items of fjall and lsm-tree |
 //! | [`throttle`] | divides the work into small steps |
@@ -59,7 +59,7 @@ use drey_core::store::{Read, Store, StoreError, WriteSet};
 use background::Background;
 use buffer::{Buffer, Layered};
 use cache::ValueCache;
-use disk_budget::Space;
+use disk_budget::DiskBudget;
 use flush::Flush;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
 pub(crate) use layout::is_own;
@@ -69,7 +69,7 @@ pub(crate) use verify::Verify;
 
 /// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
-/// The buffer of each of many handles. Smaller ones would cause too many merges.
+/// The buffer of each of many handles. Smaller ones would cause too many compactions.
 const BUFFER_BYTES_MIN: usize = 16 << 20;
 /// The log needs up to a block for a batch, in addition to its changes.
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
@@ -81,8 +81,8 @@ pub struct LsmOptions {
     pub buffer_bytes: usize,
     /// The age at which a buffer is flushed, so that the log is not the only copy for long.
     pub buffer_age: Duration,
-    /// The disk space that merges leave free. Flushes, and the work that frees the space of deleted
-    /// data, may use a part of it. A small reserve makes buffers and tables smaller.
+    /// The disk space that compactions leave free. Flushes, and the work that frees the space of
+    /// deleted data, may use a part of it. A small reserve makes buffers and tables smaller.
     pub reserve_bytes: u64,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
@@ -151,7 +151,7 @@ impl LsmStore {
     /// Like [`LsmStore::open`], and verifies more or less of the files.
     pub(crate) fn open_verified(directory: &Path, options: LsmOptions, depth: Verify) -> Result<LsmStore, StoreError> {
         LsmStore::start(
-            open::tree(directory, options, depth, Space::of_directory(directory, options.reserve_bytes))?,
+            open::tree(directory, options, depth, DiskBudget::of_directory(directory, options.reserve_bytes))?,
             options,
         )
     }
@@ -277,7 +277,7 @@ impl Store for LsmStore {
         }
         self.tree.budget().note_use();
         if self.is_half_full() {
-            self.flush.iter_mut().for_each(|flush| flush.hurry(self.tree.budget()));
+            self.flush.iter_mut().for_each(|flush| flush.unthrottle(self.tree.budget()));
         }
         // Writes to a few keys never fill the buffer, but the log grows while a flush hangs.
         if self.written_bytes >= 2 * self.options.buffer_bytes {
@@ -322,7 +322,7 @@ impl Store for LsmStore {
         self.poll()?;
         self.tree.note_maintained();
         // This deletes the tables of views that have closed, and looks for garbage.
-        self.background.merge();
+        self.background.compact();
         // A delete frees space only after its flush.
         let age_max = if self.tree.space().is_low() { Duration::ZERO } else { self.options.buffer_age };
         self.adapt_buffer();

@@ -13,10 +13,10 @@ use lsm_tree::config::{
 };
 use lsm_tree::{AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter};
 
-use super::disk_budget::Space;
+use super::disk_budget::DiskBudget;
 use super::error::{failed, failed_at};
 use super::layout::{self, DATA_TREE, KEYSPACES, LOCK, OPTIONS_TREE};
-use super::throttle::Pace;
+use super::throttle::Throttle;
 use super::tree::Tree;
 use super::verify::{self, Verify};
 use super::{LsmOptions, hidden_api, journal, manifest};
@@ -27,7 +27,12 @@ use crate::store::create::{is_absent_or_empty, make_if_absent};
 const KEYSPACE: &str = "drey";
 
 /// Opens the tree in `directory`. Creates it if the directory has no store.
-pub(super) fn tree(directory: &Path, options: LsmOptions, depth: Verify, space: Space) -> Result<Tree, StoreError> {
+pub(super) fn tree(
+    directory: &Path,
+    options: LsmOptions,
+    depth: Verify,
+    space: DiskBudget,
+) -> Result<Tree, StoreError> {
     // fjall cannot open a store that it has only created in part.
     make_if_absent(directory, create).map_err(|error| failed(error).at(directory.display()))?;
     let mut lock = lock(directory)?;
@@ -53,13 +58,13 @@ pub(super) fn tree(directory: &Path, options: LsmOptions, depth: Verify, space: 
         open_files: options.open_files,
         next_seqno: SequenceNumberCounter::default(),
         visible_seqno: SequenceNumberCounter::default(),
-        pace: Arc::new(Pace::new(space)),
+        throttle: Arc::new(Throttle::new(space)),
         _lock: lock,
     };
     Tree::open(opener)
 }
 
-/// Deletes the files of flushes and merges that did not end. Needs no disk space.
+/// Deletes the files of flushes and compactions that did not end. Needs no disk space.
 pub(crate) fn remove_leftovers(directory: &Path) -> Result<(), StoreError> {
     let tree = directory.join(DATA_TREE);
     if is_absent_or_empty(directory).map_err(failed_at(directory))? || !tree.exists() {
@@ -78,7 +83,7 @@ pub(super) struct Opener {
     pub next_seqno: SequenceNumberCounter,
     /// All entries below this sequence number are in the latest version.
     pub visible_seqno: SequenceNumberCounter,
-    pub pace: Arc<Pace>,
+    pub throttle: Arc<Throttle>,
     _lock: File,
 }
 
@@ -99,9 +104,9 @@ impl Opener {
             .filter_policy(FilterPolicy::all(filter))
             // The first is for rewritten tables, and the second for flushes and the first level.
             .data_block_compression_policy(CompressionPolicy::new([Lz4, None, Lz4]))
-            .with_compaction_filter_factory(Some(self.pace.of_merges()));
+            .with_compaction_filter_factory(Some(self.throttle.of_compactions()));
         let tree = config.open().map_err(|error| failed(error).at(self.path.display()))?;
-        self.pace.follow(&self.path, hidden_api::table_ids(&tree));
+        self.throttle.follow(&self.path, hidden_api::table_ids(&tree));
         Ok(tree)
     }
 }

@@ -1,9 +1,9 @@
 //! Changes of a tree that need little disk space, because they write only a few tables.
 //!
-//! lsm-tree chooses the tables of a merge itself, and always takes all of level 0. It has no way to
-//! replace a chosen table. So a rewrite writes its tables, edits the list, and opens the tree again
-//! ([`Tree::install`](super::tree::Tree::install)). It only leaves out entries that no read
-//! returns, and keeps the sequence numbers of the others.
+//! lsm-tree chooses the tables of a compaction itself, and always takes all of level 0. It has no
+//! way to replace a chosen table. So a rewrite writes its tables, edits the list, and opens the
+//! tree again ([`Tree::install`](super::tree::Tree::install)). It only leaves out entries that no
+//! read returns, and keeps the sequence numbers of the others.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -12,25 +12,26 @@ use lsm_tree::{AnyTree, Result};
 
 use super::garbage::Neighbors;
 use super::hidden_api::{self, Entry, Run, Table};
-use super::manifest::{Listed, Manifest};
+use super::manifest::{ListedTable, Manifest};
 use super::throttle::Steps;
 
 /// A change of the list, whose new tables are on disk.
 pub(super) enum Edit {
     /// The tables with these ids are replaced by tables with some of their entries.
-    Shrink(BTreeMap<u64, Vec<Listed>>),
+    Shrink(BTreeMap<u64, Vec<ListedTable>>),
     /// Level 0 gets other runs.
-    LevelZero { before: Vec<Vec<Listed>>, after: Vec<Vec<Listed>> },
+    LevelZero { before: Vec<Vec<ListedTable>>, after: Vec<Vec<ListedTable>> },
 }
 
 impl Edit {
-    /// Changes a list. Returns false if a flush or a merge has changed the same tables meanwhile.
+    /// Changes a list. Returns false if a flush or a compaction has changed the same tables
+    /// meanwhile.
     pub fn apply(&self, manifest: &mut Manifest) -> bool {
         match self {
             Edit::Shrink(replaced) => {
                 let found = manifest.tables().filter(|table| replaced.contains_key(&table.id)).count();
                 for run in manifest.levels.iter_mut().flatten() {
-                    let tables = |table: &Listed| replaced.get(&table.id).cloned().unwrap_or_else(|| vec![*table]);
+                    let tables = |table: &ListedTable| replaced.get(&table.id).cloned().unwrap_or_else(|| vec![*table]);
                     *run = run.iter().flat_map(tables).collect();
                 }
                 found == replaced.len()
@@ -43,7 +44,7 @@ impl Edit {
 
     /// Returns whether this edit has written a table.
     pub fn has_written(&self, id: u64) -> bool {
-        let has = |runs: &[Vec<Listed>]| runs.iter().flatten().any(|table| table.id == id);
+        let has = |runs: &[Vec<ListedTable>]| runs.iter().flatten().any(|table| table.id == id);
         match self {
             Edit::Shrink(replaced) => replaced.values().flatten().any(|table| table.id == id),
             Edit::LevelZero { before, after } => has(after) && !has(before),
@@ -68,7 +69,7 @@ impl Rewrite<'_> {
     /// Takes a step to merge the two smallest adjacent runs among the first `count`, which are
     /// those of level 0. The first table of the newer run moves into the older run, as far as
     /// `bytes_max` allows. Returns `None` if even one table of each run is too much.
-    pub fn merge_step(&mut self, count: usize, bytes_max: u64) -> Result<Option<Edit>> {
+    pub fn compaction_step(&mut self, count: usize, bytes_max: u64) -> Result<Option<Edit>> {
         let runs = self.runs;
         let bytes = |tables: &[Table]| tables.iter().map(Table::bytes).sum::<u64>();
         let Some(at) = (1..count).min_by_key(|at| bytes(&runs[at - 1]) + bytes(&runs[*at])) else { return Ok(None) };
@@ -126,7 +127,7 @@ impl Rewrite<'_> {
     }
 }
 
-pub(super) fn listed(tables: &[Table]) -> Vec<Listed> {
+pub(super) fn listed(tables: &[Table]) -> Vec<ListedTable> {
     tables.iter().map(Table::listed).collect()
 }
 

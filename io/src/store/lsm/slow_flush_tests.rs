@@ -65,7 +65,7 @@ fn a_flush_is_hurried_and_writes_leave_the_shard_long_before_they_wait() {
         while !store.flush.as_ref().unwrap().has_ended() {
             std::thread::yield_now();
         }
-        assert!(pauses(), "the hurry ends with the flush, although the handle is not used");
+        assert!(pauses(), "the pauses return after the flush, although the handle is not used");
         store.persist().unwrap();
         assert!(store.writes_at_once());
     }

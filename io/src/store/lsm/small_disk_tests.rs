@@ -41,7 +41,8 @@ impl SmallDisk {
             least.fetch_min(free, Ordering::Relaxed);
             free
         };
-        open::tree(self.directory.path(), options(), Verify::Everything, Space::new(measure, RESERVE_BYTES)).unwrap()
+        open::tree(self.directory.path(), options(), Verify::Everything, DiskBudget::new(measure, RESERVE_BYTES))
+            .unwrap()
     }
 
     fn store(&self) -> LsmStore {
@@ -174,7 +175,7 @@ fn a_full_disk_is_freed_in_steps_that_never_take_its_last_space() {
     let disk = SmallDisk::new(40 * MIB);
     let mut driven = Driven::on(&disk);
     let count = driven.fill(31, 16 << 10);
-    assert!(driven.tree.unmerged_flushes() <= 12, "level 0 is merged although it never fits at once");
+    assert!(driven.tree.uncompacted_flushes() <= 12, "level 0 is compacted although it never fits at once");
     driven.check();
     driven.flush((0..count).step_by(3).map(|number| (number, None)));
     driven.work();
@@ -192,7 +193,7 @@ fn random_changes_on_a_low_disk_keep_the_data() {
         let mut driven = Driven::on(&disk);
         let random = |round: u64, at: u64| xxh3_64_with_seed(&[round.to_le_bytes(), at.to_le_bytes()].concat(), seed);
         for round in 0..40 {
-            // Sometimes, lsm-tree gets the space for its own merges.
+            // Sometimes, lsm-tree gets the space for its own compactions.
             disk.leave_free(if random(round, 0) % 12 == 0 { 100 * MIB } else { RESERVE_BYTES });
             let change = |random: u64| (random % 2_000, (random % 7 > 1).then(|| value(random, 8 << 10)));
             driven.flush((1..20 + random(round, 1) % 200).map(|at| change(random(round, at))));
@@ -203,10 +204,10 @@ fn random_changes_on_a_low_disk_keep_the_data() {
 }
 
 #[test]
-fn a_merge_that_runs_out_of_space_leaves_no_files() {
+fn a_compaction_that_runs_out_of_space_leaves_no_files() {
     let disk = SmallDisk::new(1 << 40);
     let mut driven = Driven::on(&disk);
-    // Small flushes are compressed when they are merged with each other. The first level is not.
+    // Small flushes are compressed when they are compacted with each other. The first level is not.
     let zeros = Bytes::from(vec![0; MIB as usize]);
     (0..4).for_each(|flush| driven.flush((flush * 4..flush * 4 + 4).map(|number| (number, Some(zeros.clone())))));
     let runs = driven.tree.levels().concat();
@@ -218,10 +219,10 @@ fn a_merge_that_runs_out_of_space_leaves_no_files() {
     driven.tree.install(&rewrite::Edit::Shrink(shrunk.unwrap().unwrap())).unwrap();
     let before = disk.used();
     disk.leave_free(RESERVE_BYTES + 4 * MIB);
-    assert!(driven.tree.merge().unwrap() == tree::Merged::GivenUp);
+    assert!(driven.tree.compact().unwrap() == tree::Compacted::GivenUp);
     assert_eq!(disk.used(), before);
     disk.leave_free(100 * MIB);
-    assert!(driven.tree.merge().unwrap() == tree::Merged::Changed);
+    assert!(driven.tree.compact().unwrap() == tree::Compacted::Changed);
     driven.check();
 }
 

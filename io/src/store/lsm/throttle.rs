@@ -1,9 +1,10 @@
-//! Divides flushes and merges into small steps, so that requests do not wait long for them.
+//! Divides flushes and compactions into small steps, so that requests do not wait long for them.
 //!
-//! After each step, the thread pauses as its [`Budget`] says. After several steps, it starts to
+//! After each step, the thread pauses as its [`CpuBudget`] says. After several steps, it starts to
 //! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
 //! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
-//! fjall's sync does both. A merge also looks at the free space then, and ends if it is too little.
+//! fjall's sync does both. A compaction also looks at the free space then, and ends if it is too
+//! little.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -16,8 +17,8 @@ use std::time::Instant;
 use lsm_tree::SequenceNumberCounter;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
-use super::cpu_budget::Budget;
-use super::disk_budget::Space;
+use super::cpu_budget::CpuBudget;
+use super::disk_budget::DiskBudget;
 use super::layout;
 
 /// The keys and values of one step. It takes about a fifth of a millisecond.
@@ -29,21 +30,21 @@ const WRITEBACK_BYTES: usize = 1 << 20;
 /// The number of newest tables that are sent. fjall does not tell which of them a thread writes.
 const TABLES_WRITTEN_BACK: u64 = 4;
 
-/// The state that all flushes and merges of a tree share.
-pub(super) struct Pace {
+/// The state that all flushes and compactions of a tree share.
+pub(super) struct Throttle {
     /// The directory of the tree, and the id of its next table.
     tables: Mutex<Option<(PathBuf, SequenceNumberCounter)>>,
-    budget: Budget,
-    space: Space,
-    /// The thread that merges, and the free space at which it stops.
+    budget: CpuBudget,
+    space: DiskBudget,
+    /// The compaction thread, and the free space at which it stops.
     floor: Mutex<Option<(ThreadId, u64)>>,
     is_stopped: AtomicBool,
 }
 
-impl Pace {
-    pub fn new(space: Space) -> Pace {
+impl Throttle {
+    pub fn new(space: DiskBudget) -> Throttle {
         let (tables, budget, floor, is_stopped) = Default::default();
-        Pace { tables, budget, space, floor, is_stopped }
+        Throttle { tables, budget, space, floor, is_stopped }
     }
 
     /// Names the tree whose tables are sent to the disk.
@@ -51,7 +52,7 @@ impl Pace {
         *self.tables.lock().unwrap_or_else(PoisonError::into_inner) = Some((tree.to_owned(), table_ids));
     }
 
-    pub fn space(&self) -> &Space {
+    pub fn space(&self) -> &DiskBudget {
         &self.space
     }
 
@@ -64,21 +65,21 @@ impl Pace {
         done
     }
 
-    pub fn budget(&self) -> &Budget {
+    pub fn budget(&self) -> &CpuBudget {
         &self.budget
     }
 
-    /// Makes merges fail, so that the store closes quickly.
-    pub fn stop_merges(&self) {
+    /// Makes compactions fail, so that the store closes quickly.
+    pub fn stop_compactions(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the steps of one flush or merge.
+    /// Returns the steps of one flush or compaction.
     pub fn steps(self: &Arc<Self>) -> Steps {
         let floor = *self.floor.lock().unwrap_or_else(PoisonError::into_inner);
         let floor_bytes = floor.filter(|(thread, _)| *thread == thread::current().id()).map(|(_, bytes)| bytes);
         Steps {
-            pace: Arc::clone(self),
+            throttle: Arc::clone(self),
             began: Instant::now(),
             bytes: 0,
             unsent_bytes: 0,
@@ -87,9 +88,10 @@ impl Pace {
         }
     }
 
-    /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a merge.
-    pub fn of_merges(self: &Arc<Self>) -> Arc<dyn Factory> {
-        Arc::new(Merges(Arc::clone(self)))
+    /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a
+    /// compaction.
+    pub fn of_compactions(self: &Arc<Self>) -> Arc<dyn Factory> {
+        Arc::new(CompactionFilters(Arc::clone(self)))
     }
 
     fn write_back(&self) {
@@ -102,9 +104,9 @@ impl Pace {
     }
 }
 
-/// Counts the work of one flush or merge.
+/// Counts the work of one flush or compaction.
 pub(super) struct Steps {
-    pace: Arc<Pace>,
+    throttle: Arc<Throttle>,
     /// The start of the present step.
     began: Instant,
     /// The work of the present step.
@@ -125,17 +127,17 @@ impl Steps {
         self.unsent_bytes += std::mem::take(&mut self.bytes);
         if self.unsent_bytes >= WRITEBACK_BYTES {
             self.unsent_bytes = 0;
-            self.pace.write_back();
-            self.lacks_space = self.floor_bytes.is_some_and(|floor| self.pace.space.free_bytes() < floor);
+            self.throttle.write_back();
+            self.lacks_space = self.floor_bytes.is_some_and(|floor| self.throttle.space.free_bytes() < floor);
         }
-        thread::sleep(self.pace.budget.pause(self.began, Instant::now()));
+        thread::sleep(self.throttle.budget.pause(self.began, Instant::now()));
         self.began = Instant::now();
     }
 
     /// Like [`Steps::count`], for work that can be given up. Fails if the store closes, or if the
     /// disk has too little space.
     pub fn count_or_stop(&mut self, bytes: usize) -> io::Result<()> {
-        if self.pace.is_stopped.load(Ordering::Relaxed) {
+        if self.throttle.is_stopped.load(Ordering::Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
         self.count(bytes);
@@ -150,13 +152,13 @@ impl CompactionFilter for Steps {
     }
 }
 
-struct Merges(Arc<Pace>);
+struct CompactionFilters(Arc<Throttle>);
 
-impl std::panic::RefUnwindSafe for Merges {}
+impl std::panic::RefUnwindSafe for CompactionFilters {}
 
-impl Factory for Merges {
+impl Factory for CompactionFilters {
     fn name(&self) -> &str {
-        "pace"
+        "throttle"
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {

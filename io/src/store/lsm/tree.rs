@@ -1,6 +1,6 @@
-//! The tables on disk: reading, adding and merging them.
+//! The tables on disk: reading, adding and compacting them.
 //!
-//! Each flush and each merge makes a new version of the tree. A view reads the version of its
+//! Each flush and each compaction makes a new version of the tree. A view reads the version of its
 //! sequence number. An old version keeps its files until no view needs it.
 
 use std::collections::BTreeSet;
@@ -16,23 +16,23 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
 use super::buffer::Buffer;
-use super::cpu_budget::Budget;
-use super::disk_budget::Space;
+use super::cpu_budget::CpuBudget;
+use super::disk_budget::DiskBudget;
 use super::error::{failed, failed_at, is_lack_of_space};
 use super::hidden_api::{self, Run, Table};
 use super::layout;
 use super::manifest::Manifest;
 use super::open::Opener;
 use super::rewrite::{Edit, Rewrite};
-use super::throttle::Pace;
+use super::throttle::Throttle;
 
 /// The size of the first level below the flushed tables.
 const FIRST_LEVEL_BYTES: u64 = 256 << 20;
-/// The flushed tables are merged when there are this many. Each of them slows reads down.
-const FLUSHES_PER_MERGE: u8 = 4;
-/// The same for a tree with a full first level. Each merge writes that level again.
-const FLUSHES_PER_LARGE_MERGE: u8 = 8;
-/// Flushed tables of less than this size together are merged only with each other.
+/// The flushed tables are compacted when there are this many. Each of them slows reads down.
+const FLUSHES_PER_COMPACTION: u8 = 4;
+/// The same for a tree with a full first level. Each compaction writes that level again.
+const FLUSHES_PER_LARGE_COMPACTION: u8 = 8;
+/// Flushed tables of less than this size together are compacted only with each other.
 const SMALL_FLUSHES_BYTES: u64 = 8 << 20;
 /// The list of tables has one byte for the number of runs of a level, and lsm-tree does not check.
 const RUNS_MAX: usize = u8::MAX as usize;
@@ -63,9 +63,9 @@ pub(super) struct Tree {
     broken: OnceLock<StoreError>,
 }
 
-/// The result of [`Tree::merge`].
+/// The result of [`Tree::compact`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Merged {
+pub(super) enum Compacted {
     Changed,
     NoneDue,
     /// It has not begun, because the disk has too little space.
@@ -104,16 +104,16 @@ impl Tree {
         })
     }
 
-    pub fn pace(&self) -> &Arc<Pace> {
-        &self.opener.pace
+    pub fn throttle(&self) -> &Arc<Throttle> {
+        &self.opener.throttle
     }
 
-    pub fn budget(&self) -> &Budget {
-        self.pace().budget()
+    pub fn budget(&self) -> &CpuBudget {
+        self.throttle().budget()
     }
 
-    pub fn space(&self) -> &Space {
-        self.pace().space()
+    pub fn space(&self) -> &DiskBudget {
+        self.throttle().space()
     }
 
     /// Returns a reader for which each call uses the latest version.
@@ -144,8 +144,8 @@ impl Tree {
         self.opener.visible_seqno.get() + self.edits.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of flushes that wait for a merge.
-    pub fn unmerged_flushes(&self) -> usize {
+    /// Returns the number of flushes that wait for a compaction.
+    pub fn uncompacted_flushes(&self) -> usize {
         self.files().l0_run_count()
     }
 
@@ -169,7 +169,7 @@ impl Tree {
 
     /// Returns why a buffer cannot be flushed now, if so.
     pub fn check_room_for(&self, buffer: &Buffer) -> Result<(), StoreError> {
-        if self.space().allows_flush(buffer.bytes()) && self.unmerged_flushes() < RUNS_MAX {
+        if self.space().allows_flush(buffer.bytes()) && self.uncompacted_flushes() < RUNS_MAX {
             return Ok(());
         }
         Err(failed_at(&self.opener.path)(io::ErrorKind::StorageFull.into()))
@@ -186,12 +186,12 @@ impl Tree {
         self.ingest(&files, buffer).map_err(|error| self.failed(error))?;
         self.flushed_seqno.store(self.opener.visible_seqno.get(), Ordering::Release);
         let tables = self.note_flushed_tables(&files);
-        // The result of this merge counts as the latest flush, so no flush may run meanwhile.
+        // The result of this compaction counts as the latest flush, so no flush may run meanwhile.
         let (count, bytes) = (tables.len(), tables.iter().map(Table::bytes).sum::<u64>());
         drop(tables);
-        if count >= FLUSHES_PER_MERGE.into() && bytes < SMALL_FLUSHES_BYTES.min(self.space().for_rewrite()) {
+        if count >= FLUSHES_PER_COMPACTION.into() && bytes < SMALL_FLUSHES_BYTES.min(self.space().for_rewrite()) {
             files
-                .compact(hidden_api::merge_of_level_zero(), self.oldest_needed())
+                .compact(hidden_api::compaction_of_level_zero(), self.oldest_needed())
                 .map_err(|error| self.failed(error))?;
             self.note_flushed_tables(&files);
         }
@@ -200,7 +200,7 @@ impl Tree {
 
     fn ingest(&self, files: &AnyTree, buffer: &Buffer) -> lsm_tree::Result<()> {
         let mut tables = files.ingestion()?;
-        let mut steps = self.pace().steps();
+        let mut steps = self.throttle().steps();
         for (key, change) in buffer.iter() {
             match change {
                 Some(value) => tables.write(key, &value[..])?,
@@ -224,21 +224,24 @@ impl Tree {
         locked(&self.flushing)
     }
 
-    /// Does the most urgent merge, if the disk has space for it.
-    pub fn merge(&self) -> Result<Merged, StoreError> {
+    /// Does the most urgent compaction, if the disk has space for it.
+    pub fn compact(&self) -> Result<Compacted, StoreError> {
         let files = self.files();
-        let flushes = if files.disk_space() >= FIRST_LEVEL_BYTES { FLUSHES_PER_LARGE_MERGE } else { FLUSHES_PER_MERGE };
+        let flushes =
+            if files.disk_space() >= FIRST_LEVEL_BYTES { FLUSHES_PER_LARGE_COMPACTION } else { FLUSHES_PER_COMPACTION };
         // lsm-tree takes the product of both as the size of the first level.
         let table_bytes = self.space().table_bytes(FIRST_LEVEL_BYTES / u64::from(flushes));
         let strategy = Leveled::default().with_l0_threshold(flushes).with_table_target_size(table_bytes);
-        if hidden_api::bytes_to_merge(&files, &strategy) > self.space().for_merge() {
-            return Ok(Merged::TooLarge);
+        if hidden_api::bytes_to_compact(&files, &strategy) > self.space().for_compaction() {
+            return Ok(Compacted::TooLarge);
         }
         let before = self.changes();
-        let merge = || files.compact(Arc::new(strategy), self.oldest_needed());
-        let merged = self.write_tables(&files, self.space().merge_floor(), merge)?;
+        let compaction = || files.compact(Arc::new(strategy), self.oldest_needed());
+        let compacted = self.write_tables(&files, self.space().compaction_floor(), compaction)?;
         self.free_old_versions()?;
-        Ok(merged.map_or(Merged::GivenUp, |()| if self.changes() > before { Merged::Changed } else { Merged::NoneDue }))
+        Ok(compacted.map_or(Compacted::GivenUp, |()| {
+            if self.changes() > before { Compacted::Changed } else { Compacted::NoneDue }
+        }))
     }
 
     /// Lets `write` write the tables of an edit. Returns `None` if it ran out of space.
@@ -250,7 +253,7 @@ impl Tree {
         let files = self.files();
         let floor_bytes = self.space().free_bytes().saturating_sub(self.space().for_rewrite());
         self.write_tables(&files, floor_bytes, || {
-            write(&mut Rewrite { tree: &files, runs, steps: self.pace().steps() })
+            write(&mut Rewrite { tree: &files, runs, steps: self.throttle().steps() })
         })
     }
 
@@ -264,7 +267,7 @@ impl Tree {
     ) -> Result<Option<T>, StoreError> {
         let first_id = hidden_api::table_ids(files).get();
         locked(&self.flushed).retain(|id| *id >= first_id);
-        let error = match self.pace().with_floor(floor_bytes, work) {
+        let error = match self.throttle().with_floor(floor_bytes, work) {
             Ok(done) => return Ok(Some(done)),
             Err(error) => error,
         };
@@ -272,12 +275,12 @@ impl Tree {
         let path = &self.opener.path;
         // Otherwise, the failure came after the list on disk was replaced.
         if Manifest::read(path)?.number == hidden_api::list_number(files) {
-            // A merge can also fail after the tree has taken its tables.
+            // A compaction can also fail after the tree has taken its tables.
             let listed: BTreeSet<u64> = hidden_api::levels(files).concat().concat().iter().map(Table::id).collect();
             let flushed = locked(&self.flushed);
             layout::remove_tables(path, |id| id >= first_id && !flushed.contains(&id) && !listed.contains(&id))?;
             if is_lack_of_space(&error) {
-                tracing::warn!("gave up merging the store's files, because the disk has too little space");
+                tracing::warn!("gave up compacting the store's files, because the disk has too little space");
                 return Ok(None);
             }
         }
@@ -286,9 +289,9 @@ impl Tree {
 
     /// Writes the edited list of tables, and opens the tree again, which deletes the replaced ones.
     pub fn install(&self, edit: &Edit) -> Result<Installed, StoreError> {
-        let hurry = self.budget().hurry();
+        let full_speed = self.budget().full_speed();
         let _flushing = locked(&self.flushing);
-        drop(hurry);
+        drop(full_speed);
         let path = &self.opener.path;
         let mut manifest = Manifest::read(path)?;
         if !edit.apply(&mut manifest) {
@@ -312,7 +315,7 @@ impl Tree {
         Ok(Installed::Done)
     }
 
-    /// Deletes the tables that were merged, unless a view needs them.
+    /// Deletes the tables that were compacted, unless a view needs them.
     pub fn free_old_versions(&self) -> Result<(), StoreError> {
         hidden_api::free_old_versions(&self.files(), self.oldest_needed()).map_err(|error| self.failed(error))
     }

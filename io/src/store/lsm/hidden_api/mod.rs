@@ -5,10 +5,10 @@
 //! | --- | --- |
 //! | `current_version`, `Table`, its index | nothing else tells the keys and sizes of tables |
 //! | `InternalValue` | `flush_to_tables` is public, but takes these |
-//! | `get_version_history_lock` | otherwise, only the next merge deletes the tables of a closed view |
-//! | `table_id_counter` | nothing else tells which files a merge writes |
-//! | `PullDown` | no public strategy merges level 0 with itself |
-//! | `Keyspace::tree`, `flush_active_memtable`, `worker_threads_unchecked` | fjall's workers would also merge, whatever the free space |
+//! | `get_version_history_lock` | otherwise, only the next compaction deletes the tables of a closed view |
+//! | `table_id_counter` | nothing else tells which files a compaction writes |
+//! | `PullDown` | no public strategy compacts level 0 with itself |
+//! | `Keyspace::tree`, `flush_active_memtable`, `worker_threads_unchecked` | fjall's workers would also compact, whatever the free space |
 
 use std::fs::File;
 use std::path::Path;
@@ -21,7 +21,7 @@ use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, SequenceNumberCounter, Slice};
 
-use super::manifest::Listed;
+use super::manifest::ListedTable;
 
 /// Tables in the order of their keys, none of which overlap.
 pub(super) type Run = Vec<Table>;
@@ -78,8 +78,8 @@ impl Table {
     }
 
     /// Returns the table's line in the list of tables.
-    pub fn listed(&self) -> Listed {
-        Listed { id: self.id(), checksum: self.0.checksum().into_u128(), seqno: self.0.global_seqno() }
+    pub fn listed(&self) -> ListedTable {
+        ListedTable { id: self.id(), checksum: self.0.checksum().into_u128(), seqno: self.0.global_seqno() }
     }
 
     /// Returns whether the table has a value or a tombstone with this key.
@@ -136,20 +136,21 @@ pub(super) fn write_tables(tree: &AnyTree, entries: impl Iterator<Item = Result<
     Ok(written.into_iter().flat_map(|(tables, _)| tables).map(Table).collect())
 }
 
-/// Returns the size of the tables that `strategy` would merge now. It is 0 if it would write none.
-pub(super) fn bytes_to_merge(tree: &AnyTree, strategy: &Leveled) -> u64 {
+/// Returns the size of the tables that `strategy` would compact now. It is 0 if it would write
+/// none.
+pub(super) fn bytes_to_compact(tree: &AnyTree, strategy: &Leveled) -> u64 {
     let version = tree.current_version();
     let Choice::Merge(input) = strategy.choose(&version, tree.tree_config(), &Default::default()) else { return 0 };
     let tables = version.iter_tables().filter(|table| input.table_ids.contains(&table.id()));
     tables.map(|table| Table(table.clone()).bytes()).sum()
 }
 
-/// Returns the strategy that merges all tables of level 0 into one run of that level.
-pub(super) fn merge_of_level_zero() -> Arc<dyn CompactionStrategy> {
+/// Returns the strategy that compacts all tables of level 0 into one run of that level.
+pub(super) fn compaction_of_level_zero() -> Arc<dyn CompactionStrategy> {
     Arc::new(PullDown(0, 0))
 }
 
-/// Deletes the tables that were merged, unless a view at `needed` or later reads them.
+/// Deletes the tables that were compacted, unless a view at `needed` or later reads them.
 pub(super) fn free_old_versions(tree: &AnyTree, needed: SeqNo) -> Result<()> {
     let mut versions = tree.get_version_history_lock();
     // The last reference deletes the files. That is slow, and all reads need the lock.

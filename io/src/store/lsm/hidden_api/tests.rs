@@ -44,7 +44,7 @@ fn the_levels_are_those_of_the_list_on_disk_with_the_newest_run_first() {
     assert_eq!(ranges, [[key(5), key(19)].concat(), [key(0), key(9)].concat()]);
     let manifest = Manifest::read(directory.path()).unwrap();
     let listed = |level: &Vec<Run>| level.iter().map(|run| run.iter().map(Table::listed).collect()).collect();
-    assert_eq!(manifest.levels, levels(&tree).iter().map(listed).collect::<Vec<Vec<Vec<Listed>>>>());
+    assert_eq!(manifest.levels, levels(&tree).iter().map(listed).collect::<Vec<Vec<Vec<ListedTable>>>>());
     assert_eq!(manifest.number, list_number(&tree));
 }
 
@@ -96,23 +96,23 @@ fn written_tables_keep_their_sequence_numbers_take_the_next_id_and_are_not_liste
 }
 
 #[test]
-fn the_size_of_a_merge_is_known_before_it_begins() {
+fn the_size_of_a_compaction_is_known_before_it_begins() {
     let directory = TempDir::new().unwrap();
     let (tree, strategy) = (open(&directory, true), Leveled::default().with_l0_threshold(3));
     (0..2).for_each(|_| ingest(&tree, 0..100));
-    assert_eq!(bytes_to_merge(&tree, &strategy), 0);
+    assert_eq!(bytes_to_compact(&tree, &strategy), 0);
     ingest(&tree, 0..100);
-    assert_eq!(bytes_to_merge(&tree, &strategy), tables(&tree).iter().map(Table::bytes).sum::<u64>());
+    assert_eq!(bytes_to_compact(&tree, &strategy), tables(&tree).iter().map(Table::bytes).sum::<u64>());
     tree.compact(Arc::new(strategy), SeqNo::MAX).unwrap();
     assert_eq!(tables(&tree).len(), 1);
 }
 
 #[test]
-fn level_zero_is_merged_with_itself_and_its_files_stay_until_they_are_freed() {
+fn level_zero_is_compacted_with_itself_and_its_files_stay_until_they_are_freed() {
     let directory = TempDir::new().unwrap();
     let tree = open(&directory, true);
     (0..3).for_each(|_| ingest(&tree, 0..100));
-    tree.compact(merge_of_level_zero(), 3).unwrap();
+    tree.compact(compaction_of_level_zero(), 3).unwrap();
     assert!(levels(&tree)[0].concat().len() == 1 && tables(&tree)[0].has(&key(1)).unwrap(), "tombstones stay");
     free_old_versions(&tree, 3).unwrap();
     assert_eq!(files(&directory), 4);
