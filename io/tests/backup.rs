@@ -1,5 +1,4 @@
 //! Archives of a node's buckets: written, restored, and refused.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs::File;
 use std::io::{Seek, Write};

@@ -1,5 +1,4 @@
 //! The typed calls of a program on its embedded node.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

@@ -1,5 +1,4 @@
 //! Runs the examples, and checks their output. `cargo test --workspace` builds them.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::path::Path;
 use std::process::Command;

@@ -1,8 +1,5 @@
 //! hyper on an executor: HTTP/2 and HTTP/1 on one port, distinguished by their first bytes. The
 //! client is hyper's, on tokio.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod support;
 
 use std::{cell::RefCell, convert::Infallible, net::SocketAddr, rc::Rc, time::Duration};
 
@@ -18,7 +15,8 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use support::{join, listen, one};
+
+use crate::executors::{join, listen, one};
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -121,7 +119,7 @@ fn http2_and_http1_are_served_on_one_port() {
     });
     let client = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     client.block_on(async {
-        tokio::time::timeout(support::PATIENCE, async {
+        tokio::time::timeout(crate::executors::PATIENCE, async {
             tokio::join!(ask_by_http2(address), ask_by_http1(address));
         })
         .await

@@ -1,12 +1,10 @@
 //! The files of the log: written, read back, released, reused, and found after a restart.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod support;
 
 use std::{fs, path::Path};
 
 use drey_io::{log_files::LogDirectory, runtime::BLOCK};
-use support::run;
+
+use crate::executors::run;
 
 const SEGMENT: u64 = 64 * BLOCK as u64;
 

@@ -1,7 +1,4 @@
 //! Messages between threads, executors and other runtimes.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod support;
 
 use std::thread;
 
@@ -9,7 +6,8 @@ use drey_io::{
     mailbox::{Mailbox, NoReply, ReplySender, SendError, Sender, mailbox, reply},
     runtime::{ExecutorConfig, ExecutorContext, RuntimeKind, start},
 };
-use support::{join, one};
+
+use crate::executors::{join, one};
 
 type Question = (u64, ReplySender<u64>);
 

@@ -1,8 +1,6 @@
 //! Complete nodes in this process: a single node, and clusters of three, also stopped and started
 //! again.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -1,12 +1,9 @@
 //! Sockets: streams between executors, reading ahead, connecting, and ports after a crash.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod support;
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream as ClientStream},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::mpsc,
     time::Duration,
 };
@@ -16,7 +13,9 @@ use drey_io::{
     runtime::{TcpStream, connect, spawn},
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
-use support::{PATIENCE, join, listen, loopback, one, run};
+
+use crate::child_process::{is_child, this_test};
+use crate::executors::{PATIENCE, join, listen, loopback, one, run};
 
 /// Echoes all data until the peer closes its side.
 async fn echo(stream: TcpStream) {
@@ -110,13 +109,7 @@ fn connecting_fails_with_the_systems_reason_or_in_time() {
     assert_eq!((refused, timed_out), (std::io::ErrorKind::ConnectionRefused, std::io::ErrorKind::TimedOut));
 }
 
-/// Not a test of its own: [`a_port_is_free_again_right_after_its_owner_was_killed`] runs this in
-/// another process.
-#[test]
-fn child_that_serves_until_it_is_killed() {
-    if std::env::var_os("DREY_TEST_CHILD").is_none() {
-        return;
-    }
+fn serve_until_killed() {
     let (listener, mut connections) = listen();
     println!("listening on {}", listener.address());
     run(|_| async move {
@@ -128,12 +121,10 @@ fn child_that_serves_until_it_is_killed() {
 
 #[test]
 fn a_port_is_free_again_right_after_its_owner_was_killed() {
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", "child_that_serves_until_it_is_killed"])
-        .env("DREY_TEST_CHILD", "1")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    if is_child() {
+        return serve_until_killed();
+    }
+    let mut child = this_test().stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let address: SocketAddr = loop {
         let line = lines.next().expect("the child ended").unwrap();

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::batches::{batch, expected};
 use super::{Btree, Engine, pairs};
+use crate::child_process::this_test;
 
 const BLOCK: usize = 4096;
 
@@ -94,7 +95,7 @@ fn write_until_killed<E: Engine>(directory: &Path) -> ! {
     unreachable!("the numbers do not end");
 }
 
-pub(super) fn a_process_killed_amid_its_work_loses_nothing_persisted<E: Engine>(test: &str) {
+pub(super) fn a_process_killed_amid_its_work_loses_nothing_persisted<E: Engine>() {
     if let Some(directory) = std::env::var_os(CHILD) {
         write_until_killed::<E>(Path::new(&directory));
     }
@@ -102,12 +103,7 @@ pub(super) fn a_process_killed_amid_its_work_loses_nothing_persisted<E: Engine>(
     let mut last = 0;
     for round in 0..5 {
         // The child process runs this test again.
-        let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", &format!("suite::{test}"), "--nocapture"])
-            .env(CHILD, directory.path())
-            .stdout(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = this_test().env(CHILD, directory.path()).stdout(std::process::Stdio::piped()).spawn().unwrap();
         let mut persisted = 0;
         for line in std::io::BufReader::new(child.stdout.take().unwrap()).lines() {
             // The first line also has the name of the test.

@@ -43,15 +43,14 @@ macro_rules! suite {
 
             #[test]
             fn a_process_killed_amid_its_work_loses_nothing_persisted() {
-                let name = concat!(stringify!($name), "::a_process_killed_amid_its_work_loses_nothing_persisted");
-                super::crashes::a_process_killed_amid_its_work_loses_nothing_persisted::<$engine>(name);
+                super::crashes::a_process_killed_amid_its_work_loses_nothing_persisted::<$engine>();
             }
         }
     };
 }
 
-suite!(lsm: crate::Lsm);
-suite!(btree: crate::Btree);
+suite!(lsm: crate::stores::Lsm);
+suite!(btree: crate::stores::Btree);
 
 fn keeps_the_contract<E: Engine>() {
     let directory = TempDir::new().unwrap();

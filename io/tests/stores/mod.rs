@@ -1,8 +1,6 @@
 //! Tests of the engines on disk: the contract of all engines, the state after a crash of the
 //! process or the machine, and the properties of each engine.
 
-#![allow(clippy::unwrap_used)]
-
 mod batches;
 mod btree;
 mod crashes;

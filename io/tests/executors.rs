@@ -1,6 +1,4 @@
-//! Functions that several tests share: an executor that is joined with a time limit, and
-//! connections to it.
-#![allow(dead_code, clippy::unwrap_used, reason = "not every test needs all of it, and a test may panic")]
+//! Executors for tests, which are joined with a time limit, and connections to them.
 
 use std::{net::SocketAddr, sync::mpsc, thread, time::Duration};
 
