@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_io::{ShardHandle, Stream, TooManyConnections, metrics, runtime};
+use drey_service::{Backend, Budgets, Caller, Reload, Shards};
 use futures_lite::{AsyncRead, AsyncWrite};
 
-use crate::service::{Backend, Budgets, Caller, Shards};
-use crate::{grpc, redis, rest};
 use protocol::Protocol;
 
 /// The time limit for the first bytes of a connection, which show its protocol.
@@ -33,12 +32,23 @@ pub async fn serve(
     stream: Stream,
     admitted: Result<(), TooManyConnections>,
 ) {
+    serve_with_reload(handle, None, budgets, stream, admitted).await;
+}
+
+/// Like [`serve`], for a node that can read its configuration again.
+pub(crate) async fn serve_with_reload(
+    handle: Rc<ShardHandle>,
+    reload: Option<Reload>,
+    budgets: Arc<Budgets>,
+    stream: Stream,
+    admitted: Result<(), TooManyConnections>,
+) {
     match admitted {
         Ok(()) if handle.requires_tls() && stream.proof().is_none() => {
             refuse::refuse(stream, &refuse::Reason::NoTls).await;
         }
         Ok(()) => {
-            let (backend, caller) = (Shards::new(handle), Caller::of(&stream));
+            let (backend, caller) = (Shards::new(handle).with_reload(reload), Caller::of(&stream));
             let late = detect_unauthenticated(backend.clone(), caller.clone());
             futures_lite::future::or(serve_client(backend, budgets, caller, stream), late).await;
         }
@@ -49,7 +59,7 @@ pub async fn serve(
 /// Completes when the client must be disconnected: it has not authenticated in time, although the
 /// node requires it, or its token is no longer valid. Otherwise, unauthenticated clients could use
 /// up the connections for everybody else.
-async fn detect_unauthenticated<B: Backend>(backend: B, caller: Caller) {
+async fn detect_unauthenticated(backend: Shards, caller: Caller) {
     loop {
         // Tokens may be created while a connection is open.
         let period = if backend.access().is_open() { ACCESS_CHECK_INTERVAL } else { LOGIN_TIMEOUT };
@@ -68,6 +78,7 @@ where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
+    let backend = backend.into_any();
     let outcome = match protocol::detect(stream, PROTOCOL_TIMEOUT).await {
         Ok((protocol @ (Protocol::Http1 | Protocol::Http2), stream)) => {
             let (client, closed) = budgets.connect();
@@ -84,15 +95,15 @@ where
             });
             let served = async {
                 match protocol {
-                    Protocol::Http1 => rest::serve(backend, client, caller, stream).await,
-                    _ => grpc::serve(backend, client, caller, stream).await,
+                    Protocol::Http1 => drey_rest::serve(backend, client, caller, Box::new(stream)).await,
+                    _ => drey_grpc::serve(backend, client, caller, Box::new(stream), drey_rest::answer_request).await,
                 }
             };
             futures_lite::future::or(served, closed).await
         }
         Ok((Protocol::Text, stream)) => {
             let _connected = backend.metrics().connect(metrics::Protocol::Redis);
-            if let Err(error) = redis::serve(backend, budgets.connect(), caller, stream).await {
+            if let Err(error) = drey_redis::serve(backend, budgets.connect(), caller, Box::new(stream)).await {
                 tracing::debug!(%error, "a Redis connection failed");
             }
             return;

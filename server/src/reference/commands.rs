@@ -6,7 +6,6 @@ use clap::builder::StyledStr;
 use clap::{Arg, Command};
 
 use super::cell;
-use crate::cli;
 
 const INTRODUCTION: &str = "\
 # Commands
@@ -24,11 +23,11 @@ const ELSEWHERE: [(&str, &str); 2] = [
 
 /// Returns the page.
 pub(super) fn page() -> String {
-    let mut drey = cli::command();
+    let mut drey = drey_cli::command();
     // This adds the global options to each command, and sets the full name of each subcommand.
     drey.build();
     let mut page = INTRODUCTION.to_owned();
-    for (title, names) in cli::command_groups(&drey) {
+    for (title, names) in drey_cli::command_groups(&drey) {
         let _ = write!(page, "\n## {title}\n");
         for command in names.iter().filter_map(|name| drey.find_subcommand(name)) {
             write_command(&mut page, command);

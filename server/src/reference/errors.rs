@@ -2,11 +2,9 @@
 
 use std::fmt::Write;
 
+use drey_cli::Exit;
 use drey_client::{Code, Retry};
 use drey_core::Error;
-
-use crate::cli::Exit;
-use crate::{grpc, redis, rest};
 
 const INTRODUCTION: &str = "\
 # Errors
@@ -19,8 +17,10 @@ program: do not edit it.
 - **Redis** sends the code at the start of the message ([what to do](redis.md#errors)).
 - **The command line** prints it, and ends with the exit code.
 
-A client may repeat a call if the last column says *yes*. *Check first* means that a write may have
-been applied: read the key, or repeat the write with the same id. The Rust client does that itself.
+A client may repeat a call if the last column says *yes*. With exit code 5, remove the cause first:
+free space after `quota_exceeded`, and begin a new scan or watch after `compacted`. *Check first*
+means that a write may have been applied: read the key, or repeat the write with the same id. The
+Rust client does that itself.
 
 | name | meaning | gRPC | REST | Redis | exit code | repeat? |
 | --- | --- | --- | --- | --- | --- | --- |
@@ -43,9 +43,9 @@ pub(super) fn page() -> String {
         let (meaning, error) = describe(code);
         let [grpc, rest, redis] = match error {
             Some(error) => [
-                screaming_snake_case(&format!("{:?}", grpc::code_of(error.clone()))),
-                rest::status_of(error.clone()).as_u16().to_string(),
-                format!("`{}`", redis::code_of(error)),
+                screaming_snake_case(&format!("{:?}", drey_grpc::code_of(error.clone()))),
+                drey_rest::status_of(error.clone()).as_u16().to_string(),
+                format!("`{}`", drey_redis::code_of(error)),
             ],
             None => Default::default(),
         };

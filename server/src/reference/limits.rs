@@ -3,8 +3,7 @@
 use std::fmt::Write;
 
 use drey_core::limits;
-
-use crate::cli::{format_bytes, format_count};
+use drey_service::text::numbers::{format_bytes, format_count};
 
 const INTRODUCTION: &str = "\
 # Limits

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use drey_service::metrics;
+
 use super::cell;
-use crate::service::metrics;
 
 const INTRODUCTION: &str = "\
 # Metrics

@@ -3,11 +3,11 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use drey_cli::{Exit, StartArgs, describe_survivor};
 use drey_core::printable::printable;
 use drey_io::{Config, NodeFiles, RunningMember, StartError, Survivor, quorum_loss};
 
 use super::remedy;
-use crate::cli::{Exit, StartArgs, describe_survivor};
 
 const CONFIRMATION: &str = "yes";
 
@@ -84,7 +84,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 10;
 
 fn confirm(survivor: &Survivor) -> Result<(), Refusal> {
     print_lines(&[String::new(), format!("Type `{CONFIRMATION}` to continue with {} alone:", survivor.name)]);
-    let answer = crate::limited_input::read_line(io::stdin().lock(), ANSWER_BYTES_MAX);
+    let answer = drey_cli::limited_input::read_line(io::stdin().lock(), ANSWER_BYTES_MAX);
     if answer.is_ok_and(|answer| answer.trim_ascii() == CONFIRMATION.as_bytes()) {
         return Ok(());
     }

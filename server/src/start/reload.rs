@@ -4,14 +4,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
+use drey_cli::config::Origins;
+use drey_cli::{LiveArgs, StartArgs};
 use drey_core::Error;
 use drey_io::mailbox::reply;
 use drey_io::{LiveSettings, NodeHandle};
-
-use crate::cli::{self, LiveArgs, StartArgs};
-use crate::config::{Change, Origins};
-use crate::logging;
-use crate::service::Budgets;
+use drey_service::{Budgets, Change, logging};
 
 /// The most reloads that run or wait at the same time.
 const RELOADS_MAX: u32 = 8;
@@ -65,7 +63,7 @@ impl Reloader {
         if file.is_none() {
             return Err("the node has no configuration file: start it with --config FILE".to_owned());
         }
-        let args = cli::parse_start_args(&words)?;
+        let args = drey_cli::parse_start_args(&words)?;
         let mut state = self.state();
         let changes = state.args.origins.changes(&args.origins);
         logging::change(args.live.log_level.clone(), args.live.log_lines_per_minute);

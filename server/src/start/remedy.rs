@@ -1,11 +1,9 @@
 //! Maps the errors of a node to exit codes and to the command that the user should try next.
 
+use drey_cli::{Exit, StartArgs};
 use drey_core::RecoverError;
 use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, StartError};
-
 use drey_tls::TlsError;
-
-use crate::cli::{Exit, StartArgs};
 
 /// Returns the exit code of a node that did not start, and the command to try. The command is empty
 /// if the error itself says what to do.

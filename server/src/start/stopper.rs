@@ -38,7 +38,7 @@ impl Stopper {
                 if signal == SIGHUP && (!has_terminal || is_at_terminal()) {
                     super::reload::after_signal();
                 } else if requests.request_stop() {
-                    crate::logging::flush();
+                    drey_service::logging::flush();
                     std::process::exit(128 + signal);
                 }
             }

@@ -3,11 +3,11 @@
 use drey_client::proto::{self, ReadMode};
 use drey_client::{Batch, Error, Scan, Txn, blocking};
 
-use crate::messages::{self, Calls};
-use crate::model::Answer;
-use crate::protocol::{Driver, Protocol};
-use crate::server::{Server, TIMEOUT};
-use crate::table::Request;
+use super::messages::{self, Calls};
+use super::model::Answer;
+use super::protocol::{Driver, Protocol};
+use super::server::{Server, TIMEOUT};
+use super::table::Request;
 
 pub struct Client(blocking::Client);
 

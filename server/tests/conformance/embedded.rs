@@ -9,10 +9,10 @@ use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Page, Reply};
 use drey_io::{Batch, DeleteOptions, DeleteRangeOptions, Error, NodeHandle, PutOptions, Read, Scan, Txn, block_on};
 
-use crate::model::Answer;
-use crate::protocol::{Driver, Protocol};
-use crate::server::Server;
-use crate::table::{Range, Request};
+use super::model::Answer;
+use super::protocol::{Driver, Protocol};
+use super::server::Server;
+use super::table::{Range, Request};
 
 pub struct Embedded(NodeHandle);
 

@@ -8,11 +8,11 @@ use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
-use crate::messages::{self, Calls};
-use crate::model::Answer;
-use crate::protocol::{Driver, Protocol, grpc_error};
-use crate::server::Server;
-use crate::table::Request;
+use super::messages::{self, Calls};
+use super::model::Answer;
+use super::protocol::{Driver, Protocol, grpc_error};
+use super::server::Server;
+use super::table::Request;
 
 pub struct Grpc {
     runtime: Runtime,

@@ -6,8 +6,8 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page, Reply};
 use drey_core::{GroupId, Version};
 
-use crate::model::Answer;
-use crate::table::{Range, Request};
+use super::model::Answer;
+use super::table::{Range, Request};
 
 type Response<T> = Result<T, &'static str>;
 

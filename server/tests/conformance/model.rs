@@ -12,7 +12,7 @@ use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page
 use drey_core::{GroupId, Version};
 use drey_io::BucketOptions;
 
-use crate::table::{CURRENT, Request};
+use super::table::{CURRENT, Request};
 
 /// A reply, or an error code.
 pub type Answer = Result<Reply, &'static str>;

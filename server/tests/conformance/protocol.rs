@@ -4,9 +4,9 @@ use drey_core::Version;
 use drey_core::operation::{BucketInfo, Entry, Reply};
 use tonic::Code;
 
-use crate::model::Answer;
-use crate::server::Server;
-use crate::table::Request;
+use super::model::Answer;
+use super::server::Server;
+use super::table::Request;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {

@@ -8,10 +8,10 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page, Reply};
 use drey_core::{GroupId, Version};
 
-use crate::model::Answer;
-use crate::protocol::{Driver, Protocol, redis_error};
-use crate::server::{Server, TIMEOUT};
-use crate::table::{Range, Request};
+use super::model::Answer;
+use super::protocol::{Driver, Protocol, redis_error};
+use super::server::{Server, TIMEOUT};
+use super::table::{Range, Request};
 
 pub struct Redis(BufReader<TcpStream>);
 

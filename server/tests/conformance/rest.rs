@@ -9,11 +9,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::http::{self, Answer as Response};
-use crate::model::Answer;
-use crate::protocol::{Driver, Protocol, rest_error};
-use crate::server::Server;
-use crate::table::{Range, Request};
+use super::model::Answer;
+use super::protocol::{Driver, Protocol, rest_error};
+use super::server::Server;
+use super::table::{Range, Request};
+use crate::support::http::{self, Answer as Response};
 
 pub struct Rest(http::Client);
 

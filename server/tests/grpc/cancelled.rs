@@ -9,8 +9,10 @@ use std::net::TcpStream;
 
 use drey_client::proto::GetRequest;
 
-use crate::frames::{CANCEL, DATA, END_HEADERS, GOAWAY, HEADERS, RST_STREAM, call, frame, head, preface, read_frame};
-use crate::server::{Server, TIMEOUT};
+use crate::support::frames::{
+    CANCEL, DATA, END_HEADERS, GOAWAY, HEADERS, RST_STREAM, call, frame, head, preface, read_frame,
+};
+use crate::support::server::{Server, TIMEOUT};
 
 const GET: &str = "/drey.v1.Kv/Get";
 

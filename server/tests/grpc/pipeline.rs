@@ -9,7 +9,7 @@ use drey_client::{Client, Code, PIPELINED_BYTES_MAX};
 use futures_lite::stream;
 use tonic::Status;
 
-use crate::server::{Server, name_of, run};
+use crate::support::server::{Server, name_of, run};
 
 fn put(key: &str, value: Vec<u8>) -> Option<Call> {
     Some(Call::Put(PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() }))

@@ -7,7 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use crate::server::{Server, run};
+use crate::support::server::{Server, run};
 
 #[test]
 fn requests_on_a_stream_are_answered_one_by_one() {

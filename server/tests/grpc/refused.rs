@@ -11,8 +11,8 @@ use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::instrumented::{DEADLINE, FAILS, HANGS, errors};
-use crate::server::{Server, becomes, name_of, run, unary};
+use crate::support::instrumented::{DEADLINE, FAILS, HANGS, errors};
+use crate::support::server::{Server, becomes, name_of, run, unary};
 
 fn get(key: &str) -> GetRequest {
     GetRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..GetRequest::default() }

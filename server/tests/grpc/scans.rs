@@ -9,7 +9,7 @@ use drey_client::proto::{GetRequest, KeyRange, PutRequest, ScanRequest};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::server::{Server, becomes, name_of, run};
+use crate::support::server::{Server, becomes, name_of, run};
 
 /// Two values fit into a page. No client buffers forty of them.
 const VALUE_BYTES: usize = 100 << 10;

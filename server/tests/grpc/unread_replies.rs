@@ -5,8 +5,8 @@ use std::net::TcpStream;
 
 use drey_client::proto::{GetRequest, PutRequest};
 
-use crate::frames::{DATA, HEADERS, WINDOW_UPDATE, call, frame, preface, read_frame};
-use crate::server::{Server, TIMEOUT, run};
+use crate::support::frames::{DATA, HEADERS, WINDOW_UPDATE, call, frame, preface, read_frame};
+use crate::support::server::{Server, TIMEOUT, run};
 
 const VALUE_BYTES: usize = 15 << 10;
 

@@ -11,8 +11,8 @@ use http::{Method, Request, Response, StatusCode};
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::instrumented::HANGS;
-use crate::server::{Server, TIMEOUT, name_of, run};
+use crate::support::instrumented::HANGS;
+use crate::support::server::{Server, TIMEOUT, name_of, run};
 
 fn exchange(server: &Server, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(server.address()).unwrap();

@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::node::{Node, TIMEOUT};
+use super::node::{Node, TIMEOUT};
 
 /// Runs `drey config` with only these environment variables.
 fn config(line: &str, variables: &[(&str, &str)]) -> Output {
@@ -102,7 +102,7 @@ fn a_running_node_applies_new_limits_and_reports_what_needs_a_restart() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    node.until("node", |output| crate::node::limit(&output.stdout, "client_calls").0 > 0);
+    node.until("node", |output| super::node::limit(&output.stdout, "client_calls").0 > 0);
     write(
         "log-format = 'json'\nmax-calls = 500\nshards = 2\nlog.lines-per-minute = 7\nmax-request-memory = '8MiB'\nmin-free-disk = 12345\n",
     );
@@ -134,7 +134,7 @@ fn a_running_node_applies_new_limits_and_reports_what_needs_a_restart() {
     // SIGHUP has the same effect, and the log contains the changes.
     write("log-format = 'json'\nmax-calls = 300\nshards = 1\n");
     kill_process(Pid::from_child(&node.process), Signal::HUP).unwrap();
-    node.until("node", |output| crate::node::limit(&output.stdout, "calls").1 == 300);
+    node.until("node", |output| super::node::limit(&output.stdout, "calls").1 == 300);
     let deadline = std::time::Instant::now() + TIMEOUT;
     while !logged(&log, "max-calls").iter().any(|line| line["to"] == "300" && line["level"] == "INFO") {
         assert!(std::time::Instant::now() < deadline, "{}", std::fs::read_to_string(&log).unwrap());

@@ -7,8 +7,8 @@ use std::process::Stdio;
 
 use drey_client::Client;
 
-use crate::node::{Node, TIMEOUT, command, wait};
-use crate::processes::Cluster;
+use super::node::{Node, TIMEOUT, command, wait};
+use crate::support::processes::Cluster;
 
 /// The first bytes of a gRPC client: the preface of HTTP/2 and empty settings.
 const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -68,7 +68,7 @@ fn clients_cannot_block_peers_and_excess_connections_get_a_reason() {
     drop(clients);
     assert_eq!(cluster.command(0, &["get", "k"])["value"], "v");
     let (now, max, refused) =
-        crate::node::limit(cluster.command(0, &["node"]).to_string().as_bytes(), "connections_clients");
+        super::node::limit(cluster.command(0, &["node"]).to_string().as_bytes(), "connections_clients");
     assert!(now <= 20 && max == 20 && refused >= 30, "{now} of {max}, {refused} refused");
 }
 

@@ -3,7 +3,7 @@
 
 use std::process::Stdio;
 
-use crate::node::{command, wait};
+use super::node::{command, wait};
 
 #[test]
 fn an_unusable_directory_is_refused_at_startup() {

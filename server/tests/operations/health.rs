@@ -8,8 +8,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::node::TIMEOUT;
-use crate::processes::Cluster;
+use super::node::TIMEOUT;
+use crate::support::processes::Cluster;
 
 fn named(service: &str) -> Request<HealthCheckRequest> {
     Request::new(HealthCheckRequest { service: service.to_owned() })

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use drey_core::wire::handshake::MAGIC;
 
-use crate::node::{Node, TIMEOUT};
+use super::node::{Node, TIMEOUT};
 
 /// Sends an invalid handshake, so that the node logs a line. Returns when the node has read it.
 fn bad_handshake(node: &Node) {
@@ -32,7 +32,7 @@ fn a_node_with_a_closed_or_full_log_serves_and_counts_lost_lines() {
     for node in [closed, full] {
         (0..20).for_each(|_| bad_handshake(&node));
         still_serves(&node);
-        node.until("node", |node| crate::node::limit(&node.stdout, "log_queue").2 >= 20);
+        node.until("node", |node| super::node::limit(&node.stdout, "log_queue").2 >= 20);
         assert!(node.stop().success());
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::TIMEOUT;
-use crate::processes::Cluster;
+use super::node::TIMEOUT;
+use crate::support::processes::Cluster;
 
 /// Waits until a condition on the metrics holds.
 fn until(what: &str, cluster: &Cluster, condition: impl Fn() -> bool) {

@@ -13,8 +13,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::node::TIMEOUT;
-use crate::processes::Cluster;
+use super::node::TIMEOUT;
+use crate::support::processes::Cluster;
 
 type Surface = BTreeSet<String>;
 

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use drey_client::{Batch, Client, Code, Scan};
 
-use crate::node::TIMEOUT;
-use crate::processes::Cluster;
+use super::node::TIMEOUT;
+use crate::support::processes::Cluster;
 
 /// More than connections, pipes and programs buffer.
 const ENTRIES: usize = 20_000;

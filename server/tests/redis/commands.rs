@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use crate::server::{Client, Server};
+use super::server::{Client, Server};
 
 /// Commands and their replies, in order. In a reply, a space stands for a line break, and `~` for a
 /// space.

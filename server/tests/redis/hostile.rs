@@ -5,7 +5,7 @@ use std::thread;
 
 use drey_server::service::Settings;
 
-use crate::server::Server;
+use super::server::Server;
 
 #[test]
 fn a_request_that_is_too_large_is_refused_and_the_connection_stays_open() {

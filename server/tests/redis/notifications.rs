@@ -1,7 +1,7 @@
 //! Tests notifications of changed keys. They arrive in the order of the changes, so each test makes
 //! a last change to show that there was no other before it.
 
-use crate::server::{Client, Server};
+use super::server::{Client, Server};
 
 /// Returns the reply that consists of these texts.
 fn texts(kind: &str, texts: &[&str]) -> String {

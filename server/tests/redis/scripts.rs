@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::thread;
 
-use crate::server::{Client, Server};
+use super::server::{Client, Server};
 
 /// Sends a script with arguments, and without keys.
 fn eval(client: &mut Client, script: &str, arguments: &str) {

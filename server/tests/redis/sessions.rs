@@ -1,6 +1,6 @@
 //! Tests the state of a connection: the selected bucket, transactions, and the protocol version.
 
-use crate::server::Server;
+use super::server::Server;
 
 #[test]
 fn commands_can_be_typed_as_text() {

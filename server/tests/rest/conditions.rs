@@ -4,8 +4,8 @@
 
 use std::thread;
 
-use crate::http::Client;
-use crate::server::Server;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 const KEY: &str = "/v1/buckets/fruits/keys/apple";
 const LONG_AGO: &str = "Thu, 01 Jan 1970 00:00:00 GMT";

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::http::Client;
-use crate::server::Server;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 const KEYS: &str = "/v1/buckets/default/keys";
 

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use crate::http::Client;
-use crate::server::{Server, TIMEOUT};
+use crate::support::http::Client;
+use crate::support::server::{Server, TIMEOUT};
 
 /// A streamed response.
 pub struct Events {

@@ -1,8 +1,8 @@
 //! Tests the metrics for Prometheus on a single node. `operations/metrics.rs` tests those of a
 //! cluster.
 
-use crate::http::Client;
-use crate::server::Server;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 /// Returns the sum of the samples that begin with this name and labels.
 fn metric(client: &mut Client, start: &str) -> f64 {

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::http::Client;
-use crate::server::Server;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 /// Calls `visit` with every nested object.
 fn walk(value: &Value, visit: &mut impl FnMut(&serde_json::Map<String, Value>)) {

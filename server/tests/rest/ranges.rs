@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::http::Client;
-use crate::server::Server;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 /// Follows `next` until the last page. Returns the keys and the number of pages.
 fn read_all(client: &mut Client, target: &str) -> (Vec<String>, usize) {

@@ -1,12 +1,13 @@
 //! Tests that invalid requests get a JSON error with the right status, and that the connection
 //! stays usable.
 
-use drey_core::limits::VALUE_BYTES_MAX;
 use std::sync::atomic::Ordering;
 
-use crate::http::Client;
-use crate::instrumented::{FAILS, errors};
-use crate::server::Server;
+use drey_core::limits::VALUE_BYTES_MAX;
+
+use crate::support::http::Client;
+use crate::support::instrumented::{FAILS, errors};
+use crate::support::server::Server;
 
 #[test]
 fn every_error_has_its_status_and_its_code() {

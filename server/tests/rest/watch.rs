@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::http::Client;
-use crate::live::Events;
-use crate::server::Server;
+use super::live::Events;
+use crate::support::http::Client;
+use crate::support::server::Server;
 
 #[test]
 fn a_watch_sends_each_change_once_and_continues_after_the_last_event() {

@@ -9,8 +9,8 @@ use drey_client::proto::{GetRequest, GetResponse};
 use drey_core::limits::VALUE_BYTES_MAX;
 use prost::Message;
 
-use crate::http::Client;
-use crate::server::{Server, TIMEOUT, run};
+use crate::support::http::Client;
+use crate::support::server::{Server, TIMEOUT, run};
 
 #[test]
 fn requests_can_be_pipelined() {

@@ -1,0 +1,238 @@
+//! Declares the commands about buckets, and implements `create`, `drop` and `ls`.
+
+pub(crate) mod checkpoint;
+pub(crate) mod export;
+pub(crate) mod folders;
+pub(crate) mod import;
+pub(crate) mod rows;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use drey_client::proto::{Bucket, CreateBucketRequest};
+use drey_client::{Code, Error};
+use drey_core::limits::KEYS_COUNTED_MAX;
+use drey_service::text::duration;
+use drey_service::text::numbers::format_bytes;
+use serde::Serialize;
+
+use crate::keys::key_path::BUCKET_DEFAULT;
+use crate::keys::scan::scan_failed;
+use crate::output::shell_word;
+use crate::{Context, Exit, Failure};
+
+/// The commands about buckets, in the order of the help.
+#[derive(Debug, Subcommand)]
+pub enum BucketCommand {
+    /// Create a bucket
+    ///
+    /// A bucket is a namespace: equal keys in different buckets are different keys. The bucket
+    /// `default` always exists.
+    Create(CreateArgs),
+    /// Delete a bucket and all its keys
+    Drop(DropArgs),
+    /// List all buckets, or the keys and values of one
+    ///
+    /// Keys with a slash are listed like files in folders. `drey scan` lists all keys.
+    Ls(LsArgs),
+    /// Write the rows of a file to a bucket
+    ///
+    /// The file has JSON lines, such as {"key": "a", "value": "b", "ttl_ms": 60000}, or CSV with
+    /// the columns key, value and ttl_ms. drey reads it with gzip if its name ends with .gz.
+    #[command(allow_missing_positional = true)]
+    Import(import::ImportArgs),
+    /// Write a bucket to a file
+    ///
+    /// The file has JSON lines, or CSV if its name ends with .csv. drey compresses it with gzip if
+    /// its name ends with .gz. Keys that expire have their remaining time to live.
+    #[command(allow_missing_positional = true)]
+    Export(export::ExportArgs),
+}
+
+impl BucketCommand {
+    pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+        match self {
+            BucketCommand::Create(args) => create(context, &args).await,
+            BucketCommand::Drop(args) => drop(context, &args).await,
+            BucketCommand::Ls(args) => ls(context, args).await,
+            BucketCommand::Import(args) => import::import(context, args).await,
+            BucketCommand::Export(args) => export::export(context, args).await,
+        }
+    }
+
+    pub(crate) fn makes_many_calls(&self) -> bool {
+        matches!(self, BucketCommand::Import(_) | BucketCommand::Export(_))
+    }
+}
+
+/// Arguments of `drey create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// Name of the new bucket
+    bucket: String,
+    /// Default time to live of its keys: 500ms, 10s, 5m, 2h, 7d, or a number of seconds
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_ttl_ms, allow_hyphen_values = true)]
+    ttl: Option<u64>,
+    /// Approximate limit for all its keys and values: 512KiB, 10GiB, or a number of bytes
+    #[arg(long, value_name = "BYTES", value_parser = drey_service::text::size::parse)]
+    max_bytes: Option<u64>,
+    /// Succeed if the bucket exists already
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+/// Arguments of `drey drop`.
+#[derive(Debug, Args)]
+pub struct DropArgs {
+    /// Name of the bucket
+    bucket: String,
+}
+
+/// Arguments of `drey ls`.
+#[derive(Debug, Args)]
+pub struct LsArgs {
+    /// List the keys and values of this bucket
+    bucket: Option<String>,
+    /// List only keys that start with this prefix, such as photos/
+    prefix: Option<OsString>,
+    /// List keys and values instead of buckets; without BUCKET, those of `default`
+    #[arg(short = 'd', long)]
+    data: bool,
+    /// List keys with this text behind the prefix as one folder; '' lists them all
+    #[arg(long, value_name = "TEXT", default_value = "/")]
+    delimiter: OsString,
+}
+
+/// A bucket in JSON.
+#[derive(Serialize)]
+struct BucketLine<'a> {
+    name: &'a str,
+    group: u32,
+    keys_estimate: u64,
+    bytes_estimate: u64,
+    created_ms: u64,
+    created_version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<bool>,
+}
+
+impl<'a> From<&'a Bucket> for BucketLine<'a> {
+    fn from(bucket: &'a Bucket) -> BucketLine<'a> {
+        BucketLine {
+            name: &bucket.name,
+            group: bucket.group,
+            keys_estimate: bucket.keys_estimate,
+            bytes_estimate: bucket.bytes_estimate,
+            created_ms: bucket.created_ms,
+            created_version: bucket.created_version,
+            default_ttl_ms: bucket.default_ttl_ms,
+            max_bytes: bucket.max_bytes,
+            created: None,
+        }
+    }
+}
+
+pub(crate) async fn create(context: &mut Context, args: &CreateArgs) -> Result<(), Failure> {
+    let request = CreateBucketRequest {
+        name: args.bucket.clone(),
+        default_ttl_ms: args.ttl,
+        max_bytes: args.max_bytes,
+        if_not_exists: args.if_not_exists,
+        ..CreateBucketRequest::default()
+    };
+    let (bucket, created) =
+        context.client.create_bucket_with(request).await.map_err(|error| {
+            failed(context, &format!("cannot create bucket `{}`", args.bucket), &args.bucket, &error)
+        })?;
+    if context.output.is_json() {
+        context.output.json(&BucketLine { created: Some(created), ..BucketLine::from(&bucket) })?;
+    } else if created {
+        context.output.line(&format!("created bucket `{}`", bucket.name))?;
+    } else {
+        context.output.line(&format!("bucket `{}` already exists", bucket.name))?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn drop(context: &mut Context, args: &DropArgs) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Dropped<'a> {
+        name: &'a str,
+        dropped: bool,
+    }
+    let existed = context
+        .client
+        .drop_bucket(&args.bucket)
+        .await
+        .map_err(|error| failed(context, &format!("cannot drop bucket `{}`", args.bucket), &args.bucket, &error))?;
+    if !existed {
+        let what = format!("bucket `{}` does not exist", args.bucket);
+        return Err(Failure::new(Exit::NotFound, what, "there is nothing to drop", context.suggest("ls")));
+    }
+    if context.output.is_json() {
+        context.output.json(&Dropped { name: &args.bucket, dropped: true })?;
+    } else {
+        context.output.line(&format!("dropped bucket `{}`", args.bucket))?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failure> {
+    if args.data || args.bucket.is_some() {
+        let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+        let (prefix, delimiter) = (args.prefix.unwrap_or_default(), args.delimiter);
+        let below = (Bytes::from(prefix.into_vec()), Bytes::from(delimiter.into_vec()));
+        let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
+        let has_keys = folders::list(context, &bucket, below, failed).await?;
+        if !has_keys && !context.output.is_json() {
+            context.output.line("no keys")?;
+        }
+        return Ok(());
+    }
+    let mut buckets = context
+        .client
+        .list_buckets("")
+        .await
+        .map_err(|error| failed(context, "cannot list the buckets", "", &error))?;
+    buckets.sort_by(|left, right| left.name.cmp(&right.name));
+    if context.output.is_json() {
+        for bucket in &buckets {
+            context.output.json(&BucketLine::from(bucket))?;
+        }
+        return Ok(());
+    }
+    let row = |bucket: &Bucket| {
+        vec![
+            bucket.name.clone(),
+            match bucket.keys_estimate {
+                many if many >= KEYS_COUNTED_MAX as u64 => format!("over {many}"),
+                few => format!("~{few}"),
+            },
+            format!("~{}", format_bytes(bucket.bytes_estimate)),
+            bucket.max_bytes.map_or("-".to_owned(), format_bytes),
+            bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
+            bucket.group.to_string(),
+        ]
+    };
+    let rows = buckets.iter().map(row).collect();
+    context.output.table(&["BUCKET", "KEYS", "SIZE", "MAX SIZE", "TTL", "GROUP"], &[1, 2, 3, 4, 5], rows)?;
+    Ok(())
+}
+
+/// Returns the error of a failed call about buckets, with a command that helps.
+fn failed(context: &Context, what: &str, bucket: &str, error: &Error) -> Failure {
+    let bucket = shell_word(bucket.as_bytes(), "BUCKET");
+    Failure::of_call(what, error, |code| match code {
+        Code::BucketExists => context.suggest(&format!("ls {bucket}")),
+        Code::BucketNotFound => context.suggest("ls"),
+        Code::InvalidArgument => "drey create --help".to_owned(),
+        code if code.outcome_is_unknown() => context.suggest("ls"),
+        code => context.suggest_for(code),
+    })
+}

@@ -1,0 +1,277 @@
+//! Declares the commands about nodes and members, and implements those that change the cluster.
+
+pub(crate) mod status;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use drey_client::logic::RetryPolicy;
+use drey_client::proto::{
+    JoinRequest, Member, RemoveRequest, RemoveResponse, StatusResponse, TransferLeaderRequest, member::Role,
+};
+use drey_client::{Client, Code};
+use drey_service::json::former_names::WithFormerNames;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::access::tokens;
+use crate::output::shell_word;
+use crate::output::spinner::Spinner;
+use crate::{Context, Exit, Failure};
+
+/// The longest time to wait until a member has left, or until a transfer is complete.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to request a transfer again. A leader ignores the request while the member lags
+/// behind.
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The commands about nodes and members, in the order of the help.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the state of one node
+    Node,
+    /// Show all members of the cluster, and the leader of each group
+    ///
+    /// The buckets are spread over several Raft groups. Each group has its own leader.
+    Cluster,
+    /// Add a running node to the cluster
+    ///
+    /// The node must be empty and the only member of its own cluster.
+    Join(JoinArgs),
+    /// Remove the node that --server names from its cluster, and stop it
+    Leave(LeaveArgs),
+    /// Remove a member from the cluster, whether it runs or not
+    ///
+    /// drey refuses if the remaining members would have no majority.
+    Remove(RemoveArgs),
+    /// Make a member the leader
+    Transfer(TransferArgs),
+    /// Decide who may use the cluster
+    #[command(subcommand)]
+    Token(tokens::TokenCommand),
+}
+
+impl ClusterCommand {
+    pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+        match self {
+            ClusterCommand::Node => status::node(context).await,
+            ClusterCommand::Cluster => status::cluster(context).await,
+            ClusterCommand::Join(args) => join(context, &args).await,
+            ClusterCommand::Leave(args) => leave(context, &args).await,
+            ClusterCommand::Remove(args) => remove(context, &args).await,
+            ClusterCommand::Transfer(args) => transfer(context, &args).await,
+            ClusterCommand::Token(command) => command.run(context).await,
+        }
+    }
+}
+
+/// Arguments of `drey join`.
+#[derive(Debug, Args)]
+pub struct JoinArgs {
+    /// Name of the node in the cluster
+    name: String,
+    /// Address of the node, HOST:PORT
+    #[arg(value_parser = crate::options::address::parse)]
+    address: String,
+}
+
+/// Arguments of `drey leave`.
+#[derive(Debug, Args)]
+pub struct LeaveArgs {
+    // Hidden: in other systems, `leave` takes a name.
+    #[arg(hide = true)]
+    name: Option<String>,
+}
+
+/// Arguments of `drey remove`.
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// Name of the member
+    name: String,
+}
+
+/// Arguments of `drey transfer`.
+#[derive(Debug, Args)]
+pub struct TransferArgs {
+    /// Name of the member
+    name: String,
+    /// Transfer only this group; all groups by default
+    #[arg(long, value_name = "GROUP")]
+    group: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct MemberLine<'a> {
+    id: u64,
+    name: &'a str,
+    state: &'static str,
+}
+
+pub(crate) async fn join(context: &mut Context, args: &JoinArgs) -> Result<(), Failure> {
+    let request = JoinRequest { name: args.name.clone(), address: args.address.clone(), ..JoinRequest::default() };
+    let what = format!("cannot add {}", args.name);
+    let spinner = Spinner::new(format!("waiting for {} to join", args.name));
+    let answer = context.client.join(request).await;
+    drop(spinner);
+    let answer = answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
+    if context.output.is_json() {
+        let state = if answer.already_member { "member" } else { "joined" };
+        return Ok(context.output.json(&MemberLine { id: answer.id, name: &args.name, state })?);
+    }
+    let state = if answer.already_member { "is already a member" } else { "joined" };
+    Ok(context.output.line(&format!("{} (id {}) {state}", args.name, answer.id))?)
+}
+
+pub(crate) async fn leave(context: &mut Context, args: &LeaveArgs) -> Result<(), Failure> {
+    if let Some(name) = &args.name {
+        let next = context.suggest(&format!("remove {}", shell_word(name.as_bytes(), "NAME")));
+        return Err(Failure::usage("`drey leave` takes no name", "it removes the node that --server names", &next));
+    }
+    let what = "the node cannot leave";
+    let status = status(context, what).await?;
+    let own = status.members.iter().find(|member| member.id == status.node);
+    let name = own.map_or(String::new(), |own| own.name.clone());
+    let left = RemoveRequest { id: status.node, name: String::new() };
+    let answer = context.client.remove(left).await;
+    let answer = answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
+    let remaining_members = remaining_members(context, what, &status, &answer)?;
+    wait_until_gone(context, &remaining_members, status.node, &name, "left").await
+}
+
+pub(crate) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(), Failure> {
+    let request = RemoveRequest { id: 0, name: args.name.clone() };
+    let what = format!("cannot remove {}", args.name);
+    let status = status(context, &what).await?;
+    let answer = context.client.remove(request).await;
+    let answer = answer.map_err(|error| {
+        Failure::of_call(&what, &error, |code| match code {
+            Code::InvalidArgument => context.suggest("cluster"),
+            code => context.suggest_for(code),
+        })
+    })?;
+    let remaining_members = remaining_members(context, &what, &status, &answer)?;
+    wait_until_gone(context, &remaining_members, answer.id, &args.name, "removed").await
+}
+
+/// Creates a client for the remaining members. The leaving node stops, so it cannot report that it
+/// has left.
+fn remaining_members(
+    context: &Context,
+    what: &str,
+    status: &StatusResponse,
+    answer: &RemoveResponse,
+) -> Result<Client, Failure> {
+    let stay = answer.members.iter().filter(|member| member.id != answer.id && member.role() != Role::Leaving);
+    context
+        .login
+        .client(stay.map(|member| member.address.clone()))?
+        .cluster_of(status)
+        .retry_policy(RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() })
+        .timeout(context.client.timeout())
+        .discover(false)
+        .sessions(false)
+        .connect()
+        .map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
+}
+
+/// Waits until the remaining members no longer list a member.
+async fn wait_until_gone(
+    context: &mut Context,
+    client: &Client,
+    id: u64,
+    name: &str,
+    state: &'static str,
+) -> Result<(), Failure> {
+    let until = Instant::now() + WAIT_MAX;
+    let spinner = Spinner::new(format!("waiting for {name} to hand over its groups"));
+    loop {
+        // After an error, the next call may reach another member. The addresses of the members may
+        // mean nothing on this side of a tunnel.
+        let gone = |status: &StatusResponse| !status.members.iter().any(|member| member.id == id);
+        let status = match client.status().await {
+            Err(_) => context.client.status().await,
+            status => status,
+        };
+        if status.as_ref().is_ok_and(gone) {
+            break;
+        }
+        if Instant::now() >= until {
+            if let Err(error) = status {
+                let what = format!("{name} is leaving, but no remaining member tells whether it has left");
+                let next = "drey cluster --server HOST:PORT, with an address that reaches a remaining member";
+                return Err(Failure::new(Exit::Unavailable, what, error.message, next));
+            }
+            let what = format!("{name} has not left after {} s", WAIT_MAX.as_secs());
+            let why = "a group has no majority at the moment; the removal continues when it has one again";
+            return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    drop(spinner);
+    if context.output.is_json() {
+        return Ok(context.output.json(&MemberLine { id, name, state })?);
+    }
+    Ok(context.output.line(&format!("{name} (id {id}) {state}"))?)
+}
+
+pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Leads<'a> {
+        id: u64,
+        name: &'a str,
+        leader_count: usize,
+    }
+    let what = format!("cannot make {} the leader", args.name);
+    let now = status(context, &what).await?;
+    let transferee = member(&now, &args.name).ok_or_else(|| {
+        Failure::new(Exit::NotFound, &what, "there is no member of this name", context.suggest("cluster"))
+    })?;
+    let id = transferee.id;
+    if transferee.role() != Role::Voter {
+        let why = "it is not a voter in all groups: it is a read replica, still catching up, or leaving";
+        return Err(Failure::new(Exit::Refused, &what, why, context.suggest("cluster")));
+    }
+    if !transferee.reachable {
+        let why = format!("{} cannot connect to it at {}", now.name, transferee.address);
+        return Err(Failure::new(Exit::Unavailable, &what, why, context.suggest("cluster")));
+    }
+    let until = Instant::now() + WAIT_MAX;
+    let mut asked: Option<Instant> = None;
+    let spinner = Spinner::new(format!("waiting for {} to lead", args.name));
+    let leader_count = loop {
+        if asked.is_none_or(|asked| asked.elapsed() >= TRANSFER_INTERVAL) {
+            asked = Some(Instant::now());
+            let request = TransferLeaderRequest { group: args.group, to: id };
+            let answer = context.client.transfer_leader(request).await;
+            answer.map_err(|error| Failure::of_call(&what, &error, |code| context.suggest_for(code)))?;
+        }
+        let now = status(context, &what).await?;
+        let asked_for = now.groups.iter().filter(|group| args.group.is_none_or(|only| group.id == only));
+        let (done, left): (Vec<_>, Vec<_>) = asked_for.partition(|group| group.leader == id);
+        if left.is_empty() {
+            break done.len();
+        }
+        if Instant::now() >= until {
+            let left: Vec<_> = left.iter().map(|group| group.id.to_string()).collect();
+            let why = format!("groups {} still have other leaders", left.join(", "));
+            return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    drop(spinner);
+    if context.output.is_json() {
+        return Ok(context.output.json(&WithFormerNames(&Leads { id, name: &args.name, leader_count }))?);
+    }
+    let groups = if leader_count == 1 { "group" } else { "groups" };
+    Ok(context.output.line(&format!("{} leads {leader_count} {groups}", args.name))?)
+}
+
+async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {
+    let answer = context.client.status().await;
+    answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
+}
+
+fn member<'a>(status: &'a StatusResponse, name: &str) -> Option<&'a Member> {
+    status.members.iter().find(|member| member.name == name)
+}

@@ -1,0 +1,133 @@
+//! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
+
+use drey_client::proto::StatusResponse;
+use drey_service::json::former_names::WithFormerNames;
+use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
+use drey_service::text::duration;
+use drey_service::text::numbers::format_bytes;
+
+use crate::{Context, Failure};
+
+pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
+    let status = status(context, "cannot show the node").await?;
+    let view = node_view(&status);
+    if context.output.is_json() {
+        context.output.json(&WithFormerNames(&view))?;
+        return Ok(());
+    }
+    let metadata = &view.metadata;
+    let lines = [
+        ("node", format!("{} (id {})", view.name, view.id)),
+        ("address", view.address.to_owned()),
+        ("state", view.state.replace('_', " ")),
+        ("leads", format!("{} of {} groups", view.leader_count, view.groups)),
+        ("leader changes", metadata.leader_changes.to_string()),
+        ("cluster", metadata.cluster.to_owned()),
+        ("version", metadata.version.to_owned()),
+        ("engine", metadata.engine.to_owned()),
+        ("runtime", describe_runtime(metadata)),
+        ("shards", metadata.shards.to_string()),
+        ("uptime", duration::format(metadata.uptime_ms)),
+        ("memory", format_bytes(metadata.memory_bytes)),
+        ("disk used", format_bytes(metadata.disk_bytes)),
+        ("disk free", describe_disk_space(metadata)),
+        ("scrub", metadata.scrub.describe()),
+    ];
+    for (name, value) in lines {
+        context.output.line(&format!("{name:<16}{value}"))?;
+    }
+    context.output.line("")?;
+    let (used, unused): (Vec<_>, Vec<_>) = metadata.limits.iter().partition(|limit| limit.used + limit.refused > 0);
+    if !used.is_empty() {
+        let row = |limit: &&LimitView<'_>| {
+            let amount = |amount| if limit.is_bytes() { format_bytes(amount) } else { amount.to_string() };
+            vec![limit.name.to_owned(), amount(limit.used), amount(limit.max), limit.refused.to_string()]
+        };
+        context.output.table(&["LIMIT", "USED", "MAX", "REFUSED"], &[1, 2, 3], used.iter().map(row).collect())?;
+    }
+    context.output.line(&format!("{} limits are unused. --output json lists them.", unused.len()))?;
+    Ok(())
+}
+
+pub(crate) async fn cluster(context: &mut Context) -> Result<(), Failure> {
+    let status = status(context, "cannot show the cluster").await?;
+    let view = cluster_view(&status);
+    if context.output.is_json() {
+        context.output.json(&WithFormerNames(&view))?;
+        return Ok(());
+    }
+    context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
+    context.output.line(&describe_format(&view))?;
+    context.output.line("")?;
+    let row = |member: &MemberView<'_>| {
+        vec![
+            member.id.to_string(),
+            member.name.to_owned(),
+            member.address.to_owned(),
+            member.role.to_owned(),
+            member.leader_count.to_string(),
+            if member.reachable { "yes" } else { "no" }.to_owned(),
+            if member.version.is_empty() { "-" } else { member.version }.to_owned(),
+        ]
+    };
+    let rows = view.members.iter().map(row).collect();
+    context.output.table(&["ID", "NAME", "ADDRESS", "ROLE", "LEADS", "REACHABLE", "VERSION"], &[0, 4], rows)?;
+    context.output.line("")?;
+    let row = |group: &GroupView<'_>| {
+        vec![
+            group.id.to_string(),
+            group.leader.unwrap_or("none").to_owned(),
+            group.term.to_string(),
+            group.committed.to_string(),
+            group.applied.to_string(),
+        ]
+    };
+    let rows = view.groups.iter().map(row).collect();
+    context.output.table(&["GROUP", "LEADER", "TERM", "COMMITTED", "APPLIED"], &[0, 2, 3, 4], rows)?;
+    Ok(())
+}
+
+async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {
+    let answer = context.client.status().await;
+    answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
+}
+
+fn describe_runtime(node: &Metadata<'_>) -> String {
+    match node.runtime_reason {
+        "" => node.runtime.to_owned(),
+        why => format!("{}: {why}", node.runtime),
+    }
+}
+
+fn describe_disk_space(node: &Metadata<'_>) -> String {
+    let (free, kept) = (format_bytes(node.free_bytes), format_bytes(node.reserve_bytes));
+    match node.disk_space {
+        "" => "unknown".to_owned(),
+        "low" => format!("{free}: LOW, below the reserve of {kept}; other members take over as leaders"),
+        "exhausted" => format!("{free}: FULL, the node accepts no data until there is space"),
+        _ => format!("{free}, with a reserve of {kept}"),
+    }
+}
+
+/// Describes the format of the cluster's data and, during an upgrade, why the next format is not in
+/// use yet.
+fn describe_format(cluster: &ClusterView<'_>) -> String {
+    let ClusterView { format, next_format, seen_by, .. } = cluster;
+    let Some(next) = next_format else {
+        return match format {
+            0 => format!("data format unknown: {seen_by} runs an older version"),
+            _ => format!("data format {format}"),
+        };
+    };
+    let holding_back = |reachable: bool| -> Vec<&str> {
+        let members = cluster.members.iter().filter(|member| member.reachable == reachable);
+        members.map(|member| member.name).filter(|name| cluster.format_held_back_by.contains(name)).collect()
+    };
+    let reasons = [("older version", holding_back(true)), ("not reachable", holding_back(false))];
+    let reasons = reasons.into_iter().filter(|(_, names)| !names.is_empty());
+    let reasons: Vec<_> = reasons.map(|(reason, names)| format!("{reason}: {}", names.join(", "))).collect();
+    match reasons.is_empty() {
+        true => format!("data format {format}, and {next} in a moment"),
+        false => format!("data format {format}, not {next} yet ({})", reasons.join("; ")),
+    }
+}

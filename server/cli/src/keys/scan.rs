@@ -1,0 +1,206 @@
+//! `drey scan`, and the printing of key lists for other commands.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+
+use bytes::Bytes;
+use clap::Args;
+use drey_client::proto::{Entry, KeyRange};
+use drey_client::{Code, Error, Scan};
+use drey_service::json::JsonBytes;
+use drey_service::text::duration;
+use serde::Serialize;
+
+use super::key_path::{BUCKET_DEFAULT, KeyPath};
+use crate::output::{Output, printable};
+use crate::{Context, Failure};
+
+/// The maximum width of the key and value columns on a terminal, in characters.
+const KEY_WIDTH_MAX: usize = 40;
+const VALUE_WIDTH_MAX: usize = 60;
+
+/// Arguments of `drey scan`.
+#[derive(Debug, Args)]
+pub struct ScanArgs {
+    /// The bucket [default: default]
+    bucket: Option<String>,
+    /// Only keys that start with this prefix
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["start", "end"])]
+    prefix: Option<OsString>,
+    /// Lower bound of the keys, inclusive
+    #[arg(long, value_name = "KEY")]
+    start: Option<OsString>,
+    /// Upper bound of the keys, exclusive
+    #[arg(long, value_name = "KEY")]
+    end: Option<OsString>,
+    /// At most this many keys; 0 means all
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    limit: u64,
+    /// List from the last key to the first
+    #[arg(long)]
+    reverse: bool,
+    /// List keys without their values
+    #[arg(long)]
+    keys_only: bool,
+    /// Fail if one snapshot cannot serve the whole listing
+    ///
+    /// Without this option, a reader that pauses for half a minute gets the other keys from a newer
+    /// snapshot.
+    #[arg(long, alias = "single-view")]
+    consistent: bool,
+}
+
+pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Failure> {
+    let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+    let bytes = |word: Option<OsString>| word.map(|word| Bytes::from(word.into_vec()));
+    let range = KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) };
+    let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
+    let scan = scan.consistent(args.consistent);
+    let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
+    let mut stream = context.client.bucket(&bucket).scan(scan).await.map_err(|error| failed(context, &error))?;
+    let mut lines = EntryLines::new(args.keys_only);
+    loop {
+        // Show each chunk before waiting for the next.
+        let Some(chunk) = stream.next_chunk().await.map_err(|error| failed(context, &error))? else { break };
+        let entries: Vec<Listed> = chunk.entries.into_iter().map(Listed::Entry).collect();
+        lines.write(&mut context.output, &entries)?;
+        context.output.finish()?;
+        if chunk.more && !context.output.is_json() {
+            context.output.line("There are more keys: use a higher --limit.")?;
+        }
+    }
+    if lines.is_empty() && !context.output.is_json() {
+        context.output.line("no keys")?;
+    }
+    Ok(())
+}
+
+/// Returns the error for a bucket that cannot be read.
+pub(crate) fn scan_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
+    if error.code == Code::BucketNotFound {
+        let key_path = KeyPath { bucket: bucket.to_owned(), key: Bytes::new() };
+        return key_path.failed(context, "scan", error);
+    }
+    Failure::of_call(format!("cannot scan bucket `{bucket}`"), error, |code| context.suggest_for(code))
+}
+
+/// An entry in JSON.
+#[derive(Serialize)]
+pub(crate) struct EntryLine<'a> {
+    key: JsonBytes<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<JsonBytes<'a>>,
+    version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+impl<'a> EntryLine<'a> {
+    pub(crate) fn new(entry: &'a Entry, keys_only: bool) -> EntryLine<'a> {
+        EntryLine {
+            key: JsonBytes(&entry.key),
+            value: (!keys_only).then_some(JsonBytes(&entry.value)),
+            version: entry.version,
+            ttl_ms: entry.ttl_ms,
+        }
+    }
+
+    pub(crate) fn value(&self) -> Option<&JsonBytes<'a>> {
+        self.value.as_ref()
+    }
+}
+
+/// An item of a list.
+pub(crate) enum Listed {
+    Entry(Entry),
+    /// The common prefix of several keys.
+    Folder(Bytes),
+}
+
+/// Prints a list while it arrives, since it may be larger than memory. The first part determines
+/// the width of the columns.
+pub(crate) struct EntryLines {
+    keys_only: bool,
+    key_width: Option<usize>,
+    is_empty: bool,
+}
+
+impl EntryLines {
+    pub(crate) fn new(keys_only: bool) -> EntryLines {
+        EntryLines { keys_only, key_width: None, is_empty: true }
+    }
+
+    /// Returns whether nothing was printed yet.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    pub(crate) fn write(&mut self, output: &mut Output, part: &[Listed]) -> io::Result<()> {
+        #[derive(Serialize)]
+        struct FolderLine<'a> {
+            prefix: JsonBytes<'a>,
+        }
+        self.is_empty &= part.is_empty();
+        if output.is_json() {
+            return part.iter().try_for_each(|listed| match listed {
+                Listed::Entry(entry) => output.json(&EntryLine::new(entry, self.keys_only)),
+                Listed::Folder(folder) => output.json(&FolderLine { prefix: JsonBytes(folder) }),
+            });
+        }
+        let key = |listed: &Listed| match listed {
+            Listed::Entry(entry) => printable(&entry.key),
+            Listed::Folder(folder) => printable(folder),
+        };
+        let keys: Vec<String> = part.iter().map(key).collect();
+        let key_width = match self.key_width {
+            Some(width) => width,
+            None if keys.is_empty() => return Ok(()),
+            None => {
+                let widest = keys.iter().map(|key| key.chars().count()).max().unwrap_or(0);
+                let width = widest.clamp("KEY".len(), KEY_WIDTH_MAX);
+                self.key_width = Some(width);
+                let value = if self.keys_only { "" } else { "VALUE" };
+                output.line(&format!("{:<width$}  {:>10}  {:>8}  {value}", "KEY", "VERSION", "TTL"))?;
+                width
+            }
+        };
+        for (key, listed) in keys.iter().zip(part) {
+            let Listed::Entry(entry) = listed else {
+                output.line(key)?;
+                continue;
+            };
+            let value = match (self.keys_only, output.is_terminal()) {
+                (true, _) => String::new(),
+                (false, true) => shortened(&entry.value),
+                (false, false) => printable(&entry.value),
+            };
+            let ttl = entry.ttl_ms.map_or("-".to_owned(), duration::format);
+            output.line(&format!("{key:<key_width$}  {:>10}  {ttl:>8}  {value}", entry.version))?;
+        }
+        Ok(())
+    }
+}
+
+/// Shortens a value that is too long for one line, and adds its length.
+pub(crate) fn shortened(value: &[u8]) -> String {
+    // A character has at most four bytes.
+    let text = printable(&value[..value.len().min(VALUE_WIDTH_MAX * 4)]);
+    if text.chars().count() <= VALUE_WIDTH_MAX && value.len() <= VALUE_WIDTH_MAX * 4 {
+        return text;
+    }
+    let start: String = text.chars().take(VALUE_WIDTH_MAX).collect();
+    format!("{start}… ({} bytes)", value.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_values_are_shortened_on_a_terminal() {
+        assert_eq!(shortened(b"short"), "short");
+        let cut = shortened("\u{e4}".repeat(1_000).as_bytes());
+        assert_eq!(cut, format!("{}… (2000 bytes)", "\u{e4}".repeat(60)));
+    }
+}

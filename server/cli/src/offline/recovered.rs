@@ -1,0 +1,199 @@
+//! Converts the files of `drey recover --save` to archives, so that `drey backup restore` can load
+//! them.
+
+use std::collections::HashSet;
+use std::io::BufRead;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use drey_core::Version;
+use drey_core::archive::{ArchivedBucket, Source, Writer};
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::Entry;
+use drey_service::json;
+use serde::Deserialize;
+
+use crate::buckets::rows::ROW_BYTES_MAX;
+use crate::limited_input;
+
+/// The size of the entries in one block.
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// A line of the file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Row {
+    bucket: String,
+    key: json::Bytes,
+    value: json::Bytes,
+    version: u64,
+    ttl_ms: Option<u64>,
+    #[serde(default)]
+    set_aside: bool,
+}
+
+/// An iterator over the parts of the archive. It ends after an error.
+pub(crate) struct RecoveredFile<R> {
+    lines: R,
+    number: u64,
+    now_ms: u64,
+    /// None after the end or an error.
+    archive: Option<Writer>,
+    bucket: Option<String>,
+    finished: HashSet<String>,
+    entries: Vec<Entry>,
+    bytes: usize,
+    start: Option<Bytes>,
+}
+
+impl<R: BufRead> RecoveredFile<R> {
+    pub(crate) fn new(lines: R) -> RecoveredFile<R> {
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let program = env!("CARGO_PKG_VERSION").to_owned();
+        let (archive, start) = Writer::start(&Source { written_ms: now_ms, cluster: String::new(), program });
+        RecoveredFile {
+            lines,
+            number: 0,
+            now_ms,
+            archive: Some(archive),
+            bucket: None,
+            finished: HashSet::new(),
+            entries: Vec::new(),
+            bytes: 0,
+            start: Some(start),
+        }
+    }
+
+    /// Reads the next line. Skips divergent data that was set aside, because the cluster does not
+    /// have it.
+    fn row(&mut self) -> Result<Option<Row>, String> {
+        loop {
+            self.number += 1;
+            let at = |why: String| format!("line {}: {why}", self.number);
+            let line =
+                limited_input::read_line(&mut self.lines, ROW_BYTES_MAX).map_err(|error| at(error.to_string()))?;
+            if line.is_empty() {
+                return Ok(None);
+            }
+            let row: Row = json::parse(&line).map_err(at)?;
+            if !row.set_aside {
+                return Ok(Some(row));
+            }
+        }
+    }
+
+    fn part(&mut self) -> Result<Option<Bytes>, String> {
+        if let Some(start) = self.start.take() {
+            return Ok(Some(start));
+        }
+        let Some(mut archive) = self.archive.take() else { return Ok(None) };
+        let mut part = Vec::new();
+        while part.is_empty() {
+            let row = self.row()?;
+            let bucket = row.as_ref().map(|row| &row.bucket);
+            if bucket != self.bucket.as_ref() {
+                self.end_bucket(&mut archive, &mut part);
+            }
+            let Some(row) = row else {
+                part.extend(archive.end());
+                return Ok(Some(part.into()));
+            };
+            let at = |error: drey_core::Error| format!("line {}: {error}", self.number);
+            if self.bucket.is_none() {
+                let name = BucketName::new(row.bucket.clone()).map_err(at)?;
+                if self.finished.contains(&row.bucket) {
+                    return Err(format!("line {}: bucket {} is in two places", self.number, row.bucket));
+                }
+                let version = Version(row.version);
+                let bucket =
+                    ArchivedBucket { name, created_ms: self.now_ms, version, default_ttl_ms: None, max_bytes: None };
+                part.extend(archive.bucket(&bucket));
+                self.bucket = Some(row.bucket);
+            }
+            let key = Key::new(row.key.0).map_err(at)?.as_bytes().clone();
+            let entry = Entry { key, value: row.value.0, version: Version(row.version), ttl_ms: row.ttl_ms };
+            // After the files of several nodes were merged, most keys appear more than once.
+            if let Some(last) = self.entries.last_mut().filter(|last| last.key == entry.key) {
+                if entry.version > last.version {
+                    *last = entry;
+                }
+                continue;
+            }
+            if self.bytes >= BLOCK_BYTES {
+                self.flush(&mut archive, &mut part);
+            }
+            self.bytes += entry.key.len() + entry.value.len();
+            self.entries.push(entry);
+        }
+        self.archive = Some(archive);
+        Ok(Some(part.into()))
+    }
+
+    fn flush(&mut self, archive: &mut Writer, part: &mut Vec<u8>) {
+        if !self.entries.is_empty() {
+            part.extend(archive.entries(self.now_ms, &self.entries));
+            self.entries.clear();
+            self.bytes = 0;
+        }
+    }
+
+    fn end_bucket(&mut self, archive: &mut Writer, part: &mut Vec<u8>) {
+        self.flush(archive, part);
+        if let Some(bucket) = self.bucket.take() {
+            part.extend(archive.end_bucket());
+            self.finished.insert(bucket);
+        }
+    }
+}
+
+impl<R: BufRead> Iterator for RecoveredFile<R> {
+    type Item = Result<Bytes, String>;
+
+    fn next(&mut self) -> Option<Result<Bytes, String>> {
+        self.part().transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::archive::Contents;
+
+    fn convert(lines: &str) -> Result<String, String> {
+        let parts: Result<Vec<Bytes>, String> = RecoveredFile::new(lines.as_bytes()).collect();
+        Contents::read(parts?.concat().as_slice()).map(|contents| contents.summary()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_recovered_file_becomes_an_archive() {
+        let lines = r#"{"bucket":"a","key":"k1","value":"v","version":7}
+{"bucket":"a","key":{"base64":"/wA="},"value":"","version":8,"ttl_ms":5}
+{"bucket":"b","key":"k1","value":"v","version":9}
+{"bucket":"a","key":"k1","value":"old","version":3,"set_aside":true}
+"#;
+        assert_eq!(convert(lines).as_deref(), Ok("2 buckets with 3 keys"));
+        assert_eq!(convert("").as_deref(), Ok("0 buckets with 0 keys"));
+        let large = |key| {
+            let value = "x".repeat(300_000);
+            format!("{{\"bucket\":\"a\",\"key\":\"{key}\",\"value\":\"{value}\",\"version\":1}}\n")
+        };
+        let twice = |key| large(key).repeat(2);
+        assert_eq!(convert(&[twice(1), twice(2), twice(3)].concat()).as_deref(), Ok("1 bucket with 3 keys"));
+    }
+
+    #[test]
+    fn the_line_with_an_error_is_named() {
+        let row = |bucket: &str, key: &str| {
+            format!("{{\"bucket\":\"{bucket}\",\"key\":\"{key}\",\"value\":\"\",\"version\":1}}\n")
+        };
+        for (second, why) in [
+            ("{\"bucket\":1}\n".to_owned(), "invalid type"),
+            (row("a b", "k"), "invalid bucket name"),
+            (row("a", ""), "empty"),
+            (row("b", "k") + &row("a", "k"), "in two places"),
+        ] {
+            let error = convert(&(row("a", "k") + &second)).unwrap_err();
+            assert!(error.contains(why) && error.starts_with("line "), "{error}");
+        }
+    }
+}

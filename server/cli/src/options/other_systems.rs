@@ -1,0 +1,249 @@
+//! Translates command lines of other systems, such as etcdctl, to those of drey.
+//!
+//! Only a command line that drey does not understand is translated. clap's own aliases cannot do
+//! this: `--grpc-address` means `--listen` for `drey start` and `--server` for the other commands,
+//! and clap would suggest aliases to users who mistype an option.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use Meaning::{Different, Implied, Same};
+use clap::{Command, CommandFactory};
+
+use crate::output::shell_line;
+use crate::{Cli, Exit, Failure};
+
+/// The meaning of another system's option or command in drey.
+#[derive(Clone, Copy)]
+enum Meaning {
+    /// It has this name in drey.
+    Same(&'static str),
+    /// It is what drey does by default.
+    Implied,
+    /// drey does it differently, or not yet: the reason, and a command to try. If the command is
+    /// empty or only an option, the same command line without this option is suggested.
+    Different(&'static str, &'static str),
+}
+
+type Table = &'static [(&'static [&'static str], Meaning)];
+
+const ONE_PORT: &str = "one port serves clients and other nodes: --listen sets it, and --join names it";
+const ONE_HTTP_PORT: &str = "one port serves HTTP, gRPC and other nodes: --listen sets it";
+const NO_CONFIG: &str =
+    "only a node has a configuration file; each option here is also a variable, such as DREY_SERVER";
+
+/// Options of `drey start`.
+const START: Table = &[
+    (&["id", "node", "node-id"], Same("name")),
+    (&["grpc-address", "bind", "addr", "tcp", "grpcport", "port"], Same("listen")),
+    (&["peer-grpc-address"], Same("join")),
+    (&["db", "dir"], Same("data-dir")),
+    (&["storage-engine"], Same("engine")),
+    (&["inmem"], Same("engine=memory")),
+    (&["config-file"], Same("config")),
+    (&["bootstrap"], Implied),
+    (&["raft-address", "raft", "raftport"], Different(ONE_PORT, "")),
+    (&["http-address", "api"], Different(ONE_HTTP_PORT, "")),
+    (&["log"], Different("--log-dir DIR moves the write-ahead log; --log-level debug sets what the node reports", "")),
+    (&["ca", "ca-file", "trusted-ca-file", "cacert"], Same("tls-ca")),
+    (&["cert", "cert-file"], Same("tls-cert")),
+    (&["key", "key-file"], Same("tls-key")),
+    (
+        &["certificate-file", "common-name"],
+        Different(
+            "members authenticate each other by a shared secret, which `drey secret` prints",
+            "--cluster-secret-file FILE",
+        ),
+    ),
+];
+
+/// Options of all other commands.
+const CLIENT: Table = &[
+    (&["grpc-address", "addr", "endpoints"], Same("server")),
+    (&["ca", "ca-file", "cacert", "certificate-file"], Same("tls-ca")),
+    (&["cert", "cert-file"], Same("tls-cert")),
+    (&["key", "key-file"], Same("tls-key")),
+    (&["common-name"], Different("a node's certificate must have the name or address of --server", "")),
+    (&["config", "config-file"], Different(NO_CONFIG, "")),
+];
+
+/// Commands.
+const COMMANDS: Table = &[
+    (&["put"], Same("set")),
+    (&["del"], Same("delete")),
+    (&["list"], Same("ls")),
+    (&["status", "info"], Same("node")),
+    (&["endpoint"], Different("each node reports its own state", "drey node")),
+    (
+        &["member", "members"],
+        Different("`drey start --join` adds a member, `drey remove NAME` removes one", "drey cluster"),
+    ),
+    (&["server", "kvs-server", "raft-server"], Same("start")),
+    (&["move-leader"], Same("transfer")),
+    (&["keys", "ping", "ttl", "TTL", "KEYS", "PING"], Different("the shell knows the commands of Redis", "drey shell")),
+];
+
+fn find(table: Table, word: &str) -> Option<Meaning> {
+    table.iter().find(|(names, _)| names.contains(&word)).map(|(_, meaning)| *meaning)
+}
+
+/// Translates a command line. Words that are unknown here, too, stay unchanged.
+pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
+    let drey = Cli::command();
+    // Redis commands are often written in capitals.
+    let command = |word: &OsString| {
+        let word = word.to_str()?.to_ascii_lowercase();
+        (drey.find_subcommand(&word).is_some() || find(COMMANDS, &word).is_some()).then_some(word)
+    };
+    let found = words.iter().enumerate().skip(1).find_map(|(index, word)| Some((index, command(word)?)));
+    let (at, typed) = found.unwrap_or_default();
+    let command = match find(COMMANDS, &typed) {
+        Some(Same(name)) => name,
+        Some(Different(why, next)) => return Err(refusal(&typed, why, next)),
+        _ => typed.as_str(),
+    };
+    let mut ours = Vec::with_capacity(words.len());
+    let table = if command == "start" { START } else { CLIENT };
+    let known = drey.find_subcommand(command);
+    let is_joining = words.iter().filter_map(|word| option(word)).any(|(name, _)| name.ends_with("join"));
+    let mut refused = None;
+    let mut words = words.iter().enumerate().peekable();
+    while let Some((index, word)) = words.next() {
+        if index == at && index > 0 {
+            ours.push(command.into());
+            continue;
+        }
+        if word == "--" {
+            // The words after `--` are no options.
+            ours.push(word.clone());
+            ours.extend(words.by_ref().map(|(_, word)| word.clone()));
+            break;
+        }
+        let Some((name, value)) = option(word) else {
+            ours.push(word.clone());
+            continue;
+        };
+        match find(table, name) {
+            // drey's own option, with a single dash like in Go programs.
+            None if is_option(&drey, name) || known.is_some_and(|known| is_option(known, name)) => {
+                ours.push(long(name, value));
+            }
+            None => ours.push(word.clone()),
+            Some(Same(name)) => ours.push(long(name, value)),
+            Some(Implied) if value == "=false" && !is_joining => {
+                refused = refused.or(Some((name, "a new node founds its own cluster or joins one", "--join ADDR")));
+            }
+            Some(Implied) => {}
+            Some(Different(why, next)) => {
+                refused = refused.or(Some((name, why, next)));
+                if value.is_empty() {
+                    words.next_if(|(_, next)| !next.as_bytes().starts_with(b"-"));
+                }
+            }
+        }
+    }
+    match refused {
+        None => Ok(ours),
+        Some((name, why, next)) if next.is_empty() || next.starts_with("--") => {
+            let next = format!("{} {next}", shell_line(&ours));
+            Err(refusal(&format!("{command} --{name}"), why, next.trim_end()))
+        }
+        Some((name, why, next)) => Err(refusal(&format!("{command} --{name}"), why, next)),
+    }
+}
+
+fn refusal(what: &str, why: &str, next: &str) -> Failure {
+    Failure::new(Exit::Usage, format!("there is no `drey {}`", what.trim_start()), why, next)
+}
+
+/// Returns the name of a long option, and the rest of the word: `=VALUE` or nothing.
+fn option(word: &OsStr) -> Option<(&str, &OsStr)> {
+    let word = word.as_bytes().strip_prefix(b"-")?;
+    let word = word.strip_prefix(b"-").unwrap_or(word);
+    let end = word.iter().position(|byte| *byte == b'=').unwrap_or(word.len());
+    let (name, value) = word.split_at(end);
+    // A single letter is a short option.
+    let name = std::str::from_utf8(name).ok().filter(|name| name.len() > 1)?;
+    Some((name, OsStr::from_bytes(value)))
+}
+
+fn is_option(command: &Command, name: &str) -> bool {
+    command.get_arguments().any(|argument| argument.get_long() == Some(name))
+}
+
+fn long(name: &str, value: &OsStr) -> OsString {
+    OsString::from_vec([b"--", name.as_bytes(), value.as_bytes()].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    fn words(line: &str) -> Vec<OsString> {
+        std::iter::once("drey").chain(line.split(' ')).map(OsString::from).collect()
+    }
+
+    #[test]
+    fn options_of_other_systems_are_translated() {
+        for (theirs, ours) in [
+            (
+                "start --id=n2 --grpc-address=:9002 --data-dir=n2 --storage-engine=levels --peer-grpc-address=:9000",
+                "start --name n2 --listen 127.0.0.1:9002 --data-dir n2 --engine lsm --join 127.0.0.1:9000",
+            ),
+            ("join n4 127.0.0.1:9004 --grpc-address=:9002", "join n4 127.0.0.1:9004 --server 127.0.0.1:9002"),
+            ("start -id=n1 -grpcport=50051 -bootstrap", "start --name n1 --listen 127.0.0.1:50051"),
+            ("start -id n2 -bootstrap=false -join localhost:50051", "start --name n2 --join localhost:50051"),
+            ("-server=localhost:50052 set k v", "--server localhost:50052 set k v"),
+            ("start -addr localhost:9090", "start --listen localhost:9090"),
+            ("get -addr localhost:9090 k", "get --server localhost:9090 k"),
+            ("start -id n1 -tcp localhost:8080 -dir d", "start --name n1 --listen localhost:8080 --data-dir d"),
+            ("start --db d --bind 127.0.0.1:7001 --bootstrap", "start --data-dir d --listen 127.0.0.1:7001"),
+            ("start --inmem", "start --engine memory"),
+            ("start --node n1 --port 8080", "start --name n1 --listen 127.0.0.1:8080"),
+            ("put --endpoints a:1,b:2 k v", "set --server a:1,b:2 k v"),
+            ("del put", "delete put"),
+            ("SET k V", "set k V"),
+            ("status", "node"),
+            ("put -- k --id", "set -- k --id"),
+        ] {
+            let translated = translate(&words(theirs)).unwrap_or_else(|failure| panic!("{theirs}: {failure}"));
+            let parse = |words| format!("{:?}", Cli::try_parse_from(words).unwrap_or_else(|error| panic!("{error}")));
+            assert_eq!(parse(translated), parse(words(ours)), "{theirs}");
+        }
+    }
+
+    #[test]
+    fn unsupported_options_are_errors_that_suggest_a_valid_command() {
+        for (theirs, why, next) in [
+            (
+                "start --id=n1 --raft-address=127.0.0.1:7000 --grpc-address=:9000",
+                ONE_PORT,
+                "drey start --name=n1 --listen=:9000",
+            ),
+            ("start -id n1 -raft :7000 -tcp :8080 -bootstrap", ONE_PORT, "drey start --name n1 --listen :8080"),
+            ("start -api localhost:8081 -id n1", ONE_HTTP_PORT, "drey start --name n1"),
+            ("start -addr localhost:9090 -log my.log", "--log-dir", "drey start --listen localhost:9090"),
+            (
+                "start --db d --common-name c --bind :7",
+                "drey secret",
+                "drey start --data-dir d --listen :7 --cluster-secret-file FILE",
+            ),
+            ("start -id n2 -bootstrap=false", "joins one", "drey start --name n2 --join ADDR"),
+            ("ls --config server.yaml", "DREY_SERVER", "drey ls"),
+            ("member list", "drey remove NAME", "drey cluster"),
+        ] {
+            let failure = translate(&words(theirs)).expect_err(theirs);
+            assert_eq!(failure.exit, Exit::Usage);
+            let message = failure.to_string();
+            assert!(message.contains(why) && message.ends_with(&format!("\n  try: {next}\n")), "{theirs}: {message}");
+        }
+    }
+
+    #[test]
+    fn unknown_words_stay_unchanged() {
+        for line in ["set k -abc", "sett k v", "start --nonsense", "ls -d", "set k v --ttl -5s"] {
+            assert_eq!(translate(&words(line)).ok(), Some(words(line)), "{line}");
+        }
+    }
+}

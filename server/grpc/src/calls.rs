@@ -1,0 +1,296 @@
+//! The table of calls, and the calls on keys. These translate each message into a request to the
+//! service, and its reply into a message.
+
+use crate::live;
+use drey_client::proto::{
+    BatchRequest, BatchResponse, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, ExpireRequest,
+    ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
+    PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
+};
+use drey_core::Error;
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::{Command, Reply, Write};
+use drey_core::printable::printable;
+use drey_service::live::activity;
+use drey_service::scan::{PageWithCall, Scan};
+use drey_service::status;
+use drey_service::{Backend, Call, kv};
+use futures_lite::{StreamExt, stream};
+use prost::Message;
+
+use crate::body::{Messages, ResponseBody};
+use crate::dispatch::IncomingCall;
+use crate::message::frame;
+use crate::refusal::Refusal;
+use crate::{backups, buckets, cluster, convert, health, pipeline, reflection, tokens, watch};
+
+/// The maximum length of an unknown path in an error message.
+const PATH_CHARS_MAX: usize = 100;
+
+/// Serves the call that the path names.
+pub(crate) async fn serve(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
+    if !call.path().starts_with("/grpc.health.v1.Health/") {
+        call.authenticate()?;
+    }
+    match call.path() {
+        "/drey.v1.Kv/Get" => call.unary(get).await,
+        "/drey.v1.Kv/Put" => call.unary(write::<PutRequest>).await,
+        // Boxed, because these calls are rarer, and the largest of them would make the future of
+        // every call larger.
+        _ => Box::pin(serve_other(call)).await,
+    }
+}
+
+async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
+    match call.path() {
+        "/drey.v1.Kv/Delete" => call.unary(write::<DeleteRequest>).await,
+        "/drey.v1.Kv/Expire" => call.unary(write::<ExpireRequest>).await,
+        "/drey.v1.Kv/DeleteRange" => call.unary(write::<DeleteRangeRequest>).await,
+        "/drey.v1.Kv/Batch" => call.unary(write::<BatchRequest>).await,
+        "/drey.v1.Kv/Txn" => call.unary(write::<TxnRequest>).await,
+        "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
+        "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
+        "/drey.v1.Kv/Scan" => call.stream(scan).await,
+        "/drey.v1.Kv/Watch" => call.stream(watch::watch).await,
+        "/drey.v1.Kv/Pipeline" => call.converse(pipeline::pipeline),
+
+        "/drey.v1.Buckets/Create" => call.unary(buckets::create).await,
+        "/drey.v1.Buckets/Drop" => call.unary(buckets::drop).await,
+        "/drey.v1.Buckets/List" => call.unary(buckets::list).await,
+        "/drey.v1.Buckets/Describe" => call.unary(buckets::describe).await,
+
+        "/drey.v1.Cluster/Status" => call.unary(status::of_member).await,
+        "/drey.v1.Cluster/Activity" => call.unary(activity).await,
+        "/drey.v1.Cluster/Tail" => call.stream(live::tail).await,
+        "/drey.v1.Cluster/Join" => call.unary(cluster::join).await,
+        "/drey.v1.Cluster/Invite" => call.unary(cluster::invite).await,
+        "/drey.v1.Cluster/Remove" => call.unary(cluster::remove).await,
+        "/drey.v1.Cluster/CreateToken" => call.unary(tokens::create).await,
+        "/drey.v1.Cluster/ListTokens" => call.unary(tokens::list).await,
+        "/drey.v1.Cluster/RevokeToken" => call.unary(tokens::revoke).await,
+        "/drey.v1.Cluster/TransferLeader" => call.unary(cluster::transfer_leader).await,
+        "/drey.v1.Cluster/ReloadConfig" => call.unary(cluster::reload_config).await,
+
+        "/drey.v1.Cluster/Backup" => call.stream(backups::backup).await,
+        "/drey.v1.Cluster/Restore" => call.receive_all(backups::restore).await,
+        "/drey.v1.Cluster/Snapshot" => call.unary(backups::snapshot).await,
+        "/drey.v1.Cluster/ListSnapshots" => call.unary(backups::list).await,
+        "/drey.v1.Cluster/RestoreSnapshot" => call.for_administrators()?.unary(backups::restore_snapshot).await,
+        "/drey.v1.Cluster/DeleteSnapshot" => call.unary(backups::delete).await,
+
+        "/grpc.health.v1.Health/Check" => call.unary(health::check).await,
+        "/grpc.health.v1.Health/Watch" => call.stream(health::watch).await,
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
+        | "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => call.converse(reflection::answer),
+
+        path @ "/grpc.health.v1.Health/List" => Err(Refusal::unimplemented(format!("{path} is not served yet"))),
+        path => Err(Refusal::unimplemented(format!("there is no call {}", printable(path, PATH_CHARS_MAX)))),
+    }
+}
+
+/// A message that requests a write. A new write needs an implementation of this trait, and a line
+/// in the table.
+pub(crate) trait WriteRequest: Message + Default {
+    /// The message with the reply.
+    type Response: Message;
+
+    /// Converts the message into a command.
+    fn into_command(self) -> Result<Command, Error>;
+
+    /// Converts the reply into a message. Returns a reply to another kind of write as the error.
+    fn response(reply: Reply) -> Result<Self::Response, Reply>;
+}
+
+impl WriteRequest for PutRequest {
+    type Response = PutResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::Put {
+                key: Key::new(self.key)?,
+                value: self.value,
+                ttl_ms: self.ttl_ms,
+                condition: self.condition.map(convert::condition).transpose()?,
+                return_previous: self.return_previous,
+            },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<PutResponse, Reply> {
+        match reply {
+            Reply::Put { applied, version, previous } => {
+                Ok(PutResponse { applied, version: version.0, previous: previous.map(convert::entry) })
+            }
+            other => Err(other),
+        }
+    }
+}
+
+impl WriteRequest for DeleteRequest {
+    type Response = DeleteResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::Delete {
+                key: Key::new(self.key)?,
+                condition: self.condition.map(convert::condition).transpose()?,
+                return_previous: self.return_previous,
+            },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<DeleteResponse, Reply> {
+        match reply {
+            Reply::Delete { applied, existed, version, previous } => {
+                Ok(DeleteResponse { applied, existed, version: version.0, previous: previous.map(convert::entry) })
+            }
+            other => Err(other),
+        }
+    }
+}
+
+impl WriteRequest for ExpireRequest {
+    type Response = ExpireResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::Expire {
+                key: Key::new(self.key)?,
+                ttl_ms: self.ttl_ms,
+                condition: self.condition.map(convert::condition).transpose()?,
+            },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<ExpireResponse, Reply> {
+        match reply {
+            Reply::Expire { applied, existed, version } => Ok(ExpireResponse { applied, existed, version: version.0 }),
+            other => Err(other),
+        }
+    }
+}
+
+impl WriteRequest for DeleteRangeRequest {
+    type Response = DeleteRangeResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        let range = convert::key_range(self.range)?;
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::DeleteRange { range, return_keys: self.return_keys, in_steps: self.in_steps },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<DeleteRangeResponse, Reply> {
+        match reply {
+            Reply::DeleteRange { deleted, keys, more, version } => {
+                Ok(DeleteRangeResponse { deleted, keys, more, version: version.0 })
+            }
+            other => Err(other),
+        }
+    }
+}
+
+impl WriteRequest for BatchRequest {
+    type Response = BatchResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::Batch { ops: convert::batch_ops(self.ops)? },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
+        match reply {
+            Reply::Batch { version, results } => {
+                Ok(BatchResponse { version: version.0, results: convert::op_results(results) })
+            }
+            other => Err(other),
+        }
+    }
+}
+
+impl WriteRequest for TxnRequest {
+    type Response = TxnResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        Ok(Command {
+            bucket: BucketName::new(self.bucket)?,
+            id: convert::write_id(self.id),
+            write: Write::Txn {
+                compare: self.compare.into_iter().map(convert::compare).collect::<Result<_, _>>()?,
+                success: convert::batch_ops(self.success)?,
+                failure: convert::batch_ops(self.failure)?,
+            },
+        })
+    }
+
+    fn response(reply: Reply) -> Result<TxnResponse, Reply> {
+        match reply {
+            Reply::Txn { succeeded, version, results } => {
+                Ok(TxnResponse { succeeded, version: version.0, results: convert::op_results(results) })
+            }
+            other => Err(other),
+        }
+    }
+}
+
+/// Any write.
+pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {
+    let reply = kv::write(call, request.into_command()?).await?;
+    Q::response(reply).map_err(|reply| drey_service::unexpected(&reply))
+}
+
+/// `Kv.Get`.
+pub(crate) async fn get(call: &Call, request: GetRequest) -> Result<GetResponse, Error> {
+    let mode = convert::read_mode(request.read)?;
+    let found = kv::get(call, mode, BucketName::new(request.bucket)?, Key::new(request.key)?).await?;
+    Ok(GetResponse { entry: found.map(convert::entry) })
+}
+
+/// `Kv.GetMany`.
+async fn get_many(call: &Call, request: GetManyRequest) -> Result<GetManyResponse, Error> {
+    let mode = convert::read_mode(request.read)?;
+    let keys = request.keys.into_iter().map(Key::new).collect::<Result<_, _>>()?;
+    let found = kv::get_many(call, mode, BucketName::new(request.bucket)?, keys).await?;
+    let entries = found.into_iter().map(|found| GetResponse { entry: found.map(convert::entry) });
+    Ok(GetManyResponse { entries: entries.collect() })
+}
+
+/// `Kv.OpenSession`. The session belongs to the bucket's group, whether the bucket exists or not.
+async fn open_session(call: &Call, request: OpenSessionRequest) -> Result<OpenSessionResponse, Error> {
+    let command = Command { bucket: BucketName::new(request.bucket)?, id: None, write: Write::OpenSession };
+    let group = command.group(call.groups()).0;
+    match kv::write(call, command).await? {
+        Reply::SessionOpened { session } => Ok(OpenSessionResponse { session, group }),
+        other => Err(drey_service::unexpected(&other)),
+    }
+}
+
+/// `Kv.Scan`. If the first page fails, the response has only headers.
+async fn scan(call: &Call, request: ScanRequest) -> Result<Messages, Refusal> {
+    let scan = Scan {
+        mode: convert::read_mode(request.read)?,
+        range: convert::key_range(request.range)?,
+        limit: request.limit,
+        reverse: request.reverse,
+        keys_only: request.keys_only,
+    };
+    let mut pages = drey_service::scan::scan(call, BucketName::new(request.bucket)?, scan).await?;
+    let message = |(page, call): PageWithCall| {
+        let entries = page.entries.into_iter().map(convert::entry).collect();
+        let chunk = ScanChunk { entries, version: page.version.0, more: page.more };
+        Ok(call.reply_part(frame(&chunk)?))
+    };
+    let first = pages.next().await.transpose()?.map(message).transpose()?;
+    Ok(Box::pin(stream::iter(first.map(Ok)).chain(pages.map(move |page| message(page?)))))
+}

@@ -1,0 +1,85 @@
+//! The calls that change the cluster.
+
+use drey_client::proto::{
+    InviteRequest, InviteResponse, JoinRequest, JoinResponse, Member, ReloadConfigRequest, ReloadConfigResponse,
+    RemoveRequest, RemoveResponse, SettingChange, TransferLeaderRequest, TransferLeaderResponse, member::Role,
+};
+use drey_core::system::Members;
+use drey_core::{Error, GroupId, Incarnation, NodeId};
+use drey_io::{Invitation, NodeHandle};
+use drey_service::members::{MemberRef, NewMember};
+use drey_service::{Backend, Call, Change};
+
+/// The data format of nodes that do not report one: that of the last version before the field.
+const FORMAT_UNREPORTED: u16 = 5;
+
+/// `Cluster.Join`.
+pub(crate) async fn join(call: &Call, request: JoinRequest) -> Result<JoinResponse, Error> {
+    let JoinRequest { name, address, cluster, incarnation, non_voting, format } = request;
+    // Nodes know their cluster by its founding id.
+    let node = call.backend().node().ok();
+    let founding_id = node.map(NodeHandle::founding_id);
+    let cluster = Some(cluster).filter(|cluster| !cluster.is_empty() && Some(cluster) != founding_id.as_ref());
+    let incarnation = (incarnation != 0).then_some(Incarnation(incarnation));
+    let format = if format == 0 { FORMAT_UNREPORTED } else { u16::try_from(format).unwrap_or(u16::MAX) };
+    let new = NewMember { name, address, cluster, incarnation, non_voting, format };
+    let joined = call.administration().await?.join(new).await?;
+    // The new member learns the unique id when it connects. It repeats the request.
+    if incarnation.is_some() && node.is_some_and(|node| node.cluster_id().is_none()) {
+        return Err(Error::NotReady("the founders have not agreed on the id of the cluster yet".to_owned()));
+    }
+    Ok(JoinResponse {
+        id: joined.id.0,
+        cluster: founding_id.unwrap_or(joined.cluster),
+        members: members(&joined.members),
+        groups: joined.groups,
+        epoch: joined.epoch,
+        already_member: joined.already_member,
+    })
+}
+
+/// `Cluster.Invite`.
+pub(crate) async fn invite(call: &Call, request: InviteRequest) -> Result<InviteResponse, Error> {
+    let InviteRequest { name, address, cluster, seeds } = request;
+    call.administration().await?.accept_invitation(Invitation { name, address, cluster, seeds }).await?;
+    Ok(InviteResponse {})
+}
+
+/// `Cluster.Remove`.
+pub(crate) async fn remove(call: &Call, request: RemoveRequest) -> Result<RemoveResponse, Error> {
+    let member = match request.id {
+        0 => MemberRef::Name(request.name),
+        id => MemberRef::Id(NodeId(id)),
+    };
+    let (id, remaining) = call.administration().await?.remove(member).await?;
+    Ok(RemoveResponse { id: id.0, members: members(&remaining) })
+}
+
+/// `Cluster.TransferLeader`.
+pub(crate) async fn transfer_leader(
+    call: &Call,
+    request: TransferLeaderRequest,
+) -> Result<TransferLeaderResponse, Error> {
+    call.administration().await?.transfer_leader(NodeId(request.to), request.group.map(GroupId)).await?;
+    Ok(TransferLeaderResponse {})
+}
+
+/// `Cluster.ReloadConfig`.
+pub(crate) async fn reload_config(call: &Call, _: ReloadConfigRequest) -> Result<ReloadConfigResponse, Error> {
+    let changes = call.administration().await?.reload_config().await?;
+    let change = |Change { key, from, to, needs_restart }| SettingChange { setting: key, from, to, needs_restart };
+    Ok(ReloadConfigResponse { changes: changes.into_iter().map(change).collect() })
+}
+
+/// Converts the members as the system group has them. Only the groups know which of them vote
+/// already: see `Cluster.Status`.
+fn members(members: &Members) -> Vec<Member> {
+    let member = |member: &drey_core::system::Member| Member {
+        id: member.id.0,
+        name: member.name.clone(),
+        address: member.address.clone(),
+        role: if member.leaving.is_some() { Role::Leaving } else { Role::Voter }.into(),
+        ..Member::default()
+    };
+    members.iter().map(member).collect()
+}

@@ -1,0 +1,291 @@
+//! The table of commands. Each command has its arguments, its keys, its action and a line of help.
+//!
+//! - [`strings`], [`numbers`], [`keys`] and [`expiry`] have the commands on keys: functions of the
+//!   entries of these keys, which never wait;
+//! - [`options`] parses their common options;
+//! - [`server`] lists the commands about the connection, the server and whole buckets, which
+//!   [`session`](crate::session) runs;
+//! - [`docs`] describes all commands for clients.
+
+pub(crate) mod docs;
+mod expiry;
+mod keys;
+mod numbers;
+mod options;
+mod server;
+mod strings;
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use drey_core::name::Key;
+use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
+use drey_service::Overlay;
+use drey_service::overlay::Unread;
+
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+pub(crate) use options::{integer, is};
+
+/// A command.
+#[derive(Debug)]
+pub(crate) struct Command {
+    /// In capital letters.
+    pub name: &'static str,
+    /// The arguments in the notation of Redis's help, such as `key value [EX seconds | PX
+    /// milliseconds]`.
+    pub syntax: &'static str,
+    /// One line of help.
+    pub summary: &'static str,
+    /// The first version of Redis with this command.
+    pub since: &'static str,
+    /// Which arguments are keys.
+    pub keys: Keys,
+    /// What it does.
+    pub action: Action,
+    /// The number of required arguments, without the name.
+    pub required: usize,
+    /// Whether it accepts more arguments.
+    pub takes_more: bool,
+}
+
+/// Which arguments of a command are keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keys {
+    /// None of them.
+    None,
+    /// This many at the beginning.
+    First(usize),
+    /// All of them.
+    All,
+    /// Every second one, starting with the first.
+    Alternate,
+    /// Those after the second argument, which is their number.
+    Counted,
+}
+
+/// Makes the reply to a command from its arguments and the entries of its keys.
+type Reply = fn(&[Bytes], &[Option<Entry>]) -> Result<Value, Refusal>;
+
+/// Runs a command on a view of the bucket.
+type Update = fn(&[Bytes], &mut Overlay) -> Result<Value, Stop>;
+
+/// Adds the operations of a command to a write.
+type Plan = fn(&[Bytes], &mut Direct) -> Result<Outcome, Refusal>;
+
+/// What a command does.
+#[derive(Debug)]
+pub(crate) enum Action {
+    /// It reads its keys.
+    Read(Reply),
+    /// It changes its keys.
+    Write {
+        /// Runs on a view of the bucket, which was read before.
+        update: Update,
+        /// Writes without a read, if the arguments allow it.
+        direct: Option<Plan>,
+    },
+    /// It runs a script, which may use any key.
+    Script,
+    /// It concerns the connection, the server or a whole bucket.
+    Session,
+}
+
+/// The reason why a command stopped before its end.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// It needs a key that was not read. It runs again after the key was read.
+    Unread,
+    /// It fails.
+    Refused(Refusal),
+}
+
+impl From<Unread> for Stop {
+    fn from(_: Unread) -> Stop {
+        Stop::Unread
+    }
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Stop {
+        Stop::Refused(refusal)
+    }
+}
+
+impl From<drey_core::Error> for Stop {
+    fn from(error: drey_core::Error) -> Stop {
+        Stop::Refused(error.into())
+    }
+}
+
+/// Writes that need no read before them: the operations of one or several commands.
+#[derive(Debug, Default)]
+pub(crate) struct Direct {
+    /// The conditions for `success`. Only a single command can have conditions.
+    pub compare: Vec<(Key, Condition)>,
+    /// The operations if all conditions are met.
+    pub success: Vec<BatchOp>,
+    /// The operations if a condition is not met.
+    pub failure: Vec<BatchOp>,
+}
+
+/// The way in which the reply to a command follows from the results of its operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// These arguments need a read first.
+    NeedsRead,
+    /// `OK`, or null if the comparison failed.
+    Done,
+    /// Whether the comparison was true.
+    Applied,
+    /// The number of keys that existed.
+    Count,
+    /// The value that was read first.
+    Value,
+    /// The new number.
+    Number,
+    /// The length of the value that was read last.
+    Length,
+    /// The reply that [`Action::Read`] makes from the entries.
+    Read,
+}
+
+impl Outcome {
+    /// Returns the reply to a command that writes.
+    pub(crate) fn reply(self, succeeded: bool, results: &[OpResult]) -> Value {
+        let entry = |result: Option<&OpResult>| result.and_then(|result| result.entry.clone());
+        match self {
+            Outcome::Done if succeeded => Value::OK,
+            Outcome::Done | Outcome::NeedsRead | Outcome::Read => Value::Null,
+            Outcome::Applied => Value::Integer(succeeded.into()),
+            Outcome::Count => Value::Integer(results.iter().map(|result| result.affected as i64).sum()),
+            Outcome::Value => Value::of_bytes(entry(results.first()).map(|entry| entry.value)),
+            Outcome::Number => {
+                let value = entry(results.first()).map(|entry| entry.value).unwrap_or_default();
+                options::integer(&value).map_or(Value::Null, Value::Integer)
+            }
+            Outcome::Length => Value::Integer(entry(results.last()).map_or(0, |entry| entry.value.len() as i64)),
+        }
+    }
+}
+
+impl Command {
+    /// Creates a line of the table.
+    const fn new(
+        name: &'static str,
+        syntax: &'static str,
+        since: &'static str,
+        summary: &'static str,
+        keys: Keys,
+        action: Action,
+    ) -> Command {
+        let (required, takes_more) = docs::count_arguments(syntax.as_bytes());
+        Command { name, syntax, summary, since, keys, action, required, takes_more }
+    }
+
+    /// Returns the command with this name, which is case-insensitive.
+    pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
+        static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Command>> =
+            LazyLock::new(|| Command::all().map(|command| (command.name.as_bytes(), command)).collect());
+        let mut capitals = [0; NAME_BYTES_MAX];
+        let capitals = capitals.get_mut(..name.len())?;
+        capitals.copy_from_slice(name);
+        capitals.make_ascii_uppercase();
+        BY_NAME.get(&*capitals).copied()
+    }
+
+    /// Returns all commands.
+    pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
+        [strings::COMMANDS, numbers::COMMANDS, keys::COMMANDS, expiry::COMMANDS, server::COMMANDS].into_iter().flatten()
+    }
+
+    /// Returns the name in the form that clients expect.
+    pub(crate) fn lowercase_name(&self) -> Value {
+        Value::text(self.name.to_lowercase())
+    }
+
+    /// Returns whether the command changes keys.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.action, Action::Write { .. } | Action::Script)
+    }
+
+    /// Returns whether the command needs the values of its keys, and not only their existence.
+    pub(crate) fn needs_values(&self) -> bool {
+        !matches!(self.name, "EXISTS" | "TOUCH")
+    }
+
+    /// Checks the number of arguments, without the name.
+    pub(crate) fn check_arity(&self, arguments: &[Bytes]) -> Result<(), Refusal> {
+        let has_enough = match self.takes_more {
+            true => arguments.len() >= self.required,
+            false => arguments.len() == self.required,
+        };
+        let fits = has_enough && (self.keys != Keys::Alternate || arguments.len().is_multiple_of(2));
+        if fits { Ok(()) } else { Err(Refusal::arity(self.name)) }
+    }
+
+    /// Returns the keys among the arguments.
+    pub(crate) fn keys<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        let (first, count, step) = match self.keys {
+            Keys::None => (0, 0, 1),
+            Keys::First(count) => (0, count, 1),
+            Keys::All => (0, arguments.len(), 1),
+            Keys::Alternate => (0, arguments.len(), 2),
+            Keys::Counted => (2, count_of_keys(arguments).unwrap_or_default(), 1),
+        };
+        arguments.iter().skip(first).take(count).step_by(step)
+    }
+
+    /// Runs the command on a view of the bucket.
+    pub(crate) fn run(&self, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+        match &self.action {
+            Action::Write { update, .. } => update(arguments, view),
+            Action::Read(reply) => {
+                let keys: Vec<Key> = self.keys(arguments).map(key).collect::<Result<_, _>>()?;
+                // Look up all keys before one that was not read stops the command, so that all of
+                // them are read at once.
+                let found: Vec<_> = keys.iter().map(|key| view.get(key).map(Option::<&Entry>::cloned)).collect();
+                let found: Vec<_> = found.into_iter().collect::<Result<_, _>>()?;
+                Ok(reply(arguments, &found)?)
+            }
+            Action::Script | Action::Session => {
+                Err(Refusal::error(format_args!("{} does not work on keys", self.name)).into())
+            }
+        }
+    }
+}
+
+/// The maximum length of a command's name.
+const NAME_BYTES_MAX: usize = 16;
+
+/// Returns the number of keys for a script, which is the second argument.
+pub(crate) fn count_of_keys(arguments: &[Bytes]) -> Result<usize, Refusal> {
+    let count = usize::try_from(integer(&arguments[1])?);
+    let count = count.map_err(|_| Refusal::new("ERR Number of keys can't be negative"))?;
+    if count > arguments.len() - 2 {
+        return Err(Refusal::new("ERR Number of keys can't be greater than number of args"));
+    }
+    Ok(count)
+}
+
+/// Converts an argument into a key. Fails if it is not a valid one.
+pub(crate) fn key(bytes: &Bytes) -> Result<Key, Refusal> {
+    Ok(Key::new(bytes.clone())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_found_by_its_name() {
+        for command in Command::all() {
+            let found = Command::find(command.name.to_lowercase().as_bytes()).unwrap();
+            assert!(std::ptr::eq(found, command), "{} is there twice", command.name);
+        }
+        assert!(Command::find(b"NOTHING").is_none());
+        assert!(Command::find(&[b'x'; 1000]).is_none());
+    }
+}

@@ -1,0 +1,76 @@
+//! The table of commands about the connection, the server and whole buckets, which
+//! [`session`](crate::session) runs, and of [scripts](crate::script).
+
+use super::{Action, Command, Keys};
+
+const fn session(name: &'static str, syntax: &'static str, since: &'static str, summary: &'static str) -> Command {
+    Command::new(name, syntax, since, summary, Keys::None, Action::Session)
+}
+
+const fn script(name: &'static str, syntax: &'static str, since: &'static str, summary: &'static str) -> Command {
+    Command::new(name, syntax, since, summary, Keys::Counted, Action::Script)
+}
+
+/// The commands of this module.
+pub(super) static COMMANDS: &[Command] = &[
+    session("PING", "[message]", "1.0.0", "Returns PONG, or the message."),
+    session("ECHO", "message", "1.0.0", "Returns the message."),
+    session(
+        "HELLO",
+        "[protover [AUTH username password] [SETNAME clientname]]",
+        "6.0.0",
+        "Selects the version of the protocol, 2 or 3. Returns a description of the server.",
+    ),
+    session("AUTH", "[username] password", "1.0.0", "Authenticates the connection."),
+    session(
+        "SELECT",
+        "bucket",
+        "1.0.0",
+        "Selects a bucket by name. 0 is \"default\", 1 to 15 are \"db1\" to \"db15\".",
+    ),
+    session("RESET", "", "6.2.0", "Resets the connection to its initial state."),
+    session("QUIT", "", "1.0.0", "Closes the connection."),
+    session("TIME", "", "2.6.0", "Returns this node's time: Unix seconds, and microseconds."),
+    session(
+        "CLIENT",
+        "subcommand [argument ...]",
+        "2.4.0",
+        "Describes the connection: GETNAME, SETNAME, SETINFO, ID, INFO, LIST.",
+    ),
+    session(
+        "COMMAND",
+        "[subcommand [argument ...]]",
+        "2.8.13",
+        "Describes the commands: COUNT, DOCS, INFO, LIST, GETKEYS.",
+    ),
+    session("CONFIG", "subcommand [parameter ...]", "2.0.0", "Returns settings: CONFIG GET pattern."),
+    session(
+        "SUBSCRIBE",
+        "channel [channel ...]",
+        "2.0.0",
+        "Sends a message for each change: __keyspace@0__:KEY is about a key, __keyevent@0__:EVENT about an event.",
+    ),
+    session("PSUBSCRIBE", "pattern [pattern ...]", "2.0.0", "Subscribes to the channels that match a pattern."),
+    session("UNSUBSCRIBE", "[channel [channel ...]]", "2.0.0", "Ends subscriptions to these channels, or to all."),
+    session("PUNSUBSCRIBE", "[pattern [pattern ...]]", "2.0.0", "Ends subscriptions to these patterns, or to all."),
+    session("INFO", "[section ...]", "1.0.0", "Describes the server."),
+    session("DBSIZE", "", "1.0.0", "Returns how many keys the bucket has; beyond 10,000, a lower bound."),
+    session(
+        "SCAN",
+        "cursor [MATCH pattern] [COUNT count] [TYPE type]",
+        "2.8.0",
+        "Returns keys in order, in parts. Start with cursor 0, and continue until it is 0 again.",
+    ),
+    session("KEYS", "pattern", "1.0.0", "Returns all keys that match a pattern. Use SCAN for large buckets."),
+    session("RANDOMKEY", "", "1.0.0", "Returns any key of the bucket."),
+    session("FLUSHDB", "[ASYNC | SYNC]", "1.0.0", "Deletes all keys of the selected bucket."),
+    session("FLUSHALL", "[ASYNC | SYNC]", "1.0.0", "Deletes all keys of the buckets 0 to 15 and of the selected one."),
+    session("MULTI", "", "1.2.0", "Begins a transaction: the next commands wait for EXEC."),
+    session("EXEC", "", "1.2.0", "Runs the commands since MULTI atomically."),
+    session("DISCARD", "", "2.0.0", "Discards the commands since MULTI."),
+    session("WATCH", "key [key ...]", "2.2.0", "Cancels the next EXEC if one of these keys changes before it."),
+    session("UNWATCH", "", "2.2.0", "Stops watching all keys."),
+    script("EVAL", "script numkeys [key ...] [arg ...]", "2.6.0", "Runs a script in Lua as one transaction."),
+    script("EVALSHA", "sha1 numkeys [key ...] [arg ...]", "2.6.0", "Runs a script that this node knows."),
+    session("SCRIPT", "subcommand [argument ...]", "2.6.0", "Manages the scripts for EVALSHA: LOAD, EXISTS, FLUSH."),
+];

@@ -1,0 +1,401 @@
+//! Commands on values.
+
+use bytes::Bytes;
+use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::name::Key;
+use drey_core::operation::{BatchOp, Condition, Entry};
+use drey_service::Overlay;
+
+use super::options::{Expiry, Unit, integer, is, value};
+use super::{Action, Command, Direct, Keys, Outcome, Stop, key};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// The commands of this module.
+pub(super) static COMMANDS: &[Command] = &[
+    Command::new("GET", "key", "1.0.0", "Returns the value of a key.", Keys::First(1), Action::Read(get)),
+    Command::new(
+        "SET",
+        "key value [seconds] [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+                 unix-time-milliseconds | KEEPTTL]",
+        "1.0.0",
+        "Sets the value of a key, optionally with a time to live or a condition.",
+        Keys::First(1),
+        Action::Write { update: set, direct: Some(set_direct) },
+    ),
+    Command::new(
+        "GETDEL",
+        "key",
+        "6.2.0",
+        "Returns the value of a key and deletes the key.",
+        Keys::First(1),
+        Action::Write { update: getdel, direct: Some(getdel_direct) },
+    ),
+    Command::new(
+        "GETEX",
+        "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
+        "6.2.0",
+        "Returns the value of a key and changes its time to live.",
+        Keys::First(1),
+        Action::Write { update: getex, direct: None },
+    ),
+    Command::new(
+        "GETSET",
+        "key value",
+        "1.0.0",
+        "Sets the value of a key and returns the previous value.",
+        Keys::First(1),
+        Action::Write { update: getset, direct: Some(getset_direct) },
+    ),
+    Command::new(
+        "MGET",
+        "key [key ...]",
+        "1.0.0",
+        "Returns the values of several keys, as they are at one moment.",
+        Keys::All,
+        Action::Read(mget),
+    ),
+    Command::new(
+        "MSET",
+        "key value [key value ...]",
+        "1.0.1",
+        "Sets the values of several keys at once.",
+        Keys::Alternate,
+        Action::Write { update: mset, direct: Some(mset_direct) },
+    ),
+    Command::new(
+        "MSETNX",
+        "key value [key value ...]",
+        "1.0.1",
+        "Sets the values of several keys at once, but only if none of them exists.",
+        Keys::Alternate,
+        Action::Write { update: msetnx, direct: Some(msetnx_direct) },
+    ),
+    Command::new(
+        "SETNX",
+        "key value",
+        "1.0.0",
+        "Sets the value of a key, but only if the key does not exist.",
+        Keys::First(1),
+        Action::Write { update: msetnx, direct: Some(msetnx_direct) },
+    ),
+    Command::new(
+        "SETEX",
+        "key seconds value",
+        "2.0.0",
+        "Sets the value of a key, and its time to live in seconds.",
+        Keys::First(1),
+        Action::Write {
+            update: |arguments, view| setex(Unit::SECONDS, "SETEX", arguments, view),
+            direct: Some(|arguments, direct| setex_direct(Unit::SECONDS, "SETEX", arguments, direct)),
+        },
+    ),
+    Command::new(
+        "PSETEX",
+        "key milliseconds value",
+        "2.6.0",
+        "Sets the value of a key, and its time to live in milliseconds.",
+        Keys::First(1),
+        Action::Write {
+            update: |arguments, view| setex(Unit::MILLISECONDS, "PSETEX", arguments, view),
+            direct: Some(|arguments, direct| setex_direct(Unit::MILLISECONDS, "PSETEX", arguments, direct)),
+        },
+    ),
+    Command::new(
+        "APPEND",
+        "key value",
+        "2.0.0",
+        "Appends to the value of a key. Returns its new length.",
+        Keys::First(1),
+        Action::Write { update: append, direct: Some(append_direct) },
+    ),
+    Command::new(
+        "STRLEN",
+        "key",
+        "2.2.0",
+        "Returns the length of a value in bytes.",
+        Keys::First(1),
+        Action::Read(|_, found| Ok(Value::Integer(bytes_of(&found[0]).len() as i64))),
+    ),
+    Command::new(
+        "GETRANGE",
+        "key start end",
+        "2.4.0",
+        "Returns a part of a value. Negative positions count from its end.",
+        Keys::First(1),
+        Action::Read(getrange),
+    ),
+    Command::new(
+        "SUBSTR",
+        "key start end",
+        "1.0.0",
+        "Returns a part of a value. Use GETRANGE, which is the same.",
+        Keys::First(1),
+        Action::Read(getrange),
+    ),
+    Command::new(
+        "SETRANGE",
+        "key offset value",
+        "2.2.0",
+        "Overwrites a part of a value, and fills a gap with zero bytes.",
+        Keys::First(1),
+        Action::Write { update: setrange, direct: None },
+    ),
+];
+
+fn bytes_of(found: &Option<Entry>) -> Bytes {
+    found.as_ref().map(|entry| entry.value.clone()).unwrap_or_default()
+}
+
+fn get(_: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
+    Ok(reply_of(&found[0]))
+}
+
+fn mget(_: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
+    Ok(Value::Array(found.iter().map(reply_of).collect()))
+}
+
+fn reply_of(found: &Option<Entry>) -> Value {
+    Value::of_bytes(found.as_ref().map(|entry| entry.value.clone()))
+}
+
+fn getrange(arguments: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
+    let (start, end) = (integer(&arguments[1])?, integer(&arguments[2])?);
+    let value = bytes_of(&found[0]);
+    let length = value.len() as i64;
+    let position = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
+    // If both positions are before the value, both mean its start, as in Redis, unless they are in
+    // the wrong order.
+    let is_backwards = start < 0 && end < 0 && start > end;
+    let (start, end) = (position(start), position(end).min(length - 1));
+    if is_backwards || start > end {
+        return Ok(Value::Bytes(Bytes::new()));
+    }
+    Ok(Value::Bytes(value.slice(start as usize..=end as usize)))
+}
+
+/// The options after key and value.
+#[derive(Clone, Copy, Debug, Default)]
+struct SetOptions {
+    expiry: Option<Expiry>,
+    keeps_ttl: bool,
+    /// Whether the key must exist, or must not.
+    exists: Option<bool>,
+    returns_previous: bool,
+}
+
+impl SetOptions {
+    fn parse(arguments: &[Bytes]) -> Result<SetOptions, Refusal> {
+        let mut set = SetOptions::default();
+        // The short form for people: SET key value 300.
+        if let [seconds] = arguments
+            && seconds.first().is_some_and(|first| first.is_ascii_digit() || *first == b'-')
+        {
+            set.expiry = Some(Unit::SECONDS.positive_expiry(seconds, "SET")?);
+            return Ok(set);
+        }
+        let mut rest = arguments.iter();
+        while let Some(option) = rest.next() {
+            let has_ttl = set.expiry.is_some() || set.keeps_ttl;
+            if is(option, "NX") && set.exists.is_none() {
+                set.exists = Some(false);
+            } else if is(option, "XX") && set.exists.is_none() {
+                set.exists = Some(true);
+            } else if is(option, "GET") {
+                set.returns_previous = true;
+            } else if is(option, "KEEPTTL") && !has_ttl {
+                set.keeps_ttl = true;
+            } else if let Some(unit) = Unit::of_option(option)
+                && !has_ttl
+            {
+                let time = rest.next().ok_or(Refusal::SYNTAX)?;
+                set.expiry = Some(unit.positive_expiry(time, "SET")?);
+            } else {
+                return Err(Refusal::SYNTAX);
+            }
+        }
+        Ok(set)
+    }
+}
+
+fn set(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
+    let set = SetOptions::parse(&arguments[2..])?;
+    let previous = if set.exists.is_some() || set.returns_previous { view.get(&key)?.cloned() } else { None };
+    let applied = set.exists.is_none_or(|exists| exists == previous.is_some());
+    if applied {
+        match set.expiry {
+            _ if set.keeps_ttl => view.replace(&key, value)?,
+            Some(Expiry::Past) => drop(view.delete(&key)?),
+            Some(Expiry::In(ttl_ms)) => view.put(&key, value, Some(ttl_ms)),
+            None => view.put(&key, value, None),
+        }
+    }
+    Ok(match applied {
+        _ if set.returns_previous => reply_of(&previous),
+        true => Value::OK,
+        false => Value::Null,
+    })
+}
+
+fn set_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
+    let set = SetOptions::parse(&arguments[2..])?;
+    if let Some(exists) = set.exists {
+        direct.compare.push((key.clone(), Condition::Exists(exists)));
+    }
+    if set.returns_previous {
+        direct.success.push(BatchOp::Get { key: key.clone() });
+        if set.exists.is_some() {
+            direct.failure.push(BatchOp::Get { key: key.clone() });
+        }
+    }
+    direct.success.push(match set.expiry {
+        _ if set.keeps_ttl => BatchOp::Replace { key, value },
+        Some(Expiry::Past) => BatchOp::Delete { key },
+        Some(Expiry::In(ttl_ms)) => BatchOp::Put { key, value, ttl_ms: Some(ttl_ms) },
+        None => BatchOp::Put { key, value, ttl_ms: None },
+    });
+    Ok(if set.returns_previous { Outcome::Value } else { Outcome::Done })
+}
+
+fn setex(unit: Unit, command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[2])?);
+    match unit.positive_expiry(&arguments[1], command)? {
+        Expiry::In(ttl_ms) => view.put(&key, value, Some(ttl_ms)),
+        Expiry::Past => drop(view.delete(&key)?),
+    }
+    Ok(Value::OK)
+}
+
+fn setex_direct(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[2])?);
+    direct.success.push(match unit.positive_expiry(&arguments[1], command)? {
+        Expiry::In(ttl_ms) => BatchOp::Put { key, value, ttl_ms: Some(ttl_ms) },
+        Expiry::Past => BatchOp::Delete { key },
+    });
+    Ok(Outcome::Done)
+}
+
+fn getset(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
+    let previous = view.get(&key)?.cloned();
+    view.put(&key, value, None);
+    Ok(reply_of(&previous))
+}
+
+fn getset_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
+    direct.success.push(BatchOp::Get { key: key.clone() });
+    direct.success.push(BatchOp::Put { key, value, ttl_ms: None });
+    Ok(Outcome::Value)
+}
+
+fn getdel(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let key = key(&arguments[0])?;
+    let previous = view.get(&key)?.cloned();
+    view.delete(&key)?;
+    Ok(reply_of(&previous))
+}
+
+fn getdel_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let key = key(&arguments[0])?;
+    direct.success.push(BatchOp::Get { key: key.clone() });
+    direct.success.push(BatchOp::Delete { key });
+    Ok(Outcome::Value)
+}
+
+fn getex(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let key = key(&arguments[0])?;
+    let expiry = match &arguments[1..] {
+        [] => None,
+        [option] if is(option, "PERSIST") => Some(None),
+        [option, time] => {
+            let unit = Unit::of_option(option).ok_or(Refusal::SYNTAX)?;
+            Some(Some(unit.positive_expiry(time, "GETEX")?))
+        }
+        _ => return Err(Refusal::SYNTAX.into()),
+    };
+    let found = view.get(&key)?.cloned();
+    if let Some(entry) = &found {
+        match expiry {
+            Some(Some(Expiry::In(ttl_ms))) => drop(view.expire(&key, Some(ttl_ms))?),
+            Some(Some(Expiry::Past)) => drop(view.delete(&key)?),
+            Some(None) if entry.ttl_ms.is_some() => drop(view.expire(&key, None)?),
+            Some(None) | None => {}
+        }
+    }
+    Ok(reply_of(&found))
+}
+
+fn pairs(arguments: &[Bytes]) -> impl Iterator<Item = Result<(Key, Bytes), Refusal>> {
+    let pairs = arguments.as_chunks().0.iter();
+    pairs.map(|[name, bytes]: &[Bytes; 2]| Ok((key(name)?, value(bytes)?)))
+}
+
+fn mset(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    for (key, value) in pairs(arguments).collect::<Result<Vec<_>, _>>()? {
+        view.put(&key, value, None);
+    }
+    Ok(Value::OK)
+}
+
+fn mset_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let puts = pairs(arguments).map(|pair| pair.map(|(key, value)| BatchOp::Put { key, value, ttl_ms: None }));
+    direct.success.extend(puts.collect::<Result<Vec<_>, _>>()?);
+    Ok(Outcome::Done)
+}
+
+fn msetnx(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let pairs: Vec<_> = pairs(arguments).collect::<Result<_, _>>()?;
+    let found: Vec<_> = pairs.iter().map(|(key, _)| view.get(key).map(|entry| entry.is_some())).collect();
+    let exists = found.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&true);
+    if !exists {
+        pairs.into_iter().for_each(|(key, value)| view.put(&key, value, None));
+    }
+    Ok(Value::Integer((!exists).into()))
+}
+
+fn msetnx_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    mset_direct(arguments, direct)?;
+    let absent = pairs(arguments).map(|pair| pair.map(|(key, _)| (key, Condition::Exists(false))));
+    direct.compare.extend(absent.collect::<Result<Vec<_>, _>>()?);
+    Ok(Outcome::Applied)
+}
+
+fn append(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let key = key(&arguments[0])?;
+    let before = bytes_of(&view.get(&key)?.cloned());
+    let joined = value(&[&before[..], &arguments[1][..]].concat().into())?;
+    let length = joined.len() as i64;
+    view.replace(&key, joined)?;
+    Ok(Value::Integer(length))
+}
+
+fn append_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
+    direct.success.push(BatchOp::Append { key: key.clone(), value });
+    direct.success.push(BatchOp::Get { key });
+    Ok(Outcome::Length)
+}
+
+fn setrange(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let (key, part) = (key(&arguments[0])?, &arguments[2]);
+    let offset = usize::try_from(integer(&arguments[1])?).map_err(|_| Refusal::new("ERR offset is out of range"))?;
+    let before = bytes_of(&view.get(&key)?.cloned());
+    if part.is_empty() {
+        return Ok(Value::Integer(before.len() as i64));
+    }
+    let end = offset.saturating_add(part.len());
+    if end > VALUE_BYTES_MAX {
+        let why =
+            format!("string exceeds maximum allowed size: it would have {end} bytes, and at most {VALUE_BYTES_MAX}");
+        return Err(Refusal::error(why).into());
+    }
+    let mut bytes = before.to_vec();
+    bytes.resize(bytes.len().max(end), 0);
+    bytes[offset..end].copy_from_slice(part);
+    let length = bytes.len() as i64;
+    view.replace(&key, bytes.into())?;
+    Ok(Value::Integer(length))
+}

@@ -1,0 +1,225 @@
+//! Commands on a whole bucket, which list, count or delete its keys.
+
+use std::hash::{BuildHasher, Hasher, RandomState};
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{Command, Entry, Reply, Write};
+use drey_service::scan::{Scan, scan};
+use drey_service::{Call, TimeSlice, buckets, kv};
+use futures_lite::StreamExt;
+
+use crate::batch::is_unwritten;
+use crate::commands::{integer, is};
+use crate::cursors;
+use crate::pattern::{Matcher, Pattern};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// The default number of keys that `SCAN` examines.
+const SCAN_COUNT_DEFAULT: u64 = 10;
+
+/// The maximum length of a pattern. Each byte of the longest key can have a set or an escape.
+const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
+
+/// The keys to return.
+struct Filter {
+    /// The beginning of all matches, and their pattern.
+    pattern: Option<(Bytes, Matcher)>,
+    /// Whether the requested type is `string`. There are no keys of other types.
+    has_type: bool,
+}
+
+impl Filter {
+    fn new(pattern: Option<&Bytes>, has_type: bool) -> Result<Filter, Refusal> {
+        if let Some(bytes) = pattern.map(Bytes::len).filter(|bytes| *bytes > PATTERN_BYTES_MAX) {
+            return Err(Refusal::error(format_args!(
+                "the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"
+            )));
+        }
+        let pattern = pattern.filter(|pattern| *pattern != "*").cloned().map(Pattern::new);
+        Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), has_type })
+    }
+
+    /// Returns the keys of a page that match.
+    async fn select(&self, entries: Vec<Entry>) -> Vec<Value> {
+        let (mut keys, mut slice) = (Vec::new(), TimeSlice::begin());
+        for Entry { key, .. } in entries {
+            if self.has_type && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(&key)) {
+                keys.push(Value::Bytes(key));
+            }
+            slice.yield_if_used().await;
+        }
+        keys
+    }
+
+    /// Returns the range of keys that may match, after this key.
+    fn range(&self, last_key: Option<Bytes>) -> Result<KeyRange, Error> {
+        let mut range = match &self.pattern {
+            Some((prefix, _)) => KeyRange::prefix(prefix.clone())?,
+            None => KeyRange::default(),
+        };
+        if let Some(last_key) = last_key {
+            let next = Bytes::from([&last_key[..], &[0]].concat());
+            // If the cursor belongs to another pattern, the range may be empty.
+            range.end = range.end.map(|end| end.max(next.clone()));
+            range.start = range.start.max(Some(next));
+        }
+        Ok(range)
+    }
+}
+
+/// `SCAN`.
+pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
+    let cursor = std::str::from_utf8(&arguments[0]).ok().and_then(|cursor| cursor.parse::<u64>().ok());
+    let cursor = cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
+    let (mut pattern, mut has_type) = (None, true);
+    let mut count = SCAN_COUNT_DEFAULT;
+    let (options, []) = arguments[1..].as_chunks() else { return Err(Refusal::SYNTAX) };
+    for [option, value] in options {
+        if is(option, "MATCH") {
+            pattern = Some(value);
+        } else if is(option, "COUNT") {
+            count = u64::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or(Refusal::SYNTAX)?;
+        } else if is(option, "TYPE") {
+            has_type = is(value, "string");
+        } else {
+            return Err(Refusal::SYNTAX);
+        }
+    }
+    let filter = Filter::new(pattern, has_type)?;
+    let last_key = match cursor {
+        0 => None,
+        cursor => Some(cursors::last_key(call.owner(), bucket, cursor).ok_or(Refusal::new(
+            "ERR the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0",
+        ))?),
+    };
+    let range = filter.range(last_key)?;
+    let limit = count.min(SCAN_PAGE_ENTRIES_MAX as u64);
+    let options = Scan { range, limit, keys_only: true, ..Scan::default() };
+    let mut pages = match scan(call, bucket.clone(), options).await {
+        Ok(pages) => pages,
+        Err(error) => return or_empty(bucket, error, scanned(0, Vec::new())),
+    };
+    // A page has no keys if it found only expired ones.
+    while let Some(page) = pages.next().await {
+        let page = match page {
+            Ok((page, _)) => page,
+            Err(error) => return or_empty(bucket, error, scanned(0, Vec::new())),
+        };
+        let Some(last) = page.entries.last() else { continue };
+        let is_end = page.next.is_none() && !page.more;
+        let cursor = if is_end { 0 } else { cursors::remember(call.owner(), bucket, &last.key) };
+        return Ok(scanned(cursor, filter.select(page.entries).await));
+    }
+    Ok(scanned(0, Vec::new()))
+}
+
+fn scanned(cursor: u64, keys: Vec<Value>) -> Value {
+    Value::Array(vec![Value::text(cursor.to_string()), Value::Array(keys)])
+}
+
+/// Returns the reply for an empty bucket if this is one of `db1` to `db15` that was never written
+/// to.
+fn or_empty(bucket: &BucketName, error: Error, empty: Value) -> Result<Value, Refusal> {
+    if is_unwritten(bucket, &error) { Ok(empty) } else { Err(error.into()) }
+}
+
+/// `KEYS`.
+pub(crate) async fn keys(call: &Call, bucket: &BucketName, pattern: &Bytes) -> Result<Value, Refusal> {
+    let filter = Filter::new(Some(pattern), true)?;
+    let options = Scan { range: filter.range(None)?, keys_only: true, ..Scan::default() };
+    let limit = &call.client().limits().call_reply_bytes;
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut pages = scan(call, bucket.clone(), options).await?;
+    while let Some(page) = pages.next().await {
+        let page = match page {
+            Ok((page, _)) => page,
+            Err(error) => return or_empty(bucket, error, Value::Array(Vec::new())),
+        };
+        let keys = filter.select(page.entries).await;
+        bytes += keys.iter().map(Value::bytes).sum::<usize>();
+        found.extend(keys);
+        if bytes as u64 > limit.max() {
+            limit.refuse();
+            let (count, max) = (found.len(), limit.max());
+            return Err(Refusal::error(format_args!(
+                "more than {count} keys match, which is more than one reply may have ({max} bytes, the node's {}): \
+                 use SCAN",
+                limit.flag
+            )));
+        }
+    }
+    Ok(Value::Array(found))
+}
+
+/// `RANDOMKEY`. Returns the next key after a random position between the first and the last one. So
+/// keys after a large gap are returned more often.
+pub(crate) async fn random_key(call: &Call, bucket: &BucketName) -> Result<Value, Refusal> {
+    let first = async |range, reverse| {
+        let options = Scan { range, limit: 1, reverse, keys_only: true, ..Scan::default() };
+        let mut pages = scan(call, bucket.clone(), options).await?;
+        while let Some(page) = pages.next().await {
+            if let Some(entry) = page?.0.entries.into_iter().next() {
+                return Ok(Some(entry.key));
+            }
+        }
+        Ok::<_, Error>(None)
+    };
+    let (lowest, highest) = match (first(KeyRange::default(), false).await, first(KeyRange::default(), true).await) {
+        (Ok(Some(lowest)), Ok(Some(highest))) => (lowest, highest),
+        (Err(error), _) | (_, Err(error)) => return or_empty(bucket, error, Value::Null),
+        _ => return Ok(Value::Null),
+    };
+    let range = KeyRange { start: Some(random_between(&lowest, &highest)), end: None };
+    Ok(Value::Bytes(first(range, false).await?.unwrap_or(lowest)))
+}
+
+/// Returns random bytes that are not below the lowest key, and rarely above the highest.
+fn random_between(lowest: &Bytes, highest: &Bytes) -> Bytes {
+    let random = RandomState::new().build_hasher().finish().to_be_bytes();
+    let common = lowest.iter().zip(highest).take_while(|(low, high)| low == high).count();
+    let byte = |key: &Bytes| key.get(common).copied().unwrap_or_default();
+    let (low, high) = (byte(lowest), byte(highest));
+    let between = low + random[0] % (high - low).saturating_add(1);
+    Bytes::from([&lowest[..common], &[between], &random[1..]].concat()).max(lowest.clone())
+}
+
+/// `DBSIZE`.
+pub(crate) async fn size(call: &Call, bucket: &BucketName) -> Result<Value, Refusal> {
+    match buckets::describe(call, bucket.clone()).await {
+        Ok(info) => Ok(Value::Integer(info.keys_estimate as i64)),
+        Err(error) => or_empty(bucket, error, Value::Integer(0)),
+    }
+}
+
+/// `FLUSHDB`. Deletes all keys of the bucket at once, whatever its size.
+pub(crate) async fn flush(call: &Call, bucket: &BucketName) -> Result<Value, Refusal> {
+    let write = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
+    match kv::write(call, Command { bucket: bucket.clone(), id: None, write }).await {
+        Ok(Reply::DeleteRange { .. }) => Ok(Value::OK),
+        Ok(other) => Err(drey_service::unexpected(&other).into()),
+        Err(error) => or_empty(bucket, error, Value::OK),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_random_position_is_between_the_first_and_the_last_key() {
+        let keys = ["a", "user:1", "user:15", "user:9", "\u{ff}"].map(Bytes::from);
+        for (at, lowest) in keys.iter().enumerate() {
+            for highest in &keys[at..] {
+                for _ in 0..100 {
+                    let between = random_between(lowest, highest);
+                    assert!(between >= *lowest, "{between:?}");
+                    assert!(between.slice(..1) <= highest.slice(..1), "{between:?}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The errors of commands, with the table of the Redis code for each of drey's errors. Errors that
+//! Redis has, too, have the same text as in Redis, because clients look for it.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use drey_core::Error;
+use drey_core::printable::printable;
+
+/// The maximum length of an unknown command in an error message, as in Redis.
+const REPEATED_CHARS_MAX: usize = 128;
+
+/// An error as clients see it: a code in capital letters, then a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal(Cow<'static, str>);
+
+impl Refusal {
+    pub(crate) const SYNTAX: Refusal = Refusal::new("ERR syntax error");
+    pub(crate) const NOT_AN_INTEGER: Refusal = Refusal::new("ERR value is not an integer or out of range");
+    pub(crate) const NOT_A_FLOAT: Refusal = Refusal::new("ERR value is not a valid float");
+    pub(crate) const OVERFLOW: Refusal = Refusal::new("ERR increment or decrement would overflow");
+    pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
+
+    /// Creates an error from a text with its code in front.
+    pub(crate) const fn new(text: &'static str) -> Refusal {
+        Refusal(Cow::Borrowed(text))
+    }
+
+    /// Creates an error with the code `ERR`.
+    pub(crate) fn error(message: impl fmt::Display) -> Refusal {
+        Refusal(format!("ERR {message}").into())
+    }
+
+    /// Creates the error of a script, from a text with its code in front.
+    pub(crate) fn of_text(text: String) -> Refusal {
+        Refusal(text.into())
+    }
+
+    /// Returns the length of the text.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn arity(command: &str) -> Refusal {
+        Refusal::error(format_args!("wrong number of arguments for '{}' command", command.to_lowercase()))
+    }
+
+    pub(crate) fn unknown_command(name: &[u8], arguments: &[bytes::Bytes]) -> Refusal {
+        let mut beginning = String::new();
+        for argument in arguments {
+            if beginning.len() >= REPEATED_CHARS_MAX {
+                break;
+            }
+            beginning += &format!("'{}' ", repeat(argument));
+        }
+        Refusal::error(format_args!("unknown command '{}', with args beginning with: {beginning}", repeat(name)))
+    }
+
+    pub(crate) fn unknown_subcommand(command: &str, name: &[u8]) -> Refusal {
+        let name = repeat(name);
+        Refusal::error(format_args!("unknown subcommand '{name}'. Try COMMAND DOCS {command}."))
+    }
+}
+
+/// Returns the beginning of a client's argument, for an error message.
+pub(crate) fn repeat(argument: &[u8]) -> String {
+    // A character has at most four bytes.
+    let beginning = &argument[..argument.len().min(4 * (REPEATED_CHARS_MAX + 1))];
+    printable(&String::from_utf8_lossy(beginning), REPEATED_CHARS_MAX)
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        if let Error::Unauthenticated(why) = &error {
+            // Client libraries look for this text.
+            return Refusal(format!("NOAUTH Authentication required: {why}").into());
+        }
+        let code = match error.plain() {
+            Error::BucketNotFound(_) => "NOBUCKET",
+            Error::BucketExists(_) => "BUCKETEXISTS",
+            Error::NoLeader | Error::NotReady(_) => "CLUSTERDOWN",
+            Error::OutcomeUnknown => "UNKNOWN",
+            Error::Overloaded(_) => "BUSY",
+            Error::QuotaExceeded(_) => "OOM",
+            Error::DeadlineExceeded => "TIMEOUT",
+            Error::Unauthenticated(_) => "NOAUTH",
+            Error::PermissionDenied(_) => "NOPERM",
+            Error::InvalidArgument(_)
+            | Error::ConditionFailed
+            | Error::SessionExpired
+            | Error::Refused(_)
+            | Error::Compacted(_)
+            | Error::DataLoss(_)
+            | Error::NotFound(_)
+            // `plain` never returns `Explained`.
+            | Error::Explained { .. } => "ERR",
+        };
+        Refusal(format!("{code} {error}").into())
+    }
+}
+
+/// Returns the code at the start of an error's message, for the reference.
+pub fn code_of(error: Error) -> String {
+    let Refusal(message) = Refusal::from(error);
+    message.split(' ').next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,422 @@
+//! Parses the requests of clients. Programs send arrays of strings, and people type lines of words.
+//!
+//! A request is parsed as it arrives, and no byte is parsed twice, however slowly the client sends.
+//! The strings are not copied. A request that is too large is read to its end and discarded, so
+//! that the client receives an error and can continue.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use drey_service::text::words::split_words;
+
+/// The maximum length of a line of words, as in Redis.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum length of a line that has a length.
+const LENGTH_LINE_BYTES_MAX: usize = 32;
+
+/// The maximum number of strings in one request. A batch may have 4,096 keys with a value each.
+const ARGUMENTS_MAX: usize = 16 << 10;
+
+/// The maximum length of a string that is read to its end, as in Redis. Real clients never announce
+/// more.
+const STRING_BYTES_MAX: usize = 512 << 20;
+
+/// The maximum number of strings that a client can announce, as in Redis.
+const ANNOUNCED_ARGUMENTS_MAX: usize = 1 << 20;
+
+/// The minimum and the maximum size of the buffer for one read.
+const SPACE_BYTES: Range<usize> = 4 << 10..64 << 10;
+
+/// The error for data that is not a request. It ends the connection, because the start of the next
+/// request is unknown.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Protocol error: {0}")]
+pub(crate) struct ProtocolError(String);
+
+/// A parsed request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// The request is complete. Its strings, at least one, were added to those of the caller.
+    Complete,
+    /// The request was discarded, for this reason.
+    TooLarge(String),
+}
+
+/// Extracts requests from a stream of bytes.
+#[derive(Debug)]
+pub(crate) struct Parser {
+    /// The received data, followed by space for more.
+    buffer: BytesMut,
+    received: usize,
+    /// The position at which parsing continues.
+    at: usize,
+    /// The number of bytes from `at` on that have no end of a line.
+    searched: usize,
+    state: State,
+    /// The strings of the request that is being parsed.
+    strings: Vec<Range<usize>>,
+    request_bytes_max: usize,
+    space_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// At the start of a request.
+    Start,
+    /// Before the length of a string. `left` is the number of missing strings.
+    Length { left: usize },
+    /// Before a string of this length.
+    String { left: usize, length: usize },
+    /// The same as `Length`, in a request that is discarded.
+    DiscardLength { left: usize, why: Excess },
+    /// Within a string of a request that is discarded. `bytes` are missing, including the end of
+    /// the line.
+    DiscardString { left: usize, bytes: usize, why: Excess },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Excess {
+    Bytes(usize),
+    Strings(usize),
+}
+
+impl Parser {
+    /// Creates a parser that discards requests that are larger than this.
+    pub(crate) fn new(request_bytes_max: usize) -> Parser {
+        Parser {
+            buffer: BytesMut::new(),
+            received: 0,
+            at: 0,
+            searched: 0,
+            state: State::Start,
+            strings: Vec::new(),
+            request_bytes_max,
+            space_bytes: SPACE_BYTES.start,
+        }
+    }
+
+    /// Returns the buffer for the data that is received next.
+    pub(crate) fn space(&mut self) -> &mut [u8] {
+        let missing = match self.state {
+            State::String { length, .. } => (self.at + length + 2).saturating_sub(self.received),
+            _ => 0,
+        };
+        if self.buffer.len() < self.received + missing.max(self.space_bytes / 2).max(1) {
+            self.buffer.truncate(self.received);
+            self.buffer.resize(self.received + missing.max(self.space_bytes), 0);
+        }
+        &mut self.buffer[self.received..]
+    }
+
+    /// Notes that this many bytes were received into [`Parser::space`].
+    pub(crate) fn receive(&mut self, bytes: usize) {
+        let was_full = self.received + bytes == self.buffer.len();
+        self.received += bytes;
+        let space_bytes = match bytes {
+            _ if was_full => self.space_bytes * 2,
+            bytes if bytes < self.space_bytes / 8 => self.space_bytes / 2,
+            _ => self.space_bytes,
+        };
+        self.space_bytes = space_bytes.clamp(SPACE_BYTES.start, SPACE_BYTES.end);
+    }
+
+    /// Returns the size of the incomplete request, as far as it is known, and the number of missing
+    /// bytes.
+    pub(crate) fn incomplete(&self) -> (usize, usize) {
+        match self.state {
+            State::String { length, .. } => {
+                let end = self.at + length + 2;
+                (end, end.saturating_sub(self.received))
+            }
+            _ => (self.received, 0),
+        }
+    }
+
+    /// Releases the memory of completed requests.
+    pub(crate) fn release(&mut self) {
+        if self.received == 0 && self.buffer.len() > SPACE_BYTES.end {
+            self.buffer = BytesMut::new();
+        }
+    }
+
+    /// Parses the next request, if it is complete, and adds its strings to `arguments`.
+    pub(crate) fn next(&mut self, arguments: &mut Vec<Bytes>) -> Result<Option<Request>, ProtocolError> {
+        loop {
+            let state = self.state;
+            let next = match state {
+                State::Start if self.received == 0 => None,
+                State::Start if self.buffer[0] == b'*' => self.count()?,
+                State::Start => match self.words()? {
+                    Some(words) if words.is_empty() => Some(State::Start),
+                    Some(words) => {
+                        arguments.extend(words);
+                        return Ok(Some(Request::Complete));
+                    }
+                    None => None,
+                },
+                State::Length { left: 0 } => {
+                    self.finish(arguments);
+                    return Ok(Some(Request::Complete));
+                }
+                State::Length { left } => self.length()?.map(|length| self.string(left - 1, length)),
+                State::String { left, length } => self.end_of_string(length)?.then(|| {
+                    self.strings.push(self.at..self.at + length);
+                    self.at += length + 2;
+                    State::Length { left }
+                }),
+                State::DiscardLength { left: 0, why } => {
+                    self.state = State::Start;
+                    return Ok(Some(Request::TooLarge(self.explain(why))));
+                }
+                State::DiscardLength { left, why } => {
+                    let length = self.length()?;
+                    self.discard(self.at);
+                    length.map(|length| State::DiscardString { left: left - 1, bytes: length + 2, why })
+                }
+                State::DiscardString { left, bytes, why } => {
+                    let here = bytes.min(self.received);
+                    self.discard(here);
+                    self.state = State::DiscardString { left, bytes: bytes - here, why };
+                    (bytes == here).then_some(State::DiscardLength { left, why })
+                }
+            };
+            match next {
+                Some(next) => self.state = next,
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Parses the number of strings in a request.
+    fn count(&mut self) -> Result<Option<State>, ProtocolError> {
+        let Some(line) = self.line(LENGTH_LINE_BYTES_MAX, "too big mbulk count string")? else { return Ok(None) };
+        let count = number(&self.buffer[line.start + 1..line.end])
+            .filter(|count| *count <= ANNOUNCED_ARGUMENTS_MAX as i64)
+            .ok_or_else(|| ProtocolError("invalid multibulk length".to_owned()))?;
+        match usize::try_from(count) {
+            Ok(left @ 1..=ARGUMENTS_MAX) => return Ok(Some(State::Length { left })),
+            Ok(0) | Err(_) => self.state = State::Start,
+            Ok(left) => self.state = State::DiscardLength { left, why: Excess::Strings(left) },
+        }
+        self.discard(self.at);
+        Ok(Some(self.state))
+    }
+
+    /// Parses a request as people type it.
+    fn words(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        let Some(line) = self.line(LINE_BYTES_MAX, "too big inline request")? else { return Ok(None) };
+        let words =
+            split_words(&self.buffer[line]).ok_or_else(|| ProtocolError("unbalanced quotes in request".to_owned()))?;
+        self.discard(self.at);
+        Ok(Some(words))
+    }
+
+    /// Parses the length of a string.
+    fn length(&mut self) -> Result<Option<usize>, ProtocolError> {
+        match self.buffer[..self.received].get(self.at) {
+            None => return Ok(None),
+            Some(b'$') => {}
+            Some(other) => {
+                return Err(ProtocolError(format!("expected '$', got '{}'", other.escape_ascii())));
+            }
+        }
+        let Some(line) = self.line(LENGTH_LINE_BYTES_MAX, "too big bulk count string")? else { return Ok(None) };
+        let length = number(&self.buffer[line.start + 1..line.end]).and_then(|length| usize::try_from(length).ok());
+        match length.filter(|length| *length <= STRING_BYTES_MAX) {
+            Some(length) => Ok(Some(length)),
+            None => Err(ProtocolError("invalid bulk length".to_owned())),
+        }
+    }
+
+    /// Returns the state after the length of a string.
+    fn string(&mut self, left: usize, length: usize) -> State {
+        let bytes = self.at + length + 2;
+        if bytes <= self.request_bytes_max {
+            return State::String { left, length };
+        }
+        self.strings.clear();
+        self.discard(self.at);
+        State::DiscardString { left, bytes: length + 2, why: Excess::Bytes(bytes) }
+    }
+
+    /// Returns whether a string is complete, with the end of its line.
+    fn end_of_string(&self, length: usize) -> Result<bool, ProtocolError> {
+        let end = self.at + length;
+        match self.buffer[..self.received].get(end..end + 2) {
+            None => Ok(false),
+            Some(b"\r\n") => Ok(true),
+            Some(_) => Err(ProtocolError("a string does not end where its length says".to_owned())),
+        }
+    }
+
+    /// Returns the next line, without its end. Parsing continues after it.
+    fn line(&mut self, bytes_max: usize, too_long: &str) -> Result<Option<Range<usize>>, ProtocolError> {
+        let (start, received) = (self.at, &self.buffer[self.at..self.received]);
+        let Some(length) = received[self.searched..].iter().position(|byte| *byte == b'\n') else {
+            if received.len() >= bytes_max {
+                return Err(ProtocolError(too_long.to_owned()));
+            }
+            self.searched = received.len();
+            return Ok(None);
+        };
+        let length = self.searched + length;
+        self.searched = 0;
+        self.at += length + 1;
+        let length = length - usize::from(length > 0 && received[length - 1] == b'\r');
+        Ok(Some(start..start + length))
+    }
+
+    /// Passes on the strings of a complete request.
+    fn finish(&mut self, arguments: &mut Vec<Bytes>) {
+        let request = self.take(self.at);
+        arguments.extend(self.strings.drain(..).map(|string| request.slice(string)));
+        self.state = State::Start;
+    }
+
+    fn take(&mut self, bytes: usize) -> Bytes {
+        self.received -= bytes;
+        self.at = 0;
+        self.buffer.split_to(bytes).freeze()
+    }
+
+    fn discard(&mut self, bytes: usize) {
+        drop(self.take(bytes));
+    }
+
+    fn explain(&self, why: Excess) -> String {
+        match why {
+            Excess::Bytes(bytes) => {
+                let max = self.request_bytes_max;
+                format!("the command has {bytes} bytes or more; the maximum is {max} (the node's --max-request-size)")
+            }
+            Excess::Strings(count) => format!("the command has {count} arguments; the maximum is {ARGUMENTS_MAX}"),
+        }
+    }
+}
+
+fn number(text: &[u8]) -> Option<i64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REQUEST_BYTES_MAX: usize = 200 << 10;
+
+    /// Parses all requests in `bytes`, which arrive in parts of this size.
+    fn parse(bytes: &[u8], part: usize) -> Result<Vec<Result<Vec<Bytes>, String>>, ProtocolError> {
+        let mut parser = Parser::new(REQUEST_BYTES_MAX);
+        let mut requests = Vec::new();
+        for part in bytes.chunks(part) {
+            let mut left = part;
+            while !left.is_empty() {
+                let space = parser.space();
+                let count = space.len().min(left.len());
+                space[..count].copy_from_slice(&left[..count]);
+                parser.receive(count);
+                left = &left[count..];
+                let mut arguments = Vec::new();
+                while let Some(request) = parser.next(&mut arguments)? {
+                    requests.push(match request {
+                        Request::Complete => Ok(std::mem::take(&mut arguments)),
+                        Request::TooLarge(why) => Err(why),
+                    });
+                }
+            }
+        }
+        Ok(requests)
+    }
+
+    #[test]
+    fn requests_are_the_same_however_they_arrive() {
+        let long = "x".repeat(100 << 10);
+        let bytes = format!(
+            "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*0\r\nPING\r\n\r\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n${}\r\n{long}\r\n\
+             set key \"Hello \\x41\\n\" 'it''\r\n",
+            long.len()
+        );
+        let bytes = bytes.replace("'it''", "'it\\'s'");
+        let words = |words: &[&str]| Ok(words.iter().map(|word| Bytes::from(word.to_string())).collect());
+        let all = vec![
+            words(&["GET", "k"]),
+            words(&["PING"]),
+            words(&["SET", "", &long]),
+            words(&["set", "key", "Hello A\n", "it's"]),
+        ];
+        for part in [1, 2, 3, 7, 1000, 1 << 20] {
+            assert_eq!(parse(bytes.as_bytes(), part), Ok(all.clone()), "in parts of {part}");
+        }
+    }
+
+    #[test]
+    fn requests_that_are_too_large_are_skipped_with_a_reason() {
+        let value = "x".repeat(REQUEST_BYTES_MAX);
+        let many = format!("*20000\r\n{}", "$1\r\nk\r\n".repeat(20_000));
+        let bytes = format!("*3\r\n$3\r\nSET\r\n${}\r\n{value}\r\n$1\r\nv\r\n{many}PING\r\n", value.len());
+        for part in [1, 5000, 1 << 22] {
+            let requests = parse(bytes.as_bytes(), part).unwrap();
+            assert!(requests[0].as_ref().unwrap_err().contains("--max-request-size"), "{requests:?}");
+            assert!(requests[1].as_ref().unwrap_err().contains("20000 arguments"), "{requests:?}");
+            assert_eq!(requests[2], Ok(vec![Bytes::from("PING")]));
+        }
+    }
+
+    #[test]
+    fn invalid_requests_are_refused_before_they_take_memory() {
+        let refused = [
+            ("*1\r\n*1\r\n*1\r\n", "expected '$', got '*'"),
+            ("*9223372036854775807\r\n", "invalid multibulk length"),
+            ("*x\r\n", "invalid multibulk length"),
+            ("*1\r\n$9223372036854775807\r\n", "invalid bulk length"),
+            ("*1\r\n$-1\r\n", "invalid bulk length"),
+            ("*1\r\n$1\r\nab\r\n", "does not end"),
+            ("set \"k\r\n", "unbalanced quotes"),
+            ("set \"k\"v\r\n", "unbalanced quotes"),
+        ];
+        for (bytes, why) in refused {
+            for part in [1, 100] {
+                let error = parse(bytes.as_bytes(), part).unwrap_err().to_string();
+                assert!(error.starts_with("Protocol error: ") && error.contains(why), "{bytes:?}: {error}");
+            }
+        }
+        assert!(parse(&[b'*'; 100], 1).is_err());
+        assert!(parse(&[b'a'; LINE_BYTES_MAX + 1], 4096).is_err());
+    }
+
+    #[test]
+    fn random_data_is_parsed_alike_in_parts_of_any_size() {
+        const PIECES: [&str; 16] = [
+            "*2\r\n",
+            "*1\r\n",
+            "*0\r\n",
+            "*-1\r\n",
+            "*20000\r\n",
+            "$3\r\nGET\r\n",
+            "$0\r\n\r\n",
+            "$1\r\n",
+            "k\r\n",
+            "$300000\r\n",
+            "PING\r\n",
+            "\n",
+            "\"",
+            "'a b' ",
+            "\\x4",
+            "\r",
+        ];
+        // A small generator, so that each run has the same cases.
+        let mut state = 1_u64;
+        let mut random = |below: usize| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) as usize % below
+        };
+        for _ in 0..20_000 {
+            let count = 1 + random(12);
+            let bytes: String = (0..count).map(|_| PIECES[random(PIECES.len())]).collect();
+            let whole = parse(bytes.as_bytes(), bytes.len());
+            let part = 1 + random(5);
+            assert_eq!(parse(bytes.as_bytes(), part), whole, "{bytes:?} in parts of {part}");
+        }
+    }
+}

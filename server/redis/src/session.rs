@@ -1,0 +1,449 @@
+//! The session of a client: the state of its connection, and the commands that use or change this
+//! state.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::ReadMode;
+use drey_io::runtime;
+use drey_service::{Call, TimeSlice, kv};
+use futures_lite::future;
+
+use crate::batch::{self, Invocation};
+use crate::clients::{Registration, checked_name};
+use crate::commands::{Action, Command, integer, is, key};
+use crate::output::Connection;
+use crate::refusal::{Refusal, repeat};
+use crate::subscriptions::{self, Subscriptions};
+use crate::transaction::{Transaction, Watched};
+use crate::value::{Protocol, Value};
+use crate::{info, keyspace, script};
+
+/// The number of buckets that have a number, as the databases of Redis.
+pub(crate) const DATABASES: u8 = 16;
+
+/// The commands that clients can use before they are authenticated.
+const BEFORE_LOGIN: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
+
+/// The maximum number of commands that `COMMAND` describes at once. A description takes a thousand
+/// times the memory of its name.
+const DESCRIBED_MAX: usize = 1_024;
+
+/// The state of a connection.
+pub(crate) struct Session {
+    pub protocol: Protocol,
+    /// Whether the client must be disconnected after its last reply.
+    pub has_ended: bool,
+    bucket: BucketName,
+    transaction: Option<Transaction>,
+    watched: Watched,
+    /// Some if the client has subscribed to notifications.
+    subscriptions: Option<Box<Subscriptions>>,
+    registration: Registration,
+}
+
+impl Session {
+    pub(crate) fn new() -> Session {
+        Session {
+            protocol: Protocol::default(),
+            has_ended: false,
+            bucket: BucketName::DEFAULT,
+            transaction: None,
+            watched: Watched::default(),
+            subscriptions: None,
+            registration: Registration::new(),
+        }
+    }
+
+    /// Runs the first of these requests, together with the following ones that can share its
+    /// operations. Sends their replies, and returns the number of these requests.
+    pub(crate) async fn run(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
+        let needs_login =
+            || !invocation(requests[0]).is_ok_and(|invocation| BEFORE_LOGIN.contains(&invocation.command.name));
+        if !call.is_open() {
+            if needs_login()
+                && let Err(error) = call.authenticate()
+            {
+                connection.reply(call, self.protocol, [&Value::Error(error.into())]);
+                return 1;
+            }
+            self.registration.set_owner(call.owner());
+        }
+        // In the second version of the protocol, a client could not distinguish replies from
+        // notifications.
+        let only_subscribes = self.subscriptions.is_some() && self.protocol == Protocol::Resp2;
+        if self.transaction.is_none() && !only_subscribes {
+            let mut invocations = Vec::with_capacity(requests.len());
+            let mut weight = 0;
+            for request in requests {
+                match invocation(request) {
+                    Ok(invocation) if !matches!(invocation.command.action, Action::Session) => {
+                        weight += invocation.weight();
+                        invocations.push(invocation);
+                    }
+                    _ => break,
+                }
+                if batch::is_full(weight) {
+                    break;
+                }
+            }
+            if !invocations.is_empty() {
+                let protocol = self.protocol;
+                let reply = async |call: &Call, replies: Vec<Value>| {
+                    connection.reply(call, protocol, &replies);
+                    // Large values must not accumulate while the client reads none.
+                    connection.wait_for_room().await;
+                };
+                batch::run(call, &self.bucket, &invocations, reply).await;
+                return invocations.len();
+            }
+        }
+        let reply = match invocation(requests[0]) {
+            Ok(invocation) if self.transaction.is_none() && subscriptions::is_about(invocation.command) => {
+                let replies = Box::pin(self.subscribe(call, invocation)).await;
+                connection.reply(call, self.protocol, &replies);
+                return 1;
+            }
+            Ok(invocation) => match subscriptions::reply_to_subscriber(invocation).filter(|_| only_subscribes) {
+                Some(reply) => reply,
+                // Boxed, because these are rare, and would make the future of every command larger.
+                None => Box::pin(self.run_alone(call, invocation)).await,
+            },
+            Err(refusal) => {
+                if let Some(transaction) = &mut self.transaction {
+                    transaction.is_broken = true;
+                }
+                Err(refusal)
+            }
+        };
+        // The command may have been a login.
+        self.registration.set_owner(call.owner());
+        connection.reply(call, self.protocol, [&reply.into()]);
+        1
+    }
+
+    /// Receives data from the client. Until some arrives, sends notifications. Returns 0 when the
+    /// connection must end.
+    pub(crate) async fn read(&mut self, connection: &Connection, space: &mut [u8]) -> io::Result<usize> {
+        let reading = connection.read(space);
+        match &mut self.subscriptions {
+            None => reading.await,
+            Some(subscriptions) => {
+                Box::pin(future::or(subscriptions.send_notifications(connection, self.protocol), reading)).await
+            }
+        }
+    }
+
+    /// Runs a command that subscribes or unsubscribes. It has a reply for each channel.
+    async fn subscribe(&mut self, call: &Call, invocation: Invocation<'_>) -> Vec<Value> {
+        let mut subscriptions = self.subscriptions.take().unwrap_or_default();
+        let replies = subscriptions.run(call, invocation).await;
+        let (channels, patterns) = subscriptions.counts();
+        self.registration.change(|client| (client.channels, client.patterns) = (channels, patterns));
+        self.subscriptions = Some(subscriptions).filter(|_| channels + patterns > 0);
+        replies.unwrap_or_else(|refusal| vec![Value::Error(refusal)])
+    }
+
+    /// Runs a command that changes the session, or is queued in it.
+    async fn run_alone(&mut self, call: &Call, invocation: Invocation<'_>) -> Result<Value, Refusal> {
+        let Invocation { command, arguments } = invocation;
+        match (command.name, &mut self.transaction) {
+            ("QUIT", _) => {
+                self.has_ended = true;
+                Ok(Value::OK)
+            }
+            ("RESET", _) => {
+                call.caller().forget_token();
+                self.reset();
+                Ok(Value::Simple("RESET"))
+            }
+            ("MULTI", None) => {
+                self.transaction = Some(Transaction::default());
+                Ok(Value::OK)
+            }
+            ("MULTI", Some(_)) => Err(Refusal::new("ERR MULTI calls can not be nested")),
+            ("WATCH", Some(_)) => Err(Refusal::new("ERR WATCH inside MULTI is not allowed")),
+            ("EXEC", None) => Err(Refusal::new("ERR EXEC without MULTI")),
+            ("DISCARD", None) => Err(Refusal::new("ERR DISCARD without MULTI")),
+            ("EXEC", Some(transaction)) => {
+                let (transaction, watched) = (std::mem::take(transaction), std::mem::take(&mut self.watched));
+                self.transaction = None;
+                self.execute(call, transaction, watched).await
+            }
+            ("DISCARD", Some(_)) => {
+                (self.transaction, self.watched) = (None, Watched::default());
+                Ok(Value::OK)
+            }
+            (_, Some(transaction)) => transaction.queue(call.client(), invocation),
+            ("WATCH", None) => self.watch(call, arguments).await,
+            ("UNWATCH", None) => {
+                self.watched = Watched::default();
+                Ok(Value::OK)
+            }
+            _ => self.run_command(call, invocation).await,
+        }
+    }
+
+    /// `EXEC`.
+    async fn execute(&mut self, call: &Call, transaction: Transaction, watched: Watched) -> Result<Value, Refusal> {
+        if transaction.is_broken {
+            return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
+        }
+        let watched = watched.in_bucket(&self.bucket)?;
+        let invocations = transaction.invocations();
+        let (on_keys, others): (Vec<_>, Vec<_>) =
+            invocations.into_iter().enumerate().partition(|(_, one)| !matches!(one.command.action, Action::Session));
+        let on_keys_only: Vec<_> = on_keys.iter().map(|(_, invocation)| *invocation).collect();
+        let Some(done) = batch::run_atomically(call, &self.bucket, &on_keys_only, watched).await? else {
+            return Ok(Value::NullArray);
+        };
+        let mut replies: Vec<_> = on_keys.into_iter().map(|(place, _)| place).zip(done).collect();
+        let (mut bytes, mut slice) = (0, TimeSlice::begin());
+        for (place, invocation) in others {
+            // The writes are applied, so only the commands after the limit fail.
+            let reply = match call.check_reply_size(bytes) {
+                Ok(()) => Value::from(self.run_command(call, invocation).await),
+                Err(error) => Value::Error(error.into()),
+            };
+            bytes += reply.bytes();
+            replies.push((place, reply));
+            slice.yield_if_used().await;
+        }
+        replies.sort_by_key(|(place, _)| *place);
+        Ok(Value::Array(replies.into_iter().map(|(_, reply)| reply).collect()))
+    }
+
+    async fn watch(&mut self, call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
+        let keys: Vec<Key> = names.iter().map(key).collect::<Result<_, _>>()?;
+        let found = match kv::get_many(call, ReadMode::Linearizable, self.bucket.clone(), keys.clone()).await {
+            Err(error) if batch::is_unwritten(&self.bucket, &error) => vec![None; keys.len()],
+            found => found?,
+        };
+        self.watched.add(&self.bucket, keys.into_iter().zip(found))?;
+        Ok(Value::OK)
+    }
+
+    fn reset(&mut self) {
+        (self.transaction, self.watched, self.subscriptions) = (None, Watched::default(), None);
+        self.protocol = Protocol::default();
+        self.select_bucket(BucketName::DEFAULT);
+        self.registration.change(|client| {
+            client.name.clear();
+            client.protocol = 2;
+            (client.channels, client.patterns) = (0, 0);
+        });
+    }
+
+    fn select_bucket(&mut self, bucket: BucketName) {
+        self.registration.change(|client| client.bucket = bucket.clone());
+        self.bucket = bucket;
+    }
+
+    /// Runs a command that is not about keys, inside or outside of a transaction.
+    async fn run_command(
+        &mut self,
+        call: &Call,
+        Invocation { command, arguments }: Invocation<'_>,
+    ) -> Result<Value, Refusal> {
+        match command.name {
+            "PING" => match arguments {
+                [] => Ok(Value::Simple("PONG")),
+                [message] => Ok(Value::Bytes(message.clone())),
+                _ => Err(Refusal::arity("PING")),
+            },
+            "ECHO" => Ok(Value::Bytes(arguments[0].clone())),
+            "TIME" => Ok(time()),
+            "HELLO" => self.hello(call, arguments),
+            // This is inside a transaction, which has already ended the watch.
+            "UNWATCH" => Ok(Value::OK),
+            "AUTH" => match arguments {
+                [password] => authenticate(call, None, password),
+                [user, password] => authenticate(call, Some(user), password),
+                _ => Err(Refusal::SYNTAX),
+            }
+            .map(|()| Value::OK),
+            "SELECT" => self.select(call, &arguments[0]).await,
+            "SCRIPT" => script::manage(call, &arguments[0], &arguments[1..]).await,
+            "CLIENT" => self.registration.run(call, &arguments[0], &arguments[1..]),
+            "COMMAND" => describe_commands(arguments),
+            "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => info::settings(&arguments[1..]).await,
+            "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
+            "CONFIG" => Err(Refusal::new("ERR only CONFIG GET and CONFIG SET are supported")),
+            "INFO" => info::info(call, arguments).await,
+            "DBSIZE" => keyspace::size(call, &self.bucket).await,
+            "SCAN" => keyspace::scan_step(call, &self.bucket, arguments).await,
+            "KEYS" => keyspace::keys(call, &self.bucket, &arguments[0]).await,
+            "RANDOMKEY" => keyspace::random_key(call, &self.bucket).await,
+            // Otherwise, `FLUSHDB users` would empty another bucket than the user expects.
+            "FLUSHDB" | "FLUSHALL"
+                if !matches!(arguments, [] | [_])
+                    || arguments.iter().any(|option| !is(option, "SYNC") && !is(option, "ASYNC")) =>
+            {
+                Err(Refusal::SYNTAX)
+            }
+            "FLUSHDB" => keyspace::flush(call, &self.bucket).await,
+            "FLUSHALL" => {
+                let numbered = (0..DATABASES).map(bucket_of_number).filter(|bucket| *bucket != self.bucket);
+                for bucket in numbered {
+                    keyspace::flush(call, &bucket).await?;
+                }
+                keyspace::flush(call, &self.bucket).await
+            }
+            name => Err(Refusal::error(format_args!("{name} is not possible here"))),
+        }
+    }
+
+    fn hello(&mut self, call: &Call, arguments: &[Bytes]) -> Result<Value, Refusal> {
+        let (version, mut options) =
+            arguments.split_first().map_or((None, arguments), |(version, options)| (Some(version), options));
+        let protocol = match version.map(|version| integer(version)) {
+            None => self.protocol,
+            Some(Ok(2)) => Protocol::Resp2,
+            Some(Ok(3)) => Protocol::Resp3,
+            Some(Ok(_)) => return Err(Refusal::new("NOPROTO unsupported protocol version")),
+            Some(Err(_)) => return Err(Refusal::new("ERR Protocol version is not an integer or out of range")),
+        };
+        let mut name = None;
+        loop {
+            options = match options {
+                [] => break,
+                [option, user, password, rest @ ..] if is(option, "AUTH") => {
+                    authenticate(call, Some(user), password)?;
+                    rest
+                }
+                [option, given, rest @ ..] if is(option, "SETNAME") => {
+                    name = Some(checked_name(given)?);
+                    rest
+                }
+                [option, ..] => {
+                    let option = repeat(option);
+                    return Err(Refusal::error(format_args!("Syntax error in HELLO option '{option}'")));
+                }
+            }
+        }
+        call.authenticate()?;
+        self.protocol = protocol;
+        let number = if protocol == Protocol::Resp3 { 3 } else { 2 };
+        self.registration.change(|client| {
+            client.protocol = number;
+            if let Some(name) = name {
+                client.name = name;
+            }
+        });
+        let fields = [
+            ("server", Value::text("redis")),
+            ("version", Value::text(info::REDIS_VERSION)),
+            ("proto", Value::Integer(number.into())),
+            ("id", Value::Integer(self.registration.id as i64)),
+            ("mode", Value::text("standalone")),
+            ("role", Value::text("master")),
+            ("modules", Value::Array(Vec::new())),
+        ];
+        Ok(Value::Map(fields.into_iter().map(|(name, value)| (Value::text(name), value)).collect()))
+    }
+
+    async fn select(&mut self, call: &Call, name: &Bytes) -> Result<Value, Refusal> {
+        let bucket = bucket_named(name)?;
+        // Read any key to find out whether the bucket exists. Other errors are left to the commands
+        // that follow. This node may not know a new bucket yet, so the leader is asked before a
+        // bucket counts as missing.
+        if !batch::is_numbered(&bucket) {
+            let any = Key::new("any")?;
+            let is_missing = |error: &Error| matches!(error.plain(), Error::BucketNotFound(_));
+            let local = kv::get(call, ReadMode::Local, bucket.clone(), any.clone()).await;
+            if local.as_ref().is_err_and(is_missing)
+                && let Err(error) = kv::get(call, ReadMode::Linearizable, bucket.clone(), any).await
+                && is_missing(&error)
+            {
+                return Err(error.into());
+            }
+        }
+        self.select_bucket(bucket);
+        Ok(Value::OK)
+    }
+}
+
+/// Parses a request. The command must exist, and must have a valid number of arguments.
+fn invocation<'a>(request: &'a [Bytes]) -> Result<Invocation<'a>, Refusal> {
+    let Some((name, arguments)) = request.split_first() else { return Err(Refusal::SYNTAX) };
+    let command = Command::find(name).ok_or_else(|| Refusal::unknown_command(name, arguments))?;
+    command.check_arity(arguments)?;
+    Ok(Invocation { command, arguments })
+}
+
+/// `AUTH`. The password is a token. In a cluster without tokens, the default user can use any
+/// password, as in Redis.
+fn authenticate(call: &Call, user: Option<&Bytes>, password: &Bytes) -> Result<(), Refusal> {
+    const WRONG: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
+    let name = user.filter(|user| *user != "default" && !user.is_empty()).map(|user| &user[..]);
+    if call.has_identities() {
+        return call.log_in(name, password).map_err(|error| match error {
+            Error::Unauthenticated(_) => WRONG,
+            error => error.into(),
+        });
+    }
+    match user {
+        None => Err(Refusal::new(
+            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+             configuration is correct?",
+        )),
+        Some(_) if name.is_none() => Ok(()),
+        Some(_) => Err(WRONG),
+    }
+}
+
+/// Returns the bucket that `SELECT` selects with this number or name.
+pub(crate) fn bucket_named(name: &Bytes) -> Result<BucketName, Refusal> {
+    match integer(name) {
+        Ok(number) => {
+            let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
+            Ok(bucket_of_number(number.ok_or(Refusal::new("ERR DB index is out of range"))?))
+        }
+        Err(_) => Ok(BucketName::new(name.clone())?),
+    }
+}
+
+fn bucket_of_number(number: u8) -> BucketName {
+    let name = if number == 0 { String::new() } else { format!("db{number}") };
+    BucketName::new(name).unwrap_or(BucketName::DEFAULT)
+}
+
+/// `TIME`.
+pub(crate) fn time() -> Value {
+    let now = Duration::from_millis(runtime::now().wall_ms);
+    Value::Array(vec![Value::text(now.as_secs().to_string()), Value::text(now.subsec_micros().to_string())])
+}
+
+/// `COMMAND`.
+fn describe_commands(arguments: &[Bytes]) -> Result<Value, Refusal> {
+    let Some((subcommand, names)) = arguments.split_first() else {
+        return Ok(Value::Array(Command::all().map(Command::info).collect()));
+    };
+    let named: Vec<_> = names.iter().map(|name| Command::find(name)).collect();
+    let all = || Command::all().map(Some).collect();
+    let named = if names.is_empty() { all() } else { named };
+    match subcommand.to_ascii_uppercase().as_slice() {
+        b"DOCS" | b"INFO" if names.len() > DESCRIBED_MAX => {
+            Err(Refusal::error(format_args!("name at most {DESCRIBED_MAX} commands, or none for all of them")))
+        }
+        b"COUNT" => Ok(Value::Integer(Command::all().count() as i64)),
+        b"DOCS" => {
+            let docs = named.into_iter().flatten().map(|command| (command.lowercase_name(), command.docs()));
+            Ok(Value::Map(docs.collect()))
+        }
+        b"INFO" => Ok(Value::Array(named.iter().map(|found| found.map_or(Value::NullArray, Command::info)).collect())),
+        b"LIST" => Ok(Value::Array(Command::all().map(Command::lowercase_name).collect())),
+        b"GETKEYS" => {
+            let Invocation { command, arguments } = invocation(names)?;
+            let keys: Vec<_> = command.keys(arguments).cloned().map(Value::Bytes).collect();
+            if keys.is_empty() {
+                return Err(Refusal::new("ERR The command has no key arguments"));
+            }
+            Ok(Value::Array(keys))
+        }
+        _ => Err(Refusal::unknown_subcommand("COMMAND", subcommand)),
+    }
+}

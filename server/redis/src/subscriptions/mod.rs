@@ -1,0 +1,241 @@
+//! `SUBSCRIBE` and `PSUBSCRIBE`: notifications of changed keys.
+//!
+//! There is one watch for each bucket, whatever the number of subscriptions. It reads the next
+//! changes when the messages about the previous ones were sent, so nothing is queued for a client
+//! that reads slowly.
+//!
+//! - [`channels`] knows the names of channels, and which keys a subscription needs;
+//! - [`bucket_watch`] makes the messages for all subscriptions to a bucket;
+//! - [`changes`] has the changes of a bucket without an end.
+
+mod bucket_watch;
+mod changes;
+mod channels;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::name::BucketName;
+use drey_core::operation::Change;
+use drey_service::{Backend, Call, TimeSlice};
+
+use crate::batch::Invocation;
+use crate::commands::Command;
+use crate::output::Connection;
+use crate::pattern::Pattern;
+use crate::refusal::Refusal;
+use crate::value::{Protocol, Value};
+use bucket_watch::BucketWatch;
+use changes::{Start, present};
+use channels::Subscription;
+
+/// The maximum number of subscriptions of a connection.
+const SUBSCRIPTIONS_MAX: usize = 1_024;
+
+/// The maximum size of their names. Each change is compared with all of them.
+const NAME_BYTES_MAX: usize = 64 << 10;
+
+/// Returns whether a command subscribes or unsubscribes.
+pub(crate) fn is_about(command: &Command) -> bool {
+    matches!(command.name, "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE")
+}
+
+/// Returns the reply to a command of a subscriber in the second version of the protocol, which
+/// allows few commands. `None` means that the command runs as usual.
+pub(crate) fn reply_to_subscriber(Invocation { command, arguments }: Invocation) -> Option<Result<Value, Refusal>> {
+    match command.name {
+        "QUIT" | "RESET" => None,
+        "PING" if arguments.len() < 2 => {
+            let message = arguments.first().cloned().unwrap_or_default();
+            Some(Ok(Value::Array(vec![Value::text("pong"), Value::Bytes(message)])))
+        }
+        name => Some(Err(Refusal::error(format_args!(
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+             context",
+            name.to_lowercase()
+        )))),
+    }
+}
+
+/// The subscriptions of a connection.
+pub(crate) struct Subscriptions {
+    names: BTreeSet<Subscription>,
+    /// The watches. The one that waits longest for its turn is the first.
+    watches: VecDeque<BucketWatch>,
+    /// Changes whose messages were not sent yet.
+    unsent: Option<Unsent>,
+}
+
+struct Unsent {
+    bucket: BucketName,
+    changes: std::vec::IntoIter<Change>,
+    call: Call,
+}
+
+impl Default for Box<Subscriptions> {
+    fn default() -> Box<Subscriptions> {
+        Box::new(Subscriptions { names: BTreeSet::new(), watches: VecDeque::new(), unsent: None })
+    }
+}
+
+impl Subscriptions {
+    /// Returns the number of channels and of patterns.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let channels = self.names.iter().filter(|name| matches!(name, Subscription::Channel(_))).count();
+        (channels, self.names.len() - channels)
+    }
+
+    /// Subscribes or unsubscribes. Returns a message for each channel or pattern.
+    pub(crate) async fn run(
+        &mut self,
+        call: &Call,
+        Invocation { command, arguments }: Invocation<'_>,
+    ) -> Result<Vec<Value>, Refusal> {
+        let is_pattern = command.name.starts_with('P');
+        let named = |name: &Bytes| {
+            // Copy the name, because the buffer in which it arrived is much larger.
+            let name = Bytes::copy_from_slice(name);
+            if is_pattern { Subscription::Pattern(Pattern::new(name)) } else { Subscription::Channel(name) }
+        };
+        let mut named: Vec<_> = arguments.iter().map(named).collect();
+        let subscribes = !command.name.ends_with("UNSUBSCRIBE");
+        if subscribes {
+            self.subscribe(call, &named).await?;
+        } else if named.is_empty() {
+            let is_same_kind = |name: &&Subscription| matches!(name, Subscription::Pattern(_)) == is_pattern;
+            named = self.names.iter().filter(is_same_kind).cloned().collect();
+        }
+        let message = |name: Value, count: usize| {
+            Value::Push(vec![Value::text(command.name.to_lowercase()), name, Value::Integer(count as i64)])
+        };
+        let mut messages = Vec::with_capacity(named.len().max(1));
+        for name in named {
+            let text = Value::Bytes(name.name().clone());
+            if subscribes {
+                self.names.insert(name);
+            } else if self.names.remove(&name) {
+                self.watches.iter_mut().for_each(|watch| drop(watch.interests.remove(&name)));
+            }
+            messages.push(message(text, self.names.len()));
+        }
+        if messages.is_empty() {
+            messages.push(message(Value::Null, self.names.len()));
+        }
+        self.watches.retain(|watch| !watch.interests.is_empty());
+        self.watches.iter_mut().for_each(|watch| watch.adapt(call));
+        Ok(messages)
+    }
+
+    /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
+    async fn subscribe(&mut self, call: &Call, names: &[Subscription]) -> Result<(), Refusal> {
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
+        let bytes = self.names.iter().chain(new.iter().copied()).map(|name| name.name().len()).sum::<usize>();
+        if self.names.len() + new.len() > SUBSCRIPTIONS_MAX || bytes > NAME_BYTES_MAX {
+            return Err(Refusal::error(format_args!(
+                "a connection can have {SUBSCRIPTIONS_MAX} subscriptions, whose names have {NAME_BYTES_MAX} bytes: use \
+                 patterns, or another connection"
+            )));
+        }
+        let mut starts = BTreeMap::new();
+        let mut interests = Vec::with_capacity(new.len());
+        let mut slice = TimeSlice::begin();
+        for subscription in new {
+            slice.yield_if_used().await;
+            let (before, mut denied) = (interests.len(), None);
+            for source in subscription.sources()? {
+                let place = (source.bucket.clone(), source.with_previous);
+                let start = match starts.get(&place) {
+                    Some(start) => Result::clone(start),
+                    None => {
+                        let start = present(call, &source.bucket, source.with_previous).await;
+                        starts.insert(place, start.clone());
+                        start
+                    }
+                };
+                match start {
+                    Ok(start) => interests.push((subscription, source, start)),
+                    // A pattern for all databases means those that the client may read.
+                    Err(error @ Error::PermissionDenied(_)) => denied = Some(error),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            if let Some(error) = denied.filter(|_| interests.len() == before) {
+                return Err(error.into());
+            }
+        }
+        let watched = self.watches.iter().map(|watch| &watch.bucket);
+        let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, source, _)| &source.bucket)).collect();
+        let limit = &call.client().limits().client_watches;
+        if buckets.len() as u64 > limit.max() {
+            limit.refuse();
+            return Err(Refusal::error(format_args!(
+                "the subscriptions are about {} buckets; the maximum is {} (the node's {})",
+                buckets.len(),
+                limit.max(),
+                limit.flag
+            )));
+        }
+        for (subscription, source, start) in interests {
+            match self.watches.iter_mut().find(|watch| watch.bucket == source.bucket) {
+                Some(watch) => watch.add(subscription.clone(), source, start),
+                None => self.watches.push_back(BucketWatch::new(call, subscription.clone(), source, start)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends messages about changes. Returns only if the connection must end, because the client
+    /// has lost the permission to read a bucket. Continues where it was if it is called again.
+    pub(crate) async fn send_notifications(
+        &mut self,
+        connection: &Connection,
+        protocol: Protocol,
+    ) -> io::Result<usize> {
+        loop {
+            let mut slice = TimeSlice::begin();
+            while let Some(unsent) = &mut self.unsent {
+                let watch = self.watches.iter().find(|watch| watch.bucket == unsent.bucket);
+                let (Some(change), Some(watch)) = (unsent.changes.next(), watch) else {
+                    self.unsent = None;
+                    break;
+                };
+                connection.reply(&unsent.call, protocol, &watch.messages(&change));
+                // There can be many messages about one change.
+                connection.wait_for_room().await;
+                slice.yield_if_used().await;
+            }
+            connection.wait_until_sent().await;
+            match self.next().await {
+                Ok(unsent) => self.unsent = Some(unsent),
+                Err(error) => {
+                    tracing::debug!(%error, "a Redis subscriber is disconnected");
+                    return Ok(0);
+                }
+            }
+        }
+    }
+
+    /// Waits for the next changes of any bucket.
+    async fn next(&mut self) -> Result<Unsent, Error> {
+        poll_fn(|context| {
+            for place in 0..self.watches.len() {
+                let watch = &mut self.watches[place];
+                let Poll::Ready(Some(next)) = watch.changes.as_mut().poll_next(context) else { continue };
+                let (changes, call) = next?;
+                watch.position = Start::At(changes.next);
+                let unsent = Unsent { bucket: watch.bucket.clone(), changes: changes.changes.into_iter(), call };
+                // The others come first in the next turn.
+                if let Some(watch) = self.watches.remove(place) {
+                    self.watches.push_back(watch);
+                }
+                return Poll::Ready(Ok(unsent));
+            }
+            Poll::Pending
+        })
+        .await
+    }
+}

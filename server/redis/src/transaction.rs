@@ -1,0 +1,118 @@
+//! `MULTI` and `WATCH`: commands that wait for `EXEC`, and the versions of keys that it compares.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use drey_core::Version;
+use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::Entry;
+use drey_service::Client;
+use drey_service::budgets::in_transit::Reserved;
+
+use crate::batch::Invocation;
+use crate::commands::Command;
+use crate::refusal::Refusal;
+use crate::subscriptions;
+use crate::value::Value;
+
+/// A transaction up to this size needs no reservation.
+const FREE_BYTES_MAX: usize = 16 << 10;
+
+/// The commands since `MULTI`.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    /// Whether a command was invalid. Then none of the commands will run.
+    pub is_broken: bool,
+    commands: Vec<(&'static Command, Vec<Bytes>)>,
+    bytes: usize,
+    reserved: Option<Reserved>,
+}
+
+impl Transaction {
+    /// Adds a command.
+    pub(crate) fn queue(&mut self, client: &Client, invocation: Invocation<'_>) -> Result<Value, Refusal> {
+        let queued = self.try_queue(client, invocation);
+        self.is_broken |= queued.is_err();
+        queued.map(|()| Value::Simple("QUEUED"))
+    }
+
+    fn try_queue(&mut self, client: &Client, Invocation { command, arguments }: Invocation<'_>) -> Result<(), Refusal> {
+        const NOT_ALLOWED: [&str; 9] =
+            ["SELECT", "SCAN", "KEYS", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "HELLO", "SCRIPT"];
+        if NOT_ALLOWED.contains(&command.name) || subscriptions::is_about(command) {
+            let name = command.name;
+            return Err(Refusal::error(format_args!(
+                "{name} is not possible inside MULTI, which is about keys of one bucket"
+            )));
+        }
+        self.bytes += arguments.iter().map(|argument| argument.len() + size_of::<Bytes>()).sum::<usize>();
+        if self.commands.len() >= BATCH_OPS_MAX || self.bytes > 2 * BATCH_BYTES_MAX {
+            return Err(Refusal::error(format_args!(
+                "the transaction is too large: the maximum is {BATCH_OPS_MAX} commands and {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        if self.bytes > FREE_BYTES_MAX && self.reserved.is_none() {
+            let reserved = client.try_reserve_request(2 * BATCH_BYTES_MAX);
+            self.reserved =
+                Some(reserved.ok_or(Refusal::new("BUSY no memory is left for large transactions: try again"))?);
+        }
+        // Copy the arguments, because the buffer in which they arrived is much larger.
+        let copies = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+        self.commands.push((command, copies));
+        Ok(())
+    }
+
+    /// The commands, in order.
+    pub(crate) fn invocations(&self) -> Vec<Invocation<'_>> {
+        self.commands.iter().map(|(command, arguments)| Invocation { command, arguments }).collect()
+    }
+}
+
+/// Keys that `EXEC` compares, with their versions.
+#[derive(Debug, Default)]
+pub(crate) struct Watched {
+    bucket: Option<BucketName>,
+    keys: Vec<(Key, Version)>,
+    /// The same keys, to find them.
+    names: BTreeSet<Key>,
+    bytes: usize,
+}
+
+impl Watched {
+    /// Adds keys with the versions of their entries. Keys that are already watched keep their
+    /// version.
+    pub(crate) fn add(
+        &mut self,
+        bucket: &BucketName,
+        found: impl Iterator<Item = (Key, Option<Entry>)>,
+    ) -> Result<(), Refusal> {
+        self.in_bucket(bucket)?;
+        self.bucket = Some(bucket.clone());
+        for (key, entry) in found {
+            // Copy the key, because the buffer in which it arrived is much larger.
+            let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
+            if self.names.insert(key.clone()) {
+                self.bytes += key.as_bytes().len();
+                self.keys.push((key, entry.map_or(Version(0), |entry| entry.version)));
+            }
+        }
+        if self.keys.len() > GET_MANY_KEYS_MAX || self.bytes > BATCH_BYTES_MAX {
+            *self = Watched::default();
+            return Err(Refusal::error(format_args!(
+                "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the watched keys. Fails if they are in another bucket.
+    pub(crate) fn in_bucket(&self, bucket: &BucketName) -> Result<&[(Key, Version)], Refusal> {
+        match &self.bucket {
+            Some(watched) if watched != bucket => Err(Refusal::error(format_args!(
+                "the watched keys are in bucket \"{watched}\", and not in \"{bucket}\""
+            ))),
+            _ => Ok(&self.keys),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Replies, and their encoding in both versions of the protocol.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::refusal::Refusal;
+
+/// The version of the protocol that a client speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    /// The version that every client understands.
+    #[default]
+    Resp2,
+    /// The version after `HELLO 3`. It has maps and only one kind of null.
+    Resp3,
+}
+
+/// A reply, or a part of one.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    /// A short text without line breaks, such as `OK`.
+    Simple(&'static str),
+    /// The same kind of text, from a script.
+    Status(String),
+    /// A number.
+    Integer(i64),
+    /// Any bytes.
+    Bytes(Bytes),
+    /// Text for people, of several lines.
+    Text(String),
+    /// Null instead of bytes.
+    Null,
+    /// Null instead of an array.
+    NullArray,
+    /// Several values.
+    Array(Vec<Value>),
+    /// A message that is not the reply to a command. In RESP2, it is an array.
+    Push(Vec<Value>),
+    /// Names and values. In RESP2, they alternate in an array.
+    Map(Vec<(Value, Value)>),
+    /// An error.
+    Error(Refusal),
+}
+
+impl Value {
+    /// The usual reply to a command without a result.
+    pub(crate) const OK: Value = Value::Simple("OK");
+
+    /// Returns the value of a key, or null.
+    pub(crate) fn of_bytes(bytes: Option<Bytes>) -> Value {
+        bytes.map_or(Value::Null, Value::Bytes)
+    }
+
+    /// Returns text as bytes.
+    pub(crate) fn text(text: impl Into<String>) -> Value {
+        Value::Bytes(text.into().into())
+    }
+
+    /// Returns about how much memory the reply takes once it is encoded, or before that.
+    pub(crate) fn bytes(&self) -> usize {
+        let content = match self {
+            Value::Simple(_) | Value::Integer(_) | Value::Null | Value::NullArray => 0,
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Status(text) | Value::Text(text) => text.len(),
+            Value::Array(values) | Value::Push(values) => values.iter().map(Value::bytes).sum(),
+            Value::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Value::Error(refusal) => refusal.bytes(),
+        };
+        size_of::<Value>() + content
+    }
+
+    /// Appends the encoded reply.
+    pub(crate) fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+        match self {
+            Value::Simple(text) => {
+                out.put_u8(b'+');
+                line(text.as_bytes(), out);
+            }
+            Value::Integer(number) => number_line(b':', *number, out),
+            Value::Bytes(bytes) => string(b'$', bytes, out),
+            Value::Text(text) => match protocol {
+                Protocol::Resp2 => string(b'$', text.as_bytes(), out),
+                Protocol::Resp3 => {
+                    number_line(b'=', text.len() as i64 + 4, out);
+                    out.put_slice(b"txt:");
+                    line(text.as_bytes(), out);
+                }
+            },
+            Value::Null | Value::NullArray if protocol == Protocol::Resp3 => out.put_slice(b"_\r\n"),
+            Value::Null => out.put_slice(b"$-1\r\n"),
+            Value::NullArray => out.put_slice(b"*-1\r\n"),
+            Value::Array(values) | Value::Push(values) => {
+                let is_push = matches!(self, Value::Push(_)) && protocol == Protocol::Resp3;
+                number_line(if is_push { b'>' } else { b'*' }, values.len() as i64, out);
+                values.iter().for_each(|value| value.encode(protocol, out));
+            }
+            Value::Map(pairs) => {
+                match protocol {
+                    Protocol::Resp2 => number_line(b'*', 2 * pairs.len() as i64, out),
+                    Protocol::Resp3 => number_line(b'%', pairs.len() as i64, out),
+                }
+                for (name, value) in pairs {
+                    name.encode(protocol, out);
+                    value.encode(protocol, out);
+                }
+            }
+            Value::Status(text) => one_line(b'+', text, out),
+            Value::Error(refusal) => one_line(b'-', &refusal.to_string(), out),
+        }
+    }
+}
+
+impl From<Result<Value, Refusal>> for Value {
+    fn from(result: Result<Value, Refusal>) -> Value {
+        result.unwrap_or_else(Value::Error)
+    }
+}
+
+fn line(bytes: &[u8], out: &mut BytesMut) {
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
+/// Writes a text in one line. Line breaks would end the reply, so they become spaces.
+fn one_line(kind: u8, text: &str, out: &mut BytesMut) {
+    out.put_u8(kind);
+    out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.put_slice(b"\r\n");
+}
+
+fn number_line(kind: u8, number: i64, out: &mut BytesMut) {
+    out.put_u8(kind);
+    line(itoa::Buffer::new().format(number).as_bytes(), out);
+}
+
+fn string(kind: u8, bytes: &[u8], out: &mut BytesMut) {
+    out.reserve(bytes.len() + 32);
+    number_line(kind, bytes.len() as i64, out);
+    line(bytes, out);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_versions_have_their_own_maps_and_nulls() {
+        let value = Value::Array(vec![
+            Value::Map(vec![(Value::text("a"), Value::Integer(-1))]),
+            Value::Null,
+            Value::NullArray,
+            Value::Text("two\nlines".into()),
+            Value::Error(Refusal::new("ERR a\r\nb")),
+            Value::Push(vec![Value::Integer(1)]),
+        ]);
+        let encode = |protocol| {
+            let mut out = BytesMut::new();
+            value.encode(protocol, &mut out);
+            String::from_utf8(out.to_vec()).unwrap()
+        };
+        let resp2 = "*6\r\n*2\r\n$1\r\na\r\n:-1\r\n$-1\r\n*-1\r\n$9\r\ntwo\nlines\r\n-ERR a  b\r\n*1\r\n:1\r\n";
+        let resp3 = "*6\r\n%1\r\n$1\r\na\r\n:-1\r\n_\r\n_\r\n=13\r\ntxt:two\nlines\r\n-ERR a  b\r\n>1\r\n:1\r\n";
+        assert_eq!((encode(Protocol::Resp2).as_str(), encode(Protocol::Resp3).as_str()), (resp2, resp3));
+    }
+}

@@ -1,0 +1,47 @@
+//! The calls for batches and transactions.
+
+use drey_core::operation::{Command, Reply, Write};
+use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
+use drey_service::{Call, kv};
+
+use super::buckets::{BucketPath, IdempotencyHeader};
+use crate::answer::{Json, WithData};
+use crate::body::JsonBody;
+use crate::refusal::Refusal;
+use crate::request::Input;
+use crate::routes::calls;
+
+calls! {
+    /// Applies all operations in order, or none.
+    Batch: POST "/v1/buckets/{bucket}/batch" => batch;
+    /// Compares keys, then applies one of two batches, atomically.
+    Txn: POST "/v1/buckets/{bucket}/txn" => txn;
+}
+
+pub(crate) async fn batch(
+    call: &Call,
+    input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Batch>>,
+) -> Result<WithData<Json<BatchResults>>, Refusal> {
+    let Input { path: BucketPath { bucket }, body: JsonBody(batch), id, .. } = input;
+    let write = Write::try_from(batch)?;
+    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
+        Reply::Batch { version, results } => {
+            Ok(WithData(result_bytes(&results), Json(BatchResults::new(version, results))))
+        }
+        other => Err(drey_service::unexpected(&other).into()),
+    }
+}
+
+pub(crate) async fn txn(
+    call: &Call,
+    input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Txn>>,
+) -> Result<WithData<Json<TxnResults>>, Refusal> {
+    let Input { path: BucketPath { bucket }, body: JsonBody(txn), id, .. } = input;
+    let write = Write::try_from(txn)?;
+    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
+        Reply::Txn { succeeded, version, results } => {
+            Ok(WithData(result_bytes(&results), Json(TxnResults::new(succeeded, version, results))))
+        }
+        other => Err(drey_service::unexpected(&other).into()),
+    }
+}

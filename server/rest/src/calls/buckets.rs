@@ -1,0 +1,224 @@
+//! Calls on buckets.
+
+use std::borrow::Cow;
+
+use drey_core::name::BucketName;
+use drey_core::operation::BucketInfo;
+use drey_core::{Error, Version};
+use drey_service::Call;
+use drey_service::buckets::{self, BucketOptions};
+use drey_service::json::values::TtlMs;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer, Serialize, de};
+
+use crate::answer::{Created, Json, WithData};
+use crate::body::JsonBody;
+use crate::conditions::{Any, Tags};
+use crate::refusal::Refusal;
+use crate::request::Input;
+use crate::routes::calls;
+use crate::values::RawBytes;
+
+calls! {
+    /// Lists the buckets.
+    ListBuckets: GET "/v1/buckets" => list;
+    /// Creates a bucket.
+    CreateBucket: PUT "/v1/buckets/{bucket}" => create;
+    /// Describes a bucket.
+    DescribeBucket: GET "/v1/buckets/{bucket}" => describe;
+    /// Drops a bucket with all its keys.
+    DropBucket: DELETE "/v1/buckets/{bucket}" => drop;
+}
+
+/// The name of a bucket, in a path.
+#[derive(Clone, Debug)]
+pub(crate) struct PathBucket(pub(crate) BucketName);
+
+impl JsonSchema for PathBucket {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "BucketName".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "description": "The name of the bucket.",
+            "type": "string",
+            "pattern": "^[A-Za-z0-9_-][A-Za-z0-9._-]{0,127}$",
+            "examples": ["default"]
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for PathBucket {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PathBucket, D::Error> {
+        let RawBytes(name) = RawBytes::deserialize(deserializer)?;
+        BucketName::new(name).map(PathBucket).map_err(de::Error::custom)
+    }
+}
+
+/// The parameters in the path of a bucket.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct BucketPath {
+    pub(crate) bucket: PathBucket,
+}
+
+/// The header that identifies a write.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct IdempotencyHeader {
+    /// Identifies this write, so that it can be repeated safely: it is applied once, and every
+    /// attempt gets the same reply.
+    #[expect(dead_code, reason = "it is read together with all of the request, as `Input::id`")]
+    idempotency_key: Option<String>,
+}
+
+/// A bucket.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Bucket {
+    name: String,
+    /// The Raft group that replicates the bucket.
+    group: u32,
+    /// The number of keys. For large buckets, the real number is higher.
+    keys_estimate: u64,
+    bytes_estimate: u64,
+    /// The time to live of keys that are written without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_ttl_ms: Option<u64>,
+    /// The maximum size of all keys and values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_bytes: Option<u64>,
+    /// The time of creation, since the Unix epoch.
+    created_ms: u64,
+    created_version: u64,
+}
+
+impl From<BucketInfo> for Bucket {
+    fn from(info: BucketInfo) -> Bucket {
+        Bucket {
+            name: info.name.as_str().to_owned(),
+            group: info.group.0,
+            keys_estimate: info.keys_estimate,
+            bytes_estimate: info.bytes_estimate,
+            default_ttl_ms: info.default_ttl_ms,
+            max_bytes: info.max_bytes,
+            created_ms: info.created_ms,
+            created_version: info.created_version.0,
+        }
+    }
+}
+
+/// The options of a list.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ListQuery {
+    /// Only buckets whose names start with this prefix.
+    #[serde(default)]
+    prefix: String,
+}
+
+/// Buckets, in the order of their names.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Buckets {
+    buckets: Vec<Bucket>,
+}
+
+pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<WithData<Json<Buckets>>, Refusal> {
+    let found = buckets::list(call, &input.query.prefix).await?;
+    let data_bytes = found.len() * size_of::<BucketInfo>();
+    Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(Bucket::from).collect() })))
+}
+
+/// The options of a new bucket.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewBucket {
+    /// The time to live of keys that are written without one.
+    default_ttl_ms: Option<TtlMs>,
+    /// The maximum size of all keys and values.
+    max_bytes: Option<u64>,
+}
+
+/// The parameters for creating a bucket.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct CreateQuery {
+    /// Returns an existing bucket as it is, instead of failing with 409.
+    #[serde(default)]
+    if_not_exists: bool,
+}
+
+/// The condition of a creation, and its id.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct CreateHeaders {
+    /// `*` fails with 412 if the bucket exists.
+    if_none_match: Option<Any>,
+    /// Identifies this write, so that it can be repeated safely: it is applied once, and every
+    /// attempt gets the same reply.
+    #[expect(dead_code, reason = "as above")]
+    idempotency_key: Option<String>,
+}
+
+pub(crate) async fn create(
+    call: &Call,
+    input: Input<BucketPath, CreateQuery, CreateHeaders, Option<JsonBody<NewBucket>>>,
+) -> Result<Created<Bucket>, Refusal> {
+    let Input { path: BucketPath { bucket }, query, headers, body, id } = input;
+    let NewBucket { default_ttl_ms, max_bytes } = body.map_or_else(NewBucket::default, |JsonBody(body)| body);
+    let default_ttl_ms = default_ttl_ms.map(|TtlMs(ttl_ms)| ttl_ms);
+    let must_be_new = headers.if_none_match.is_some();
+    let options = BucketOptions { default_ttl_ms, max_bytes, if_not_exists: query.if_not_exists || must_be_new };
+    let (info, is_new) = buckets::create(call, bucket.0.as_bytes().clone(), id, options).await?;
+    if must_be_new && !is_new {
+        return Err(Error::ConditionFailed.into());
+    }
+    Ok(Created { is_new, body: info.into() })
+}
+
+pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
+    Ok(Json(buckets::describe(call, input.path.bucket.0).await?.into()))
+}
+
+/// The condition of a drop.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct DropQuery {
+    /// Drops the bucket only if it was created by the write of this version.
+    created_version: Option<u64>,
+}
+
+/// The condition of a drop in its headers, and its id.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct DropHeaders {
+    /// `*` fails with 412 unless the bucket exists. A bucket has no `ETag`, so any tag fails.
+    if_match: Option<Tags>,
+    /// Identifies this write, so that it can be repeated safely: it is applied once, and every
+    /// attempt gets the same reply.
+    #[expect(dead_code, reason = "as above")]
+    idempotency_key: Option<String>,
+}
+
+/// The result of a drop.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Dropped {
+    /// Whether the bucket existed.
+    existed: bool,
+}
+
+pub(crate) async fn drop(
+    call: &Call,
+    input: Input<BucketPath, DropQuery, DropHeaders>,
+) -> Result<Json<Dropped>, Refusal> {
+    let Input { path: BucketPath { bucket }, query, headers, id, .. } = input;
+    if matches!(headers.if_match, Some(Tags::Listed(_))) {
+        return Err(Refusal::tag_differs(None));
+    }
+    let created_version = query.created_version.map(Version);
+    let existed = buckets::drop(call, bucket.0.as_bytes().clone(), id, created_version).await?;
+    if headers.if_match.is_some() && !existed {
+        return Err(Error::ConditionFailed.into());
+    }
+    Ok(Json(Dropped { existed }))
+}

@@ -1,0 +1,179 @@
+//! Calls on several keys, by range or by name.
+
+use bytes::Bytes;
+use drey_core::limits::GET_MANY_KEYS_MAX;
+use drey_core::name::BucketName;
+use drey_core::operation::{Command, Page, Reply, Write};
+use drey_service::json::values::{JsonData, JsonEntry, data_bytes};
+use drey_service::scan::{Scan, range, scan};
+use drey_service::{Call, kv};
+use futures_lite::StreamExt;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::buckets::{BucketPath, IdempotencyHeader};
+use crate::answer::{Json, WithData};
+use crate::refusal::Refusal;
+use crate::request::Input;
+use crate::routes::calls;
+use crate::values::{Cursor, PathKey, RawBytes, ReadMode};
+
+calls! {
+    /// Reads the keys of a range in order, or several keys at once.
+    GetKeys: GET "/v1/buckets/{bucket}/keys" => get;
+    /// Deletes the keys of a range, all or none.
+    DeleteKeys: DELETE "/v1/buckets/{bucket}/keys" => delete;
+}
+
+/// The maximum number of entries in a reply. It is less than a page of the store, so that most
+/// replies need only one page. The client requests further entries with `next`.
+const ENTRIES_MAX: u64 = 1_000;
+
+/// The keys to read: either `key`, or a range.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ReadQuery {
+    /// Only keys with this prefix.
+    prefix: Option<RawBytes>,
+    /// Only keys from this one on.
+    start: Option<RawBytes>,
+    /// Only keys before this one.
+    end: Option<RawBytes>,
+    /// The maximum number of entries in the reply, at most 1000. The default is 1000.
+    limit: Option<u64>,
+    /// Reads from the last key to the first.
+    #[serde(default)]
+    reverse: bool,
+    /// Leaves out the values.
+    #[serde(default)]
+    keys_only: bool,
+    /// The `next` of the previous reply, to continue there. The other parameters stay the same.
+    next: Option<Cursor>,
+    /// Reads these keys only, from one consistent view. Keys that do not exist are left out.
+    #[serde(default)]
+    #[schemars(length(max = GET_MANY_KEYS_MAX))]
+    key: Vec<PathKey>,
+    /// `local` reads the copy of the node that receives the request, which may be out of date.
+    #[serde(default)]
+    read: ReadMode,
+}
+
+/// Entries in order.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Entries {
+    entries: Vec<JsonEntry>,
+    /// If there are more entries: the value of the parameter `next` that continues here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<Cursor>,
+}
+
+pub(crate) async fn get(call: &Call, input: Input<BucketPath, ReadQuery>) -> Result<WithData<Json<Entries>>, Refusal> {
+    let Input { path: BucketPath { bucket }, query, .. } = input;
+    if query.key.is_empty() { read_range(call, bucket.0, query).await } else { read_keys(call, bucket.0, query).await }
+}
+
+async fn read_keys(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
+    let ReadQuery { prefix, start, end, limit, reverse, keys_only, next, key, read } = query;
+    let has_range = [prefix, start, end].iter().any(Option::is_some) || limit.is_some() || next.is_some() || reverse;
+    if has_range {
+        return Err(Refusal::invalid("use either key or a range, not both"));
+    }
+    let keys = key.into_iter().map(|PathKey(key)| key).collect();
+    let found = kv::get_many(call, read.into(), bucket, keys).await?;
+    let data_bytes = data_bytes(found.iter().flatten());
+    let entries = found.into_iter().flatten().map(|entry| JsonEntry::new(entry, !keys_only)).collect();
+    Ok(WithData(data_bytes, Json(Entries { entries, next: None })))
+}
+
+async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
+    let mut range = range(bytes(query.prefix), bytes(query.start), bytes(query.end))?;
+    // A cursor of another range must not widen this one.
+    match query.next {
+        Some(Cursor(key)) if query.reverse => {
+            range.end = Some(range.end.map_or(key.clone(), |end| end.min(key)));
+        }
+        Some(Cursor(key)) => range.start = range.start.max(Some([&key[..], b"\0"].concat().into())),
+        None => {}
+    }
+    range.check()?;
+    let limit = query.limit.filter(|limit| *limit != 0).unwrap_or(ENTRIES_MAX).min(ENTRIES_MAX);
+    let wanted = Scan { mode: query.read.into(), range, limit, reverse: query.reverse, keys_only: query.keys_only };
+    let mut pages = scan(call, bucket, wanted).await?;
+    // Take the first page with entries. A page may be empty, because the amount of data that it
+    // reads is limited.
+    let (Page { entries, next, more, .. }, part) = loop {
+        match pages.next().await.transpose()? {
+            Some((page, part)) if !page.entries.is_empty() || page.next.is_none() => break (page, part),
+            Some(_) => {}
+            None => return Ok(WithData(0, Json(Entries { entries: Vec::new(), next: None }))),
+        }
+    };
+    // This holds the memory of the page until the reply is complete.
+    let _part = part;
+    let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
+    let data_bytes = data_bytes(&entries);
+    let entries = entries.into_iter().map(|entry| JsonEntry::new(entry, !query.keys_only)).collect();
+    Ok(WithData(data_bytes, Json(Entries { entries, next })))
+}
+
+fn bytes(parameter: Option<RawBytes>) -> Option<Bytes> {
+    parameter.map(|RawBytes(bytes)| bytes)
+}
+
+/// The keys to delete.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct DeleteQuery {
+    /// Only keys with this prefix.
+    prefix: Option<RawBytes>,
+    /// Only keys from this one on.
+    start: Option<RawBytes>,
+    /// Only keys before this one.
+    end: Option<RawBytes>,
+    /// Deletes all keys of the bucket. A range that has all keys is refused without it.
+    #[serde(default)]
+    all: bool,
+    /// Returns the deleted keys.
+    #[serde(default)]
+    return_keys: bool,
+    /// If the range has more than 10,000 keys or 64 MiB, deletes the first keys, and sets `more`.
+    /// Repeat the request to delete the rest.
+    #[serde(default)]
+    in_steps: bool,
+}
+
+/// The result of a deletion.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct DeletedRange {
+    /// The number of deleted keys. Missing if a whole bucket was deleted, which does not count
+    /// them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
+    /// The deleted keys, if requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<JsonData>,
+    /// The range has more keys: repeat the request.
+    more: bool,
+    /// The version of the bucket after it.
+    version: u64,
+}
+
+pub(crate) async fn delete(
+    call: &Call,
+    input: Input<BucketPath, DeleteQuery, IdempotencyHeader>,
+) -> Result<WithData<Json<DeletedRange>>, Refusal> {
+    let Input { path: BucketPath { bucket }, query, id, .. } = input;
+    let DeleteQuery { prefix, start, end, all, return_keys, in_steps } = query;
+    let range = range(bytes(prefix), bytes(start), bytes(end))?;
+    // An empty variable in a script must not empty a bucket.
+    if range.is_everything() != all {
+        return Err(Refusal::invalid("name the keys by prefix, start or end, or all of them by all=true"));
+    }
+    let write = Write::DeleteRange { range, return_keys, in_steps };
+    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
+        Reply::DeleteRange { deleted, keys, more, version } => {
+            let data_bytes = keys.iter().map(Bytes::len).sum();
+            let keys = keys.into_iter().map(JsonData).collect();
+            Ok(WithData(data_bytes, Json(DeletedRange { deleted, keys, more, version: version.0 })))
+        }
+        other => Err(drey_service::unexpected(&other).into()),
+    }
+}

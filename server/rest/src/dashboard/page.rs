@@ -1,0 +1,135 @@
+//! Combines the page, its styles and its scripts into one file, because each further file delays
+//! the first view.
+
+use std::sync::LazyLock;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+use sha2::{Digest, Sha256};
+
+use super::script;
+
+/// The styles. Later rules override earlier ones.
+const STYLE: &str = concat!(
+    include_str!("style/tokens.css"),
+    include_str!("style/page.css"),
+    include_str!("style/parts.css"),
+    include_str!("style/overview.css"),
+    include_str!("style/data.css"),
+);
+
+/// The script that runs before the first paint.
+const FIRST: &str = concat!(include_str!("first_calls.js"), include_str!("theme.js"));
+
+macro_rules! files {
+    ($($path:literal)+) => { &[$(($path, include_str!($path))),+] };
+}
+
+/// The modules by path. Each module comes after the modules that it imports.
+const MODULES: &[(&str, &str)] = files! {
+    "parts/api.js"
+    "parts/caller.js"
+    "parts/dom.js"
+    "parts/format.js"
+    "parts/problem.js"
+    "parts/dialog.js"
+    "parts/keyboard.js"
+    "parts/repeat.js"
+    "parts/changes.js"
+    "overview/chart.js"
+    "overview/events.js"
+    "overview/history.js"
+    "overview/summary.js"
+    "overview/nodes.js"
+    "overview/view.js"
+    "data/keys.js"
+    "data/formats.js"
+    "data/entries.js"
+    "data/ranges.js"
+    "data/editor.js"
+    "data/dialogs.js"
+    "data/entry.js"
+    "data/tree.js"
+    "data/bucket.js"
+    "data/buckets.js"
+    "data/view.js"
+    "administration/members.js"
+    "administration/snapshots.js"
+    "administration/tokens.js"
+    "administration/view.js"
+    "login.js"
+    "main.js"
+};
+
+static SCRIPT: LazyLock<String> = LazyLock::new(|| script::join(MODULES));
+
+/// The content security policy of the page. The page can only run its own scripts and use this
+/// node, and never treats data as HTML.
+pub(super) static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
+    let hash = |text: &str| format!("'sha256-{}'", STANDARD.encode(Sha256::digest(text)));
+    let policy = format!(
+        "default-src 'none'; script-src {} {}; style-src {}; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+        hash(FIRST),
+        hash(&SCRIPT),
+        hash(STYLE),
+    );
+    // Hashes in base64 are always valid in a header. If not, this policy blocks all scripts.
+    HeaderValue::try_from(policy).unwrap_or_else(|_| HeaderValue::from_static("default-src 'none'"))
+});
+
+/// Returns the complete page.
+pub(super) fn text() -> String {
+    let page = include_str!("index.html");
+    page.replace("%FIRST%", FIRST).replace("%STYLE%", STYLE).replace("%SCRIPT%", &SCRIPT)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::*;
+
+    /// Returns all texts between `before` and `after`.
+    fn between<'a>(text: &'a str, before: &str, after: &str) -> Vec<&'a str> {
+        text.split(before).skip(1).filter_map(|rest| rest.split_once(after)).map(|(found, _)| found).collect()
+    }
+
+    #[test]
+    fn the_script_has_all_modules_in_the_order_of_their_imports() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/dashboard");
+        let folders = ["", "parts", "overview", "data", "administration"].map(|folder| root.join(folder));
+        let files: BTreeSet<String> = folders
+            .iter()
+            .flat_map(|folder| std::fs::read_dir(folder).unwrap())
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_some_and(|extension| extension == "js"))
+            .map(|path| path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned())
+            .collect();
+        let modules = MODULES.iter().map(|(path, _)| *path).chain(["first_calls.js", "theme.js"]);
+        assert_eq!(modules.map(str::to_owned).collect::<BTreeSet<_>>(), files);
+
+        let mut defined = BTreeSet::new();
+        for line in SCRIPT.lines() {
+            assert!(!line.starts_with("import ") && !line.starts_with("export "), "{line}");
+            if let Some(module) = between(line, " = modules[\"", "\"];").first() {
+                assert!(defined.contains(module), "{line}");
+            }
+            defined.extend(between(line, "modules[\"", "\"] = {"));
+        }
+        assert_eq!(defined.len(), MODULES.len());
+    }
+
+    #[test]
+    fn the_page_has_all_scripts_and_styles_and_its_links_are_valid() {
+        let page = text();
+        assert_eq!(between(&page, "<script>", "</script>"), [FIRST]);
+        assert_eq!(between(&page, "<script type=\"module\">", "</script>"), [SCRIPT.as_str()]);
+        assert_eq!(between(&page, "<style>", "</style>"), [STYLE]);
+        for link in between(&page, "\"dashboard/", "\"") {
+            assert!(crate::dashboard::file(link).is_some(), "{link}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The REST interface. It translates each HTTP request into a call of [`drey_service`], and the
+//! reply into JSON or plain bytes.
+//!
+//! - [`routes`] is the table of calls, and [`refusal`] that of errors;
+//! - [`calls`] has the calls: functions whose arguments describe the request;
+//! - [`request`] parses a request into these arguments, with [`parameters`] for the path, the query
+//!   and the headers, and with [`body`] for the body;
+//! - [`conditions`] makes each call obey or refuse `If-Match` and the like;
+//! - [`values`] has the types that parameters share;
+//! - [`mod@answer`] has the replies, and [`events`] those without an end;
+//! - [`dashboard`] is the page for browsers;
+//! - [`large_json`] keeps large JSON from delaying other clients;
+//! - [`openapi`] describes the calls, from the same table and types;
+//! - [`origin`] decides which web pages may call.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod answer;
+mod body;
+mod calls;
+mod conditions;
+mod dashboard;
+mod events;
+mod large_json;
+mod openapi;
+mod origin;
+mod parameters;
+mod refusal;
+mod request;
+mod routes;
+mod values;
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use drey_io::hyper_io::{HyperIo, HyperTimer};
+use drey_service::{AnyBackend, BoxedBody, Call, Caller, Client, Protocol, Socket};
+use futures_lite::future::BoxedLocal;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+
+use events::ReplyBody;
+pub use refusal::status_of;
+
+/// The time limit for the pause between two requests, and for the headers of a request.
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The maximum size of the receive buffer, and so of the request line with the headers. A key that
+/// is a little too long still fits, and gets a clear error.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
+/// Serves a connection that speaks HTTP/1, until either side ends it.
+pub fn serve(backend: AnyBackend, client: Rc<Client>, caller: Caller, stream: Socket) -> BoxedLocal<hyper::Result<()>> {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let call = call_of(backend.clone(), Rc::clone(&client), &caller, &mut request);
+        async move { Ok::<_, Infallible>(answer(&call, request).await) }
+    });
+    let connection = http1::Builder::new()
+        .timer(HyperTimer)
+        .header_read_timeout(HEADERS_TIMEOUT)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        // A client can close its sending side, as `nc -N` does, and still wait for its replies.
+        .half_close(true)
+        .serve_connection(HyperIo::new(stream), service);
+    Box::pin(connection)
+}
+
+/// Answers one request on a connection that another protocol serves, such as HTTP/2.
+pub fn answer_request(
+    backend: AnyBackend,
+    client: Rc<Client>,
+    caller: &Caller,
+    mut request: Request<Incoming>,
+) -> BoxedLocal<Response<BoxedBody>> {
+    let call = call_of(backend, client, caller, &mut request);
+    Box::pin(async move { answer(&call, request).await.map(|body| Box::pin(body) as BoxedBody) })
+}
+
+/// Creates the call of a request, whose caller may name a token in a header or in a cookie.
+fn call_of(backend: AnyBackend, client: Rc<Client>, caller: &Caller, request: &mut Request<Incoming>) -> Call {
+    calls::dashboard::apply_cookie_token(request.headers_mut());
+    Call::new(backend, client, caller.of_request(request.headers()), Protocol::Rest)
+}
+
+/// Answers any request.
+async fn answer(call: &Call, request: Request<Incoming>) -> Response<ReplyBody> {
+    let (head, mut body) = request.into_parts();
+    let (origin, answered) = match origin::check(&head, call.client().cors_origins(), call.is_host_trusted()) {
+        Err(refusal) => (None, Err(refusal)),
+        Ok(origin) => match call.client().begin() {
+            Ok(guard) => (origin, routes::answer(call, guard, &head, &mut body).await),
+            Err(error) => (origin, Err(error.into())),
+        },
+    };
+    // Read the rest of the body. Otherwise, the connection would be closed, and the requests that
+    // follow would be lost. A client that waits for `100 Continue` has not sent the body.
+    if !body.is_end_stream() && !head.headers.contains_key(header::EXPECT) {
+        body::discard(&mut body).await;
+    }
+    let mut response = answered
+        .unwrap_or_else(|refusal| refusal.into_response(&head, |text| call.reply_part(text)).map(ReplyBody::Whole));
+    if let Some(origin) = origin {
+        origin.allow(&head, response.headers_mut());
+    }
+    if head.method == Method::HEAD {
+        without_body(&mut response);
+    }
+    response
+}
+
+/// Removes the body, but leaves the headers as they would be with it.
+fn without_body(response: &mut Response<ReplyBody>) {
+    if let Some(length) = response.body().size_hint().exact()
+        && response.status() != StatusCode::NOT_MODIFIED
+    {
+        response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+    }
+    *response.body_mut() = ReplyBody::default();
+}

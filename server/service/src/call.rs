@@ -1,0 +1,466 @@
+//! One call of a client: who makes it, how much time it has left, and the memory of its request and
+//! its reply.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use drey_core::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX, VALUE_BYTES_MAX};
+use drey_core::operation::{BatchOp, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::{Error, GroupId};
+use drey_io::calls::Ask;
+use drey_io::metrics::{Started, name_of};
+use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
+use http::{HeaderMap, HeaderValue, header};
+
+use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
+use crate::budgets::in_transit::{CallGuard, Reserved};
+use crate::live::NotedCall;
+use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Permissions, Protocol, audit};
+
+/// The time limit of a call whose caller sets none.
+pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
+
+/// The maximum time limit of one operation, because it takes resources of its shard. A stream has
+/// many operations, and lasts until the deadline of its caller.
+pub const TIMEOUT_MAX_MS: u64 = 300_000;
+
+/// The maximum size of an entry.
+const ENTRY_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX;
+
+/// A call of a client. It sends operations to the node's shards, within the budgets of its client.
+///
+/// The size of a reply is unknown before the read. So each read has a size limit. Small replies
+/// need no reservation. If a reply is larger than the limit, the storage thread drops it and
+/// returns its size. The call then reserves that much memory and reads again. The client's next
+/// reads reserve the same amount from the start.
+pub struct Call<B = AnyBackend> {
+    backend: B,
+    client: Rc<Client>,
+    caller: Caller,
+    protocol: Protocol,
+    left_ms: Cell<u64>,
+    /// The time until the deadline of the caller, if it has set one.
+    deadline_in_ms: Cell<Option<u64>>,
+    /// The memory of the request, until the shards have processed it.
+    request: Cell<Option<Reserved>>,
+    has_request: Cell<bool>,
+    /// The memory of the last reply.
+    reply: Cell<Option<Reserved>>,
+    /// The call may have changed something, so the caller must receive the reply.
+    has_changed: Cell<bool>,
+}
+
+impl<B: Backend> Call<B> {
+    /// Creates a call of this client. Its request follows with [`Call::begin`].
+    pub fn new(backend: B, client: Rc<Client>, caller: Caller, protocol: Protocol) -> Call<B> {
+        Call {
+            backend,
+            client,
+            caller,
+            protocol,
+            left_ms: Cell::new(TIMEOUT_DEFAULT_MS),
+            deadline_in_ms: Cell::new(None),
+            request: Cell::new(None),
+            has_request: Cell::new(false),
+            reply: Cell::new(None),
+            has_changed: Cell::new(false),
+        }
+    }
+
+    /// Notes that the request has arrived. Its memory stays reserved until the shards have
+    /// processed it, even if the caller disconnects before. If the caller has set no deadline, a
+    /// scan may take longer than `left_ms`.
+    pub fn begin(&self, request: Option<Reserved>, left_ms: u64, has_deadline: bool) {
+        self.has_request.set(request.is_some());
+        self.request.set(request);
+        self.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
+        self.deadline_in_ms.set(has_deadline.then_some(left_ms));
+    }
+
+    /// Creates a further part of the same call, such as the next page of a scan. It holds the
+    /// memory of its own reply.
+    pub fn new_part(&self, left_ms: u64) -> Call<B> {
+        let part = Call::new(self.backend.clone(), Rc::clone(&self.client), self.caller.clone(), self.protocol);
+        part.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
+        part
+    }
+
+    /// Returns the node.
+    pub fn backend(&self) -> &B {
+        &self.backend
+    }
+
+    /// Returns the connection on which the call arrived.
+    pub fn client(&self) -> &Rc<Client> {
+        &self.client
+    }
+
+    /// Returns the caller.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Returns whether the node serves everybody.
+    pub fn is_open(&self) -> bool {
+        self.backend.access().is_open()
+    }
+
+    /// Returns whether the cluster has identities, such as tokens.
+    pub fn has_identities(&self) -> bool {
+        !self.backend.access().identities().is_empty()
+    }
+
+    /// Authenticates the connection with a token. Fails and changes nothing if the token is
+    /// invalid, or if it is not the token of `name`.
+    pub fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
+        let rules = self.backend.access();
+        let logged_in = self.caller.log_in(&rules, name, token);
+        logged_in.inspect_err(|error| audit::denied(&self.caller, &rules, "log in", error))
+    }
+
+    /// Returns the permissions of the caller. Fails while this node does not know them yet.
+    pub fn permissions(&self) -> Result<Permissions, Error> {
+        let rules = self.backend.access();
+        match self.caller.authenticate(&rules) {
+            Err(error @ Error::NotReady(_)) => Err(error),
+            _ => Ok(self.caller.permissions(&rules)),
+        }
+    }
+
+    /// Returns the permissions of a caller with this authorization header.
+    pub fn permissions_with(&self, authorization: HeaderValue) -> Result<Permissions, Error> {
+        let caller = self.caller.of_request(&HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]));
+        let rules = self.backend.access();
+        let authenticated = caller.authenticate(&rules);
+        authenticated.inspect_err(|error| audit::denied(&caller, &rules, "log in", error))?;
+        Ok(caller.permissions(&rules))
+    }
+
+    /// Returns whether the host name in a browser's request is trustworthy. Anybody can own a
+    /// domain that resolves to this node, but not have a certificate for it, nor a token.
+    pub fn is_host_trusted(&self) -> bool {
+        let rules = self.backend.access();
+        let needs_token = self.caller.has_token() || !rules.allows_anonymous;
+        self.caller.is_encrypted() || (needs_token && !rules.identities().is_empty())
+    }
+
+    /// Fails if this node does not serve the caller.
+    pub fn authenticate(&self) -> Result<(), Error> {
+        let rules = self.backend.access();
+        if rules.is_open() {
+            return Ok(());
+        }
+        self.caller.authenticate(&rules).inspect_err(|error| audit::denied(&self.caller, &rules, "call", error))
+    }
+
+    /// Fails if the caller may not see the log and the calls of others. The check uses only what
+    /// this node knows, which is enough because watching changes nothing. So it also works without
+    /// a quorum.
+    pub fn may_watch(&self) -> Result<(), Error> {
+        let rules = self.backend.access();
+        self.caller.may_administer(&rules).inspect_err(|error| {
+            audit::denied(&self.caller, &rules, "watch the node", error);
+        })
+    }
+
+    /// Returns the member with this name. `None` means this node, for the empty name.
+    pub fn other_member(&self, name: &str) -> Result<Option<OtherMember>, Error> {
+        if name.is_empty() { Ok(None) } else { self.backend.node()?.other_member(name, self.caller.token().as_deref()) }
+    }
+
+    /// Fails if the caller has no permission for this operation.
+    pub(crate) fn authorize(&self, operation: &Operation) -> Result<(), Error> {
+        let rules = self.backend.access();
+        if rules.is_open() {
+            return Ok(());
+        }
+        self.caller.authorize(&rules, operation).inspect_err(|error| {
+            audit::denied(&self.caller, &rules, name_of(operation), error);
+        })
+    }
+
+    /// Returns the number of groups that hold buckets.
+    pub fn groups(&self) -> u32 {
+        self.backend.groups()
+    }
+
+    /// Returns the time limit for each operation of the call.
+    pub(crate) fn left_ms(&self) -> u64 {
+        self.left_ms.get()
+    }
+
+    /// Returns when a stream that begins now must end, if the caller has set a deadline.
+    pub(crate) fn end_ms(&self) -> Option<u64> {
+        self.deadline_in_ms.get().map(|left_ms| runtime::now().mono_ms + left_ms)
+    }
+
+    /// Sends an operation to the shards, with the time limit of the call.
+    pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
+        let left_ms = self.left_ms.get();
+        let started = Started::now(self.protocol, &operation);
+        let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
+        let authorized = self.authorize(&operation);
+        let uncertain = self.bind(&mut operation);
+        let (operation, target) = match operation {
+            Operation::Read(group, mode, read) => {
+                (Operation::Read(group, mode, with_size_limit(read, self.client.reply_bytes())), Some((group, mode)))
+            }
+            operation => {
+                self.has_changed.set(true);
+                (operation, None)
+            }
+        };
+        // Most calls reserve nothing. Their futures are small, because the operation is sent before
+        // there is a future.
+        let is_small = !self.has_request.get() && reply_bytes_max(&operation) <= SMALL_REPLY_BYTES_MAX;
+        let asked = if !is_small || authorized.is_err() || self.client.is_behind() {
+            Err(Box::pin(async move {
+                authorized?;
+                self.reserve_and_ask(operation, left_ms).await
+            }))
+        } else {
+            Ok(self.backend.call(operation, left_ms))
+        };
+        async move {
+            let answer = match asked {
+                Ok(asked) => asked.await,
+                Err(reserving) => reserving.await,
+            };
+            let answer = match (answer, target) {
+                (Ok(Reply::TooLarge { bytes, read }), Some(target)) => {
+                    Box::pin(self.read_larger(target, (bytes, read), left_ms)).await
+                }
+                (answer, _) => answer,
+            };
+            let answer = match uncertain {
+                Some(session) => Box::pin(self.settle(*session, answer)).await,
+                None => answer,
+            };
+            let took = self.backend.metrics().requests.ended(started, answer.as_ref().err());
+            if let Some(noted) = noted {
+                noted.ended(took, answer.as_ref().err());
+            }
+            answer
+        }
+    }
+
+    pub(crate) fn accept_invitation(&self, offer: Invitation) -> impl Future<Output = Result<(), Error>> {
+        self.has_changed.set(true);
+        self.backend.accept_invitation(offer)
+    }
+
+    /// Returns the whole reply, ready to be sent. Fails if there is no memory for it, unless the
+    /// call may have changed something.
+    pub fn reply(&self, bytes: Bytes, call: CallGuard) -> Result<Outgoing, Error> {
+        let mut reserved = self.reply.take();
+        match self.client.cover_reply(bytes.len(), &mut reserved) {
+            Err(error) if !self.has_changed.get() => Err(error),
+            _ => Ok(Outgoing::new(bytes, call, reserved)),
+        }
+    }
+
+    /// Waits until the client has received enough of its earlier replies. Calls that are answered
+    /// without the shards need this before each reply, because nothing else limits their number.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.client.catch_up(&mut self.left_ms.get()).await
+    }
+
+    /// Reserves memory for the next part of the reply, within `left_ms`.
+    pub(crate) async fn reserve_reply(&self, bytes: usize, left_ms: &mut u64) -> Result<(), Error> {
+        self.reply.set(Some(self.client.reserve_reply(bytes, left_ms).await?));
+        Ok(())
+    }
+
+    /// Returns a part of the reply, ready to be sent.
+    pub fn reply_part(&self, bytes: Bytes) -> Outgoing {
+        let mut reserved = self.reply.take();
+        // A reply that has begun continues even without a reservation. There is only one part of
+        // each call at a time.
+        let _ = self.client.cover_reply(bytes.len(), &mut reserved);
+        Outgoing::part(bytes, &self.client, reserved)
+    }
+
+    /// Repeats a read whose reply exceeded its size limit, with a limit that grows to the size of
+    /// the reply.
+    async fn read_larger(
+        &self,
+        (group, mode): (GroupId, ReadMode),
+        (mut needed, mut read): (usize, ReadOp),
+        left_ms: u64,
+    ) -> Result<Reply, Error> {
+        loop {
+            self.check_reply_size(needed)?;
+            let read_again = with_size_limit(read, self.client.expect_reply(needed));
+            match self.reserve_and_ask(Operation::Read(group, mode, read_again), left_ms).await? {
+                Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, larger),
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// Fails if a reply of this size is larger than that of a call may be.
+    pub fn check_reply_size(&self, bytes: usize) -> Result<(), Error> {
+        let limit = &self.client.limits().call_reply_bytes;
+        if bytes as u64 <= limit.max() {
+            return Ok(());
+        }
+        limit.refuse();
+        Err(Error::invalid(format!(
+            "the reply has {bytes} bytes of keys and values; the maximum is {}: ask for fewer keys at a time (the \
+             node's {})",
+            limit.max(),
+            limit.flag
+        )))
+    }
+
+    /// Sends an operation to the shards, once the client has received its earlier replies and there
+    /// is memory for this one.
+    pub(crate) async fn reserve_and_ask(&self, operation: Operation, mut left_ms: u64) -> Result<Reply, Error> {
+        // Refuse an invalid batch before it waits. One with too many operations takes many times
+        // the memory of its request.
+        if let Operation::Write(command) = &operation {
+            command.validate()?;
+        }
+        if self.client.is_behind() {
+            Box::pin(self.client.catch_up(&mut left_ms)).await?;
+        }
+        let reserved = match reply_bytes_max(&operation) {
+            0..=SMALL_REPLY_BYTES_MAX => None,
+            bytes => Some(self.client.reserve_reply(bytes, &mut left_ms).await?),
+        };
+        self.ask_detached(operation, left_ms, reserved).await
+    }
+
+    /// Sends an operation to the shards. Its reservations last until the shards are done, even if
+    /// the caller no longer waits. Otherwise, a client could cancel its calls to make more of them
+    /// at once.
+    async fn ask_detached(
+        &self,
+        operation: Operation,
+        mut left_ms: u64,
+        reserved: Option<Reserved>,
+    ) -> Result<Reply, Error> {
+        let request = self.request.take();
+        self.has_request.set(false);
+        let queued = match (&operation, &request) {
+            (Operation::Write(_), Some(request)) => Some(self.client.queue_write(request, &mut left_ms).await?),
+            _ => None,
+        };
+        let unanswered = match &operation {
+            Operation::Write(_) => Error::OutcomeUnknown,
+            _ => Error::NotReady("the node is stopping".to_owned()),
+        };
+        let (sender, answer) = mailbox::reply();
+        let backend = self.backend.clone();
+        runtime::spawn(async move {
+            let answer = backend.call(operation, left_ms).await;
+            drop((request, queued));
+            // If the caller is gone, this drops the answer and then its reservation.
+            let _ = sender.send((answer, reserved));
+        });
+        let (answer, reserved) = answer.await.map_err(|_| unanswered)?;
+        self.reply.set(reserved);
+        answer
+    }
+}
+
+impl<B: Backend> Ask for Call<B> {
+    fn groups(&self) -> u32 {
+        Call::groups(self)
+    }
+
+    async fn ask(&self, operation: Operation) -> Result<Reply, Error> {
+        let action = match &operation {
+            Operation::Write(command) if !matches!(command.write, Write::System(_)) => Some(command.to_string()),
+            _ => None,
+        };
+        let answer = Call::ask(self, operation).await;
+        let rules = self.backend.access();
+        // Denied calls are in the audit log already. If the node serves everybody, these lines
+        // would let anybody fill the log.
+        let is_denied = matches!(answer, Err(Error::PermissionDenied(_) | Error::Unauthenticated(_)));
+        if let Some(action) = action.filter(|_| !is_denied && !rules.is_open()) {
+            audit::administered(&self.caller.name(&rules), &self.caller, &action, &answer);
+        }
+        answer.map(|reply| match reply {
+            Reply::Buckets(mut buckets) if !rules.is_open() => {
+                buckets.retain(|bucket| self.caller.may_see(&rules, bucket.name.as_str()));
+                Reply::Buckets(buckets)
+            }
+            reply => reply,
+        })
+    }
+
+    fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {
+        self.backend.status()
+    }
+
+    fn invite(&self, offer: Invitation) -> impl Future<Output = Result<InvitedMember, Error>> {
+        self.has_changed.set(true);
+        self.backend.invite(offer, self.left_ms.get())
+    }
+}
+
+/// Limits the size of the reply to a read of keys.
+fn with_size_limit(read: ReadOp, bytes: usize) -> ReadOp {
+    match read {
+        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
+            ReadOp::GetUpTo { bucket, key, bytes_max: bytes }
+        }
+        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
+            ReadOp::GetManyUpTo { bucket, keys, bytes_max: bytes }
+        }
+        read => read,
+    }
+}
+
+/// The cost of the search for a missing key, as the size of a reply that takes as long.
+const MISSING_KEY_BYTES: usize = 256;
+
+/// Returns the maximum size of the reply. A write is applied whatever the size of its reply, so the
+/// largest possible values count. Slow reads with small replies count like reads with large ones,
+/// because they delay the other reads of their shard.
+fn reply_bytes_max(operation: &Operation) -> usize {
+    let of_ops = |ops: &[BatchOp]| {
+        let reads = ops.iter().filter(|op| matches!(op, BatchOp::Get { .. })).count();
+        (reads * ENTRY_BYTES_MAX).min(REPLY_BYTES_MAX)
+    };
+    match operation {
+        Operation::Read(_, _, ReadOp::GetUpTo { bytes_max, .. }) => *bytes_max,
+        Operation::Read(_, _, ReadOp::GetManyUpTo { keys, bytes_max, .. }) => {
+            (*bytes_max).max(keys.len() * MISSING_KEY_BYTES)
+        }
+        Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanNext { .. }) => SCAN_PAGE_BYTES_MAX,
+        Operation::Read(_, _, ReadOp::Changes(read)) => read.bytes_max,
+        // These count keys, which is slow.
+        Operation::Read(_, _, ReadOp::ListBuckets { .. } | ReadOp::DescribeBucket { .. }) => REPLY_BYTES_MAX,
+        Operation::Write(command) => match &command.write {
+            Write::Put { return_previous: true, .. } | Write::Delete { return_previous: true, .. } => ENTRY_BYTES_MAX,
+            Write::Batch { ops } => of_ops(ops),
+            Write::Txn { success, failure, .. } => of_ops(success).max(of_ops(failure)),
+            _ => 0,
+        },
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use drey_core::limits::GET_MANY_KEYS_MAX;
+    use drey_core::name::{BucketName, Key};
+
+    #[test]
+    fn slow_reads_count_even_if_their_replies_are_small() {
+        let bytes = |op| reply_bytes_max(&Operation::Read(GroupId(1), ReadMode::Local, with_size_limit(op, 1)));
+        let bucket = BucketName::DEFAULT;
+        assert_eq!(bytes(ReadOp::DescribeBucket { bucket: bucket.clone() }), REPLY_BYTES_MAX);
+        assert_eq!(bytes(ReadOp::ListBuckets { prefix: String::new() }), REPLY_BYTES_MAX);
+        let keys = |count| vec![Key::new("missing").unwrap(); count];
+        let many = ReadOp::GetMany { bucket: bucket.clone(), keys: keys(GET_MANY_KEYS_MAX) };
+        assert!(bytes(many) > SMALL_REPLY_BYTES_MAX);
+        let few = ReadOp::GetMany { bucket, keys: keys(10) };
+        assert!(bytes(few) <= SMALL_REPLY_BYTES_MAX, "a few keys have no extra cost");
+    }
+}

@@ -1,0 +1,57 @@
+//! The service layer: the calls of clients, independent of their protocol.
+//!
+//! A protocol translates a request into core's own types, calls a function of this crate, and
+//! translates the reply. This crate imports no protocol, and nothing of the command line.
+//!
+//! Every function takes a [`Call`]. It knows who makes the call ([`Caller`]), how much time is
+//! left, and how much memory the call may use ([`budgets`]). The [`Backend`] gives access to the
+//! node. The shards enforce deadlines: each operation gets the remaining time of its call.
+//!
+//! - [`kv`] reads and writes keys, [`scan`] reads ranges of them in pages, and [`watch`] returns
+//!   their changes;
+//! - [`buckets`] creates, drops and lists buckets. Programs with an embedded node use the same
+//!   code;
+//! - [`overlay`] is the view of a transaction that reads, computes and then writes;
+//! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
+//! - [`time_slice`] lets long work take turns with other clients;
+//! - [`members`], [`identities`] and [`backups`] are the calls of administrators;
+//! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
+//!   its current log lines and calls;
+//! - [`logging`] writes the node's log;
+//! - [`json`] and [`text`] have the forms of values that several interfaces share.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod audit;
+mod backend;
+pub mod backups;
+pub mod budgets;
+mod call;
+mod caller;
+mod connection;
+pub mod identities;
+pub mod json;
+pub mod kv;
+pub mod live;
+pub mod logging;
+pub mod members;
+pub mod metrics;
+pub mod overlay;
+mod ownership;
+mod reload;
+pub mod scan;
+pub mod status;
+pub mod text;
+mod time_slice;
+pub mod watch;
+
+pub use backend::{AnyBackend, Backend, Shards};
+pub use budgets::{Budgets, Client, Outgoing, Settings};
+pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
+pub use caller::{Caller, Permissions};
+pub use connection::{BoxedBody, Duplex, Socket};
+pub use drey_io::calls::{buckets, unexpected};
+pub use drey_io::metrics::Protocol;
+pub use overlay::Overlay;
+pub use reload::{Change, Reload};
+pub use time_slice::TimeSlice;

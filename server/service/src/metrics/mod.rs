@@ -1,0 +1,213 @@
+//! The metrics of a node for Prometheus, from its status and from the measurements of its
+//! executors.
+//!
+//! The names follow the conventions of Prometheus. The unit in a name is always seconds or bytes.
+//! `process_*` are the standard metrics of Prometheus' client libraries.
+
+mod sample;
+mod text;
+
+use std::fmt;
+
+use drey_core::Error;
+use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus};
+use drey_io::metrics::Measured;
+use drey_io::{NodeStatus, Readiness};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::registry::{Registry, Unit};
+
+use crate::{Backend, Call, status};
+use text::Writer;
+
+pub use sample::sample;
+pub use text::Format;
+
+/// Returns all metrics of the node as text.
+pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<String, Error> {
+    let status = status::status(call).await?;
+    let backend = call.backend();
+    let (readiness, mut buckets) = (backend.readiness(), backend.largest_buckets(&status).await);
+    let rules = backend.access();
+    if !rules.is_open() {
+        buckets.retain(|bucket| call.caller().may_see(&rules, bucket.name.as_str()));
+    }
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(Snapshot { status, readiness, buckets, measured: backend.measured() }));
+    format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
+}
+
+/// The state of a node at one moment.
+#[derive(Debug)]
+struct Snapshot {
+    status: NodeStatus,
+    readiness: Readiness,
+    buckets: Vec<BucketInfo>,
+    measured: Measured,
+}
+
+impl Collector for Snapshot {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Writer(encoder);
+        self.node(&mut out)?;
+        self.groups(&mut out)?;
+        self.requests(&mut out)?;
+        self.watches(&mut out)?;
+        self.durations(&mut out)?;
+        self.limits(&mut out)?;
+        self.data(&mut out)?;
+        self.transfers(&mut out)?;
+        self.process(&mut out)
+    }
+}
+
+impl Snapshot {
+    fn node(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let Snapshot { status, readiness, .. } = self;
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let program =
+            [("name", &status.name), ("version", &version), ("engine", &status.engine), ("runtime", &status.runtime)];
+        out.gauges("drey_node_info", "What the node is. The value is always 1.", None, [(program.to_vec(), 1)])?;
+        let uptime = status.uptime_ms as f64 / 1e3;
+        out.gauge("drey_uptime", "Time since the node started.", Some(&Unit::Seconds), uptime)?;
+        let help = "Whether the node can serve clients, as /readyz says: 1 or 0.";
+        out.gauge("drey_ready", help, None, u64::from(readiness.cluster && readiness.buckets))?;
+        out.gauge("drey_members", "Members of the cluster.", None, status.members.len() as u64)?;
+        let reachable = status.members.iter().filter(|member| status.is_reachable(member.id)).count() as u64;
+        out.gauge("drey_reachable_members", "Members that this node can reach, itself included.", None, reachable)
+    }
+
+    fn groups(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let status = &self.status;
+        let by_group = |value: &dyn Fn(&GroupStatus) -> u64| {
+            let groups = status.groups.iter();
+            groups.map(|(_, group)| (label("group", group.group.0.to_string()), value(group))).collect::<Vec<_>>()
+        };
+        let leads = by_group(&|group| (group.leader == Some(status.node)).into());
+        out.gauges("drey_is_leader", "Whether this node leads the group: 1 or 0.", None, leads)?;
+        let has_leader = by_group(&|group| group.leader.is_some().into());
+        out.gauges("drey_has_leader", "Whether this node knows a leader of the group: 1 or 0.", None, has_leader)?;
+        let help = "Changes of leaders that this node has seen.";
+        out.counter("drey_leader_changes", help, None, status.leader_changes as f64)?;
+        let applied = by_group(&|group| group.applied.0);
+        out.gauges("drey_applied_index", "The last log entry that this node has applied.", None, applied)?;
+        let lag = by_group(&|group| group.committed.0.saturating_sub(group.applied.0));
+        out.gauges("drey_lag_entries", "Log entries that are committed, but not applied on this node.", None, lag)
+    }
+
+    fn requests(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let Measured { requests, request_durations, connections, .. } = &self.measured;
+        let requests = requests.iter().map(|request| {
+            let labels = [("protocol", request.protocol), ("operation", request.operation), ("code", request.code)];
+            (labels.to_vec(), request.count)
+        });
+        out.counters("drey_requests", "Operations of clients, by result: ok, or the code of an error.", requests)?;
+        let durations =
+            request_durations.iter().map(|(operation, durations)| (label("operation", *operation), durations));
+        out.histograms("drey_request_duration", "How long operations of clients took.", durations)?;
+        let peers = self.status.limits.iter().find(|limit| limit.name == "connections_peers");
+        let peers = peers.map(|limit| ("peer", limit.used));
+        let connections = connections.iter().copied().chain(peers).map(|(name, open)| (label("protocol", name), open));
+        let help = "Open connections. grpc has those that use HTTP/2, rest those that use HTTP/1, and peer those from \
+                    other members.";
+        out.gauges("drey_connections", help, None, connections)
+    }
+
+    fn watches(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let watches = &self.measured.watches;
+        // One that ends in the meantime may only be counted as ended.
+        out.gauge("drey_watch_open", "Open watches.", None, watches.begun.saturating_sub(watches.ended))?;
+        out.counter("drey_watch_changes", "Changes that were sent to watchers.", None, watches.changes as f64)?;
+        let help = "Watches that ended because this node no longer had their next changes.";
+        out.counter("drey_watch_compacted", help, None, watches.compacted as f64)
+    }
+
+    fn durations(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let Measured { log_syncs, applies, read_indexes, round_trips, .. } = &self.measured;
+        let help = "How long the log's disk took to write and sync. Every write of a client waits for it.";
+        out.histogram("drey_log_sync_duration", help, log_syncs)?;
+        let help = "How long the store took to apply the log entries that were committed together.";
+        out.histogram("drey_apply_duration", help, applies)?;
+        let help =
+            "How long it took to confirm the leader for linearizable reads. Reads that arrive together share it.";
+        out.histogram("drey_read_index_duration", help, read_indexes)?;
+        let round_trips = round_trips.iter().filter_map(|(id, durations)| {
+            let peer = self.status.members.iter().find(|member| member.id == *id)?;
+            Some((label("peer", peer.name.clone()), durations))
+        });
+        let help = "How long other members took to answer heartbeats of this node.";
+        out.histograms("drey_peer_round_trip", help, round_trips)
+    }
+
+    fn limits(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let by_limit = |value: &dyn Fn(&LimitStatus) -> u64| {
+            self.status.limits.iter().map(|limit| (label("limit", limit.name), value(limit))).collect::<Vec<_>>()
+        };
+        out.gauges("drey_limit_used", "The current use of each limit.", None, by_limit(&|limit| limit.used))?;
+        out.gauges("drey_limit_max", "The maximum of each limit.", None, by_limit(&|limit| limit.max))?;
+        let refused = by_limit(&|limit| limit.refused);
+        out.counters("drey_limit_refused", "How often a limit refused or delayed something.", refused)
+    }
+
+    fn data(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let bytes = Some(&Unit::Bytes);
+        let (disk, usage) = (&self.status.disk_space.0, &self.measured.usage);
+        out.gauge("drey_disk_free", "Free disk space.", bytes, disk.free_bytes)?;
+        let help = "Disk space to be kept free. With less, the node leads nothing, and writes may be refused.";
+        out.gauge("drey_disk_reserve", help, bytes, disk.reserve_bytes)?;
+        out.gauge("drey_store", "Disk space that the store takes.", bytes, usage.store_bytes)?;
+        out.gauge("drey_log", "Disk space that the log takes.", bytes, usage.log_bytes)?;
+        let by_bucket = |value: &dyn Fn(&BucketInfo) -> u64| {
+            let buckets = self.buckets.iter();
+            buckets.map(|bucket| (label("bucket", bucket.name.as_str().to_owned()), value(bucket))).collect::<Vec<_>>()
+        };
+        let help = "Keys of the 100 largest buckets that this node leads. Large buckets have at least so many.";
+        out.gauges("drey_bucket_keys", help, None, by_bucket(&|bucket| bucket.keys_estimate))?;
+        let help =
+            "Keys and values of the 100 largest buckets that this node leads. Large buckets have at least so much.";
+        out.gauges("drey_bucket", help, bytes, by_bucket(&|bucket| bucket.bytes_estimate))
+    }
+
+    fn transfers(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let Measured { snapshots, differences, .. } = &self.measured;
+        let help = "Snapshots that this node began to send to other members.";
+        out.counter("drey_snapshot_started", help, None, snapshots.started as f64)?;
+        let help = "Snapshots that other members have received from this node.";
+        out.counter("drey_snapshot_sent", help, None, snapshots.sent as f64)?;
+        let help = "The size of the snapshots that other members have received from this node.";
+        out.counter("drey_snapshot_sent", help, Some(&Unit::Bytes), snapshots.sent_bytes as f64)?;
+        let help = "Snapshots from other members that this node has installed.";
+        out.counter("drey_snapshot_installed", help, None, snapshots.installed as f64)?;
+
+        let scrubs = self.status.groups.iter().filter_map(|(_, group)| Some((group.group, group.scrub.as_ref()?)));
+        let by_group = |value: u64, group: drey_core::GroupId| (label("group", group.0.to_string()), value);
+        let passes = scrubs.clone().map(|(group, scrub)| by_group(scrub.passes, group));
+        let help = "How often all replicas of the group were compared completely since this node leads it.";
+        out.counters("drey_scrub_passes", help, passes)?;
+        let ages = scrubs.filter_map(|(group, scrub)| Some(by_group(scrub.finished_ms_ago? / 1_000, group)));
+        let help = "Time since all replicas of the group were compared completely.";
+        out.gauges("drey_scrub_age", help, Some(&Unit::Seconds), ages)?;
+        let help = "How often a comparison found replicas that differ.";
+        out.counter("drey_scrub_differences", help, None, *differences as f64)
+    }
+
+    /// The names and texts are those of Prometheus' own clients.
+    fn process(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let (seconds, bytes) = (Some(&Unit::Seconds), Some(&Unit::Bytes));
+        let Measured { usage, process_started, .. } = &self.measured;
+        let process = &usage.process;
+        let cpu = process.cpu_time.as_secs_f64();
+        out.counter("process_cpu", "Total user and system CPU time spent in seconds.", seconds, cpu)?;
+        out.gauge("process_open_fds", "Number of open file descriptors.", None, usage.open_files)?;
+        let files_max = self.status.limits.iter().find(|limit| limit.name == "open_files").map_or(0, |limit| limit.max);
+        out.gauge("process_max_fds", "Maximum number of open file descriptors.", None, files_max)?;
+        out.gauge("process_virtual_memory", "Virtual memory size in bytes.", bytes, process.virtual_memory_bytes)?;
+        out.gauge("process_resident_memory", "Resident memory size in bytes.", bytes, process.memory_bytes)?;
+        let help = "Start time of the process since unix epoch in seconds.";
+        out.gauge("process_start_time", help, seconds, process_started.as_secs_f64())
+    }
+}
+
+fn label<V>(name: &'static str, value: V) -> Vec<(&'static str, V)> {
+    vec![(name, value)]
+}

@@ -1,0 +1,233 @@
+//! A view of a bucket's keys for a transaction that reads, computes and then writes.
+//!
+//! Writes stay pending in the view, and later reads see them. In the end, the reads become the
+//! comparisons of one transaction, and the writes become its operations
+//! ([`kv::update`](crate::kv::update)). So several commands, or a whole script, are atomic,
+//! although only this node runs them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use drey_core::Version;
+use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
+use drey_core::name::Key;
+use drey_core::operation::{BatchOp, Condition, Entry};
+
+/// The error for a key that was not read before the computation started. The computation must stop.
+/// It runs again after the key was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unread;
+
+/// The pending writes of a view, which can be saved and restored.
+#[derive(Clone, Debug, Default)]
+pub struct Writes {
+    by_key: BTreeMap<Key, Pending>,
+    bytes: usize,
+}
+
+impl Writes {
+    fn set(&mut self, key: &Key, pending: Pending) {
+        self.bytes += pending.bytes();
+        if let Some(before) = self.by_key.insert(key.clone(), pending) {
+            self.bytes -= before.bytes();
+        }
+    }
+}
+
+/// The keys that a computation uses, with its pending writes.
+#[derive(Debug, Default)]
+pub struct Overlay {
+    /// Entries as they are in the bucket.
+    read: BTreeMap<Key, Option<Entry>>,
+    /// Keys whose entries the computation has used.
+    used: BTreeSet<Key>,
+    pending: Writes,
+    unread: BTreeSet<Key>,
+}
+
+/// A pending write of a key.
+#[derive(Clone, Debug)]
+struct Pending {
+    /// `None` if the key was deleted.
+    entry: Option<Entry>,
+    value_changed: bool,
+    ttl_changed: bool,
+}
+
+impl Pending {
+    fn bytes(&self) -> usize {
+        self.entry.as_ref().map_or(0, |entry| entry.value.len())
+    }
+}
+
+impl Overlay {
+    /// Returns the value and the time to live of a key, including the writes so far. The version is
+    /// meaningful only for a key that was not written.
+    pub fn get(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
+        // A key that was written is known, even if it was not read.
+        if self.pending.by_key.contains_key(key) {
+            return Ok(self.pending.by_key.get(key).and_then(|pending| pending.entry.as_ref()));
+        }
+        let Some(entry) = self.read.get(key) else {
+            self.unread.insert(key.clone());
+            return Err(Unread);
+        };
+        if !self.used.contains(key) {
+            self.used.insert(key.clone());
+        }
+        Ok(entry.as_ref())
+    }
+
+    /// Sets a key. Without a time to live, it gets the bucket's default.
+    pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
+        let entry = Entry { key: key.as_bytes().clone(), value, version: Version(0), ttl_ms };
+        self.pending.set(key, Pending { entry: Some(entry), value_changed: true, ttl_changed: true });
+    }
+
+    /// Sets a key. If it exists, it keeps its time to live.
+    pub fn replace(&mut self, key: &Key, value: Bytes) -> Result<(), Unread> {
+        let Some(before) = self.get(key)?.cloned() else {
+            self.put(key, value, None);
+            return Ok(());
+        };
+        let ttl_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.ttl_changed);
+        let entry = Some(Entry { value, ..before });
+        self.pending.set(key, Pending { entry, value_changed: true, ttl_changed });
+        Ok(())
+    }
+
+    /// Sets the time to live of a key. Returns whether the key exists.
+    pub fn expire(&mut self, key: &Key, ttl_ms: Option<u64>) -> Result<bool, Unread> {
+        let Some(before) = self.get(key)?.cloned() else { return Ok(false) };
+        let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
+        let entry = Some(Entry { ttl_ms, ..before });
+        self.pending.set(key, Pending { entry, value_changed, ttl_changed: true });
+        Ok(true)
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
+        let existed = self.get(key)?.is_some();
+        if existed {
+            self.pending.set(key, Pending { entry: None, value_changed: true, ttl_changed: true });
+        }
+        Ok(existed)
+    }
+
+    /// Returns the writes so far.
+    pub fn pending(&self) -> Writes {
+        self.pending.clone()
+    }
+
+    /// Restores the writes of an earlier moment.
+    pub fn set_pending(&mut self, pending: Writes) {
+        self.pending = pending;
+    }
+
+    /// Returns the size of the values that were written so far.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending.bytes
+    }
+
+    /// Returns whether there are more writes than one transaction may have.
+    pub fn is_too_large(&self) -> bool {
+        self.pending.by_key.len() > BATCH_OPS_MAX || self.pending.bytes > BATCH_BYTES_MAX
+    }
+
+    /// Starts again, with the entries that were read so far.
+    pub(crate) fn restart(&mut self) {
+        self.used.clear();
+        self.pending = Writes::default();
+        self.unread.clear();
+    }
+
+    /// Starts again without any entries. Returns the keys that were read.
+    pub(crate) fn forget(&mut self) -> Vec<Key> {
+        std::mem::take(self).read.into_keys().collect()
+    }
+
+    /// Adds entries as they are in the bucket.
+    pub(crate) fn add_read(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
+        self.read.extend(keys.into_iter().zip(entries));
+    }
+
+    /// Returns the version of a key that was read. Version 0 means that the key does not exist.
+    pub(crate) fn version(&self, key: &Key) -> Option<Version> {
+        self.read.get(key).map(|entry| entry.as_ref().map_or(Version(0), |entry| entry.version))
+    }
+
+    /// Returns the keys that the computation needed, but that were not read.
+    pub(crate) fn take_unread(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.unread).into_iter().collect()
+    }
+
+    /// Returns the conditions under which the writes are valid.
+    pub(crate) fn comparisons(&self) -> impl Iterator<Item = (Key, Condition)> {
+        let used = self.used.iter();
+        used.filter_map(|key| Some((key.clone(), Condition::VersionIs(self.version(key)?))))
+    }
+
+    /// Returns the writes, one for each key.
+    pub(crate) fn operations(&self) -> Vec<BatchOp> {
+        let operation = |(key, pending): (&Key, &Pending)| {
+            let key = key.clone();
+            let Pending { entry, value_changed, ttl_changed } = pending;
+            Some(match entry {
+                // A key that was never in the bucket needs no deletion.
+                None if self.version(&key) == Some(Version(0)) => return None,
+                None => BatchOp::Delete { key },
+                Some(Entry { value, .. }) if !ttl_changed => BatchOp::Replace { key, value: value.clone() },
+                Some(Entry { ttl_ms, .. }) if !value_changed => BatchOp::Expire { key, ttl_ms: *ttl_ms },
+                Some(Entry { value, ttl_ms, .. }) => BatchOp::Put { key, value: value.clone(), ttl_ms: *ttl_ms },
+            })
+        };
+        self.pending.by_key.iter().filter_map(operation).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(name: &'static str) -> Key {
+        Key::new(name).unwrap()
+    }
+
+    fn overlay() -> Overlay {
+        let entry = |name: &'static str, ttl_ms| {
+            Some(Entry { key: name.into(), value: "1".into(), version: Version(7), ttl_ms })
+        };
+        let mut overlay = Overlay::default();
+        overlay.add_read(vec![key("a"), key("b"), key("c")], vec![entry("a", Some(500)), entry("b", None), None]);
+        overlay
+    }
+
+    #[test]
+    fn each_changed_key_gets_one_write_that_keeps_its_other_properties() {
+        let mut overlay = overlay();
+        overlay.replace(&key("a"), "2".into()).unwrap();
+        assert_eq!(overlay.get(&key("a")).unwrap().unwrap().ttl_ms, Some(500));
+        assert_eq!(overlay.expire(&key("b"), Some(9)), Ok(true));
+        overlay.replace(&key("c"), "new".into()).unwrap();
+        assert_eq!(overlay.delete(&key("c")), Ok(true));
+        overlay.put(&key("d"), "blind".into(), None);
+        let (a, b, d) = (key("a"), key("b"), key("d"));
+        let operations = [
+            BatchOp::Replace { key: a, value: "2".into() },
+            BatchOp::Expire { key: b, ttl_ms: Some(9) },
+            BatchOp::Put { key: d, value: "blind".into(), ttl_ms: None },
+        ];
+        assert_eq!(overlay.operations(), operations);
+        let compared: Vec<_> = overlay.comparisons().collect();
+        let versions = [("a", 7), ("b", 7), ("c", 0)];
+        assert_eq!(compared, versions.map(|(name, version)| (key(name), Condition::VersionIs(Version(version)))));
+    }
+
+    #[test]
+    fn keys_that_were_not_read_are_reported() {
+        let mut overlay = overlay();
+        assert_eq!(overlay.get(&key("x")), Err(Unread));
+        assert_eq!(overlay.delete(&key("y")), Err(Unread));
+        assert_eq!(overlay.take_unread(), [key("x"), key("y")]);
+    }
+}

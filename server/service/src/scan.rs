@@ -1,0 +1,148 @@
+//! A scan as a stream of pages.
+//!
+//! A scan holds a view of the store until its last page. Callers can disconnect at any time, so the
+//! view is closed when the stream is dropped. This works alike for all protocols.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{Operation, Page, ReadMode, ReadOp, Reply};
+use drey_core::placement::group_of;
+use drey_core::{Error, GroupId, ViewId};
+use drey_io::runtime;
+use futures_lite::Stream;
+
+use crate::budgets::budget::Permit;
+use crate::call::TIMEOUT_DEFAULT_MS;
+use crate::{Backend, Call, unexpected};
+
+/// The options of a scan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scan {
+    /// The consistency of the view.
+    pub mode: ReadMode,
+    /// The keys to read.
+    pub range: KeyRange,
+    /// The maximum number of entries in all pages. 0 means no limit.
+    pub limit: u64,
+    /// Reads from the last key to the first.
+    pub reverse: bool,
+    /// Leaves the values empty.
+    pub keys_only: bool,
+}
+
+/// A page, and the part of the call that holds its memory until the page is sent
+/// ([`Call::reply_part`]).
+pub type PageWithCall<B = crate::AnyBackend> = (Page, Call<B>);
+
+type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>;
+
+/// The pages of a scan. Each page is fetched after the one before it was taken.
+pub struct Pages<B: Backend> {
+    call: Call<B>,
+    group: GroupId,
+    /// The page that is being fetched.
+    fetching: Option<Fetching<B>>,
+    /// The view to fetch from, once it is open.
+    view: Option<ViewId>,
+    /// The deadline of the caller, if it has set one.
+    end_ms: Option<u64>,
+    has_failed: bool,
+    /// Counts the scan as one of its client's, until the last page has arrived.
+    permit: Option<Permit>,
+}
+
+/// Starts a scan. If the caller has set a deadline, it applies to all pages together. Otherwise,
+/// each page has the time limit of a call, and the whole scan has none.
+pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) -> Result<Pages<B>, Error> {
+    let Scan { mode, range, limit, reverse, keys_only } = scan;
+    let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
+    // Wait before there is a view, because the view would take the place of another client's.
+    let permit = call.client().begin_scan(&mut left_ms).await?;
+    let group = group_of(&bucket, call.groups());
+    let call = call.new_part(left_ms);
+    let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
+    pages.fetch(mode, ReadOp::Scan { bucket, range, limit, reverse, keys_only });
+    Ok(pages)
+}
+
+impl<B: Backend> Pages<B> {
+    fn fetch(&mut self, mode: ReadMode, read: ReadOp) {
+        let left_ms = self.end_ms.map(|end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
+        let part = self.call.new_part(left_ms.unwrap_or(TIMEOUT_DEFAULT_MS));
+        let group = self.group;
+        self.fetching = Some(Box::pin(async move {
+            if part.left_ms() == 0 {
+                return Err(Error::DeadlineExceeded);
+            }
+            match part.ask(Operation::Read(group, mode, read)).await? {
+                Reply::Page(page) => Ok((page, part)),
+                other => Err(unexpected(&other)),
+            }
+        }));
+    }
+}
+
+impl<B: Backend> Stream for Pages<B> {
+    type Item = Result<PageWithCall<B>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_failed {
+            return Poll::Ready(None);
+        }
+        if self.fetching.is_none() {
+            let Some(view) = self.view else { return Poll::Ready(None) };
+            self.fetch(ReadMode::Local, ReadOp::ScanNext { view });
+        }
+        let Some(fetching) = self.fetching.as_mut() else { return Poll::Ready(None) };
+        let fetched = ready!(fetching.as_mut().poll(context));
+        self.fetching = None;
+        match &fetched {
+            Ok((page, _)) => {
+                self.view = page.next;
+                if page.next.is_none() {
+                    self.permit = None;
+                }
+            }
+            // The view is still open. It is closed with the stream.
+            Err(_) => self.has_failed = true,
+        }
+        Poll::Ready(Some(fetched))
+    }
+}
+
+impl<B: Backend> Drop for Pages<B> {
+    fn drop(&mut self) {
+        let (fetching, view) = (self.fetching.take(), self.view);
+        if fetching.is_none() && view.is_none() {
+            return;
+        }
+        let (call, group, permit) = (self.call.new_part(TIMEOUT_DEFAULT_MS), self.group, self.permit.take());
+        runtime::spawn(async move {
+            // A page that is still being fetched may open the view, or close it.
+            let view = match fetching {
+                Some(fetching) => fetching.await.map_or(view, |(page, _)| page.next),
+                None => view,
+            };
+            if let Some(view) = view {
+                let end = Operation::Read(group, ReadMode::Local, ReadOp::ScanEnd { view });
+                if let Err(error) = call.ask(end).await {
+                    tracing::debug!(%error, "cannot end a scan: it expires when it is idle");
+                }
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Returns the range of the keys that satisfy all of these conditions.
+pub fn range(prefix: Option<Bytes>, start: Option<Bytes>, end: Option<Bytes>) -> Result<KeyRange, Error> {
+    let mut range = KeyRange::prefix(prefix.unwrap_or_default())?;
+    range.start = range.start.max(start);
+    range.end = range.end.into_iter().chain(end).min();
+    range.check()?;
+    Ok(range)
+}

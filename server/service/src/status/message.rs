@@ -1,0 +1,108 @@
+//! The status of this node or of another member, as the message that all protocols start from.
+
+use drey_client::proto::{self, StatusRequest, StatusResponse};
+use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
+use drey_core::system::Member;
+use drey_core::{DiskSpace, DiskSpaceLevel, Error, ShardId};
+use drey_io::{NodeStatus, Role};
+
+use crate::{Backend, Call};
+
+/// Returns the status of the member that the request names, or of this node.
+pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResponse, Error> {
+    match call.other_member(&request.member)? {
+        Some(other) => other.ask(|client| async move { client.status().await }).await,
+        None => {
+            let status = response(super::status(call).await?);
+            // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
+            Ok(match call.backend().node() {
+                Ok(node) => {
+                    let unique_id = Some(node.cluster_id().unwrap_or_default());
+                    StatusResponse { cluster: node.founding_id(), unique_id, ..status }
+                }
+                Err(_) => status,
+            })
+        }
+    }
+}
+
+fn response(node: NodeStatus) -> StatusResponse {
+    StatusResponse {
+        node: node.node.0,
+        version: node.version_of(node.node).to_owned(),
+        members: node.members.iter().map(|member| self::member(&node, member)).collect(),
+        groups: node.groups.iter().map(group).collect(),
+        leader_changes: node.leader_changes,
+        member_changes: node.member_changes,
+        format: node.format.into(),
+        next_format: node.next_format().map(Into::into),
+        format_held_back_by: node.held_back_by().map(|member| member.id.0).collect(),
+        limits: node.limits.iter().map(limit).collect(),
+        shards: node.shards,
+        uptime_ms: node.uptime_ms,
+        disk_bytes: node.disk_bytes,
+        memory_bytes: node.memory_bytes,
+        cluster: node.cluster,
+        unique_id: None,
+        name: node.name,
+        engine: node.engine,
+        runtime: node.runtime,
+        runtime_reason: node.runtime_reason,
+        disk_space: Some(disk_space(node.disk_space)),
+    }
+}
+
+fn member(node: &NodeStatus, member: &Member) -> proto::Member {
+    let role = match node.role(member) {
+        Role::Voter => proto::member::Role::Voter,
+        Role::Learner => proto::member::Role::Learner,
+        Role::Leaving => proto::member::Role::Leaving,
+        Role::ReadReplica => proto::member::Role::ReadReplica,
+    };
+    proto::Member {
+        id: member.id.0,
+        name: member.name.clone(),
+        address: member.address.clone(),
+        leader_count: u32::try_from(node.groups_led_by(member.id)).unwrap_or(u32::MAX),
+        role: role.into(),
+        reachable: node.is_reachable(member.id),
+        version: node.version_of(member.id).to_owned(),
+        format: node.format_of(member.id).unwrap_or_default().into(),
+        http_address: String::new(),
+        redis_address: String::new(),
+    }
+}
+
+fn disk_space((DiskSpace { free_bytes, reserve_bytes }, level): (DiskSpace, DiskSpaceLevel)) -> proto::DiskSpace {
+    proto::DiskSpace { free_bytes, reserve_bytes, level: level.to_string() }
+}
+
+fn limit(limit: &LimitStatus) -> proto::Limit {
+    let LimitStatus { name, used, max, refused } = *limit;
+    proto::Limit { name: name.to_owned(), used, max, refused }
+}
+
+fn group((shard, status): &(ShardId, GroupStatus)) -> proto::GroupStatus {
+    proto::GroupStatus {
+        id: status.group.0,
+        leader: status.leader.map_or(0, |leader| leader.0),
+        term: status.term.0,
+        committed: status.committed.0,
+        applied: status.applied.0,
+        shard: shard.0,
+        match_index: status.matched.iter().map(|(member, index)| (member.0, index.0)).collect(),
+        scrub: status.scrub.as_ref().map(scrub),
+    }
+}
+
+fn scrub(scrub: &ScrubStatus) -> proto::Scrub {
+    proto::Scrub {
+        passes: scrub.passes,
+        running: scrub.is_running,
+        bytes: scrub.bytes,
+        previous_bytes: scrub.previous_bytes,
+        finished_ms_ago: scrub.finished_ms_ago,
+        differences: scrub.differences,
+        skipped: scrub.skipped,
+    }
+}

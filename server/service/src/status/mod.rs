@@ -1,0 +1,18 @@
+//! The status of a node. The node itself provides the [`NodeStatus`], and this module adds the
+//! limits of its clients and of its log.
+
+mod message;
+
+use drey_core::Error;
+use drey_io::NodeStatus;
+
+use crate::{Backend, Call, logging};
+pub use message::of_member;
+
+/// Returns the node's view of itself and its cluster. Never waits for another node.
+pub async fn status<B: Backend>(call: &Call<B>) -> Result<NodeStatus, Error> {
+    let mut status = call.backend().status().await?;
+    status.limits.extend(logging::limits());
+    status.limits.extend(call.client().budgets().status());
+    Ok(status)
+}

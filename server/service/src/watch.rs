@@ -1,0 +1,100 @@
+//! A watch as a stream of changes. This works alike for all protocols.
+//!
+//! A watch mostly waits, so it does not count in the latencies of calls. It holds memory only for
+//! the changes that are being sent.
+
+use std::pin::Pin;
+
+use drey_core::name::BucketName;
+use drey_core::operation::Changes;
+use drey_core::{Error, Version};
+use drey_io::calls::watch::{WAIT, Watch, Watcher};
+use drey_io::metrics::Watching;
+use drey_io::runtime;
+use futures_lite::{Stream, stream};
+
+use crate::budgets::budget::Permit;
+use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
+use crate::{Backend, Call};
+
+/// Changes, and the part of the call that holds their memory until they are sent
+/// ([`Call::reply_part`]).
+pub type ChangesWithCall<B = crate::AnyBackend> = (Changes, Call<B>);
+
+/// The changes of a watch.
+pub type ChangeStream<B> = Pin<Box<dyn Stream<Item = Result<ChangesWithCall<B>, Error>>>>;
+
+struct State<B: Backend> {
+    call: Call<B>,
+    watcher: Watcher,
+    /// The deadline of the caller, if it has set one.
+    end_ms: Option<u64>,
+    /// Counts the watch in the metrics.
+    watching: Watching,
+    /// Counts the watch as one of its client's.
+    _permit: Permit,
+}
+
+/// Starts a watch, and returns its first changes at once, even if there are none. Then there are
+/// further changes as they happen, and now and then none, with a later version.
+pub async fn watch<B: Backend>(
+    call: &Call<B>,
+    bucket: BucketName,
+    watch: Watch,
+) -> Result<(ChangesWithCall<B>, ChangeStream<B>), Error> {
+    watch.range.check()?;
+    let permit = call.client().begin_watch()?;
+    let end_ms = call.end_ms();
+    let mut watcher = Watcher::new(bucket, watch, call.groups());
+    let watching = call.backend().metrics().watch();
+    let first = read(call, &watching, &mut watcher, call.left_ms()).await?;
+    let state = State { call: call.new_part(call.left_ms()), watcher, end_ms, watching, _permit: permit };
+    let rest = stream::try_unfold(state, |mut state| async move {
+        if state.watcher.has_ended() {
+            return Ok(None);
+        }
+        let left_ms = state.end_ms.map_or(u64::MAX, |end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
+        if left_ms == 0 {
+            return Err(Error::DeadlineExceeded);
+        }
+        let wait_ms = left_ms.min(WAIT.as_millis() as u64);
+        let next = match read(&state.call, &state.watching, &mut state.watcher, wait_ms).await {
+            // The storage thread was too busy to begin the wait.
+            Err(Error::DeadlineExceeded) => (state.watcher.nothing(), state.call.new_part(0)),
+            next => next?,
+        };
+        Ok(Some((next, state)))
+    });
+    Ok((first, Box::pin(rest)))
+}
+
+/// Reads the next changes, within `left_ms`.
+async fn read<B: Backend>(
+    call: &Call<B>,
+    watching: &Watching,
+    watcher: &mut Watcher,
+    mut left_ms: u64,
+) -> Result<ChangesWithCall<B>, Error> {
+    let part = call.new_part(left_ms);
+    let operation = watcher.next()?;
+    part.authorize(&operation)?;
+    part.catch_up().await?;
+    if watcher.bytes_max() > SMALL_REPLY_BYTES_MAX {
+        part.reserve_reply(watcher.bytes_max(), &mut left_ms).await?;
+    }
+    let reply = part.backend().call(operation.clone(), left_ms).await?;
+    // The permission may have been revoked while the read was waiting.
+    part.authorize(&operation)?;
+    let changes = watcher.take(reply).inspect_err(|error| {
+        if matches!(error, Error::Compacted(_)) {
+            watching.compacted();
+        }
+    })?;
+    watching.changed(changes.changes.len());
+    Ok((changes, part))
+}
+
+/// Returns the version up to which all changes were sent.
+pub fn sent_until(changes: &Changes) -> Version {
+    Version(changes.next.0.saturating_sub(1))
+}

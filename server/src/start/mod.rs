@@ -1,0 +1,353 @@
+//! `drey start`: runs a node in the foreground until a signal or an error stops it.
+
+mod admin;
+mod parent;
+mod recover;
+mod reload;
+mod remedy;
+mod stopper;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use drey_cli::{CommonArgs, Engine, Exit, Failure, Runtime, StartArgs, read_token};
+use drey_core::printable::printable;
+use drey_io::runtime::{RuntimeChoice, RuntimeKind};
+use drey_io::{
+    AcceptedInvitation, AnonymousClients, Config, EndError, FoundingMember, JoinAttempt, JoinError, Node, NodeFiles,
+    Repair, RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low,
+};
+use drey_service::{Budgets, logging};
+use drey_tls::ClusterSecret;
+use futures_lite::future::block_on;
+
+use crate::listen;
+use parent::stop_with_parent;
+use reload::Reloader;
+pub use reload::reload;
+use stopper::Stopper;
+use tracing::Level;
+
+/// How long a new node tries to join. The cluster may still be starting.
+const JOIN_WITHIN: Duration = Duration::from_secs(60);
+/// The most characters of another node's message that a progress line shows while this node joins.
+const ATTEMPT_CHARS_MAX: usize = 1_024;
+/// The most repairs of one process. More damage means a bad disk, which needs an operator.
+const REPAIRS_MAX: usize = 3;
+/// The longest time between two starts on a full disk.
+const FULL_DISK_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Runs a node until it stops.
+pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
+    if let Err(error) = logging::start(args.live.log_level.clone(), args.log_format, args.live.log_lines_per_minute) {
+        // Logging has not started, so this goes to stderr directly.
+        let why = format!("cannot start the thread of the log: {error}");
+        Failure::new(Exit::Refused, "the node cannot run", why, "").report();
+        return Exit::Refused;
+    }
+    let exit = run_until_stopped(args, common);
+    logging::flush();
+    exit
+}
+
+fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
+    if let Some(parent) = args.parent
+        && let Err(why) = stop_with_parent(parent)
+    {
+        return report_refusal(&why, (Exit::Refused, "drey start, without --parent".to_owned()));
+    }
+    let budgets = Budgets::new(&args.budgets);
+    let mut config = match config(args, common, &budgets) {
+        Ok(config) => config,
+        Err(why) => return report_refusal(&why, (Exit::Usage, "drey start --help".to_owned())),
+    };
+    let admin_token = match args.admin_token_file.as_deref().map(read_admin_token).transpose() {
+        Ok(token) => token,
+        Err(why) => {
+            return report_refusal(&why, (Exit::Usage, "drey secret > FILE, which makes a good token".to_owned()));
+        }
+    };
+    if let Err((why, remedy)) = recover::decide(args, &config) {
+        return report_refusal(&why, remedy);
+    }
+    let reloader = Reloader::install(args, budgets);
+    let stopper = match Stopper::start() {
+        Ok(stopper) => stopper,
+        Err(error) => {
+            return report_refusal(&format!("cannot handle signals: {error}"), (Exit::Refused, String::new()));
+        }
+    };
+    let mut repairs = 0;
+    let mut full_disk_pause = Duration::ZERO;
+    loop {
+        config.set_live(reloader.live_settings());
+        let ended = run_node(config.clone(), args, admin_token.as_deref(), &stopper, reloader);
+        stopper.clear_node();
+        reloader.set_node(None);
+        let failure = match ended {
+            Ok(End::Stopped) => return Exit::Success,
+            Ok(End::Invited) => continue,
+            Err(failure) => failure,
+        };
+        if failure.may_be_disk_full && is_disk_space_low(&config) {
+            // The full disk explains the failed writes. The files are in the same state as after a
+            // power cut, so the node can start again. A start frees some space itself, and needs
+            // far less than the reserve. A repair needs space for a second store.
+            tracing::error!(why = failure.why, "the disk is full: the node starts again when there is space");
+            let until = Instant::now() + full_disk_pause;
+            full_disk_pause = (full_disk_pause * 2).clamp(Duration::from_secs(1), FULL_DISK_PAUSE_MAX);
+            if !stopper.wait_until(|| has_space_to_start(&config) || (!failure.is_damage && Instant::now() >= until)) {
+                return Exit::Success;
+            }
+            if has_space_to_start(&config) {
+                full_disk_pause = Duration::ZERO;
+                tracing::warn!("the disk has space again: the node starts");
+            }
+            continue;
+        }
+        repairs += 1;
+        if let Err(why) = begin_repair(&config, args, &failure, repairs) {
+            return report_refusal(&why, failure.remedy);
+        }
+    }
+}
+
+/// Why a node stopped without an error.
+enum End {
+    /// A signal or a caller stopped it.
+    Stopped,
+    /// It accepted an invitation, and joins another cluster at its next start.
+    Invited,
+}
+
+/// Why a node did not start, or why it stopped.
+struct NodeFailure {
+    why: String,
+    /// The exit code, and the command to try next.
+    remedy: (Exit, String),
+    /// Whether damaged files are the cause.
+    is_damage: bool,
+    /// Whether the store is damaged, or may be.
+    is_store_damage: bool,
+    /// Whether a full disk may be the cause. Then the node starts again when there is space.
+    may_be_disk_full: bool,
+}
+
+/// Runs a node until it stops. Completes a pending repair first.
+fn run_node(
+    config: Config,
+    args: &StartArgs,
+    admin_token: Option<&str>,
+    stopper: &Stopper,
+    reloader: &Reloader,
+) -> Result<End, NodeFailure> {
+    let node = start_node(config, args)?;
+    stopper.set_node(node.handle());
+    reloader.set_node(Some(node.handle()));
+    if let Some(token) = admin_token {
+        let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        if let Err(error) = admin::create(node.handle(), token, now_ms) {
+            tracing::error!(%error, "cannot create the first administrator");
+        }
+    }
+    announce(&node, args);
+    match node.wait() {
+        Ok(()) => Ok(End::Stopped),
+        Err(EndError::Invited) => Ok(End::Invited),
+        Err(error) => Err(NodeFailure {
+            why: format!("the node stopped: {error}"),
+            remedy: (Exit::Refused, remedy::for_end_error(&error, args)),
+            is_damage: matches!(error, EndError::Damaged(_)),
+            is_store_damage: matches!(error, EndError::Damaged(_)),
+            may_be_disk_full: true,
+        }),
+    }
+}
+
+fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
+    let from_start_error = |error: &StartError| NodeFailure {
+        why: error.to_string(),
+        remedy: remedy::for_start_error(error, args),
+        is_damage: error.is_damage(),
+        is_store_damage: error.is_store_damage(),
+        may_be_disk_full: error.may_be_disk_full(),
+    };
+    let other = |why: String, remedy| NodeFailure {
+        why,
+        remedy,
+        is_damage: false,
+        is_store_damage: false,
+        may_be_disk_full: false,
+    };
+    let from_join_error = |error: &JoinError| match error {
+        JoinError::Start(error) => from_start_error(error),
+        error => other(error.to_string(), remedy::for_join_error(error, args)),
+    };
+    let from_repair_error = |error: RepairError| match error {
+        RepairError::Join(error) => from_join_error(&error),
+        error => other(error.to_string(), remedy::for_repair_error(args)),
+    };
+    directories::prepare(&config).map_err(|error| from_start_error(&error.into()))?;
+    let repair = Repair::pending(&config.data_dir).map_err(|error| from_start_error(&error.into()))?;
+    if let Some(repair) = repair {
+        return repair.run(config, log_repair_attempt).map_err(from_repair_error);
+    }
+    if args.replace_lost {
+        // `Repair::of_lost_disk` asks the nodes in `join` whether this node was a member.
+        let config = Config { join: args.join.clone(), ..config.clone() };
+        if let Some(replacement) = Repair::of_lost_disk(&config).map_err(from_repair_error)? {
+            tracing::warn!("the node has lost its disk: it takes the place of its former self in the cluster");
+            return replacement
+                .run(Config { join: Vec::new(), ..config }, log_repair_attempt)
+                .map_err(from_repair_error);
+        }
+    }
+    match AcceptedInvitation::pending(&config.data_dir) {
+        Ok(Some(invitation)) => match invitation.run(config.clone(), log_join_attempt) {
+            Err(RepairError::Join(error)) if !matches!(error, JoinError::Start(_)) => {
+                tracing::error!(%error, "the node could not join the cluster that invited it: it is a standalone node again");
+                Node::start_blocking(config).map_err(|error| from_start_error(&error))
+            }
+            started => started.map_err(from_repair_error),
+        },
+        Err(error) => Err(from_start_error(&error.into())),
+        Ok(None) if args.join.is_empty() => Node::start_blocking(config).map_err(|error| from_start_error(&error)),
+        Ok(None) => Node::join_cluster(config, &args.join, JOIN_WITHIN, log_join_attempt)
+            .map_err(|error| from_join_error(&error)),
+    }
+}
+
+/// Begins a repair if damaged files stopped the node and the other members have its data. If the
+/// log is undamaged, a new store is enough. The error says why no repair is possible.
+fn begin_repair(config: &Config, args: &StartArgs, failure: &NodeFailure, repairs: usize) -> Result<(), String> {
+    let why = &failure.why;
+    if !failure.is_damage {
+        return Err(why.clone());
+    }
+    if args.no_repair {
+        return Err(format!("{why}. --no-repair forbids a repair"));
+    }
+    if repairs > REPAIRS_MAX {
+        return Err(format!("{why}. This process has repaired the node {REPAIRS_MAX} times already: check its disk"));
+    }
+    let renew_store = || NodeFiles::open(&config.data_dir, config.log_dir.as_deref())?.renew_store();
+    // The first repair replaces only the store. If that did not help, the damage is elsewhere.
+    if failure.is_store_damage && repairs == 1 && renew_store().is_ok() {
+        tracing::error!(why, "the store is damaged: the node fills a new one from its log and the other members");
+        return Ok(());
+    }
+    let repair = Repair::begin(config, why).map_err(|error| format!("{why}. A repair is not possible: {error}"))?;
+    tracing::error!(
+        why = repair.reason,
+        "the node has damaged files: it leaves the cluster, and joins again with a copy from the other members"
+    );
+    Ok(())
+}
+
+/// Logs a step of a repair.
+fn log_repair_attempt(attempt: &RepairAttempt) {
+    match attempt {
+        RepairAttempt::WaitingForRemoval(why) => {
+            tracing::warn!(why, "repairing: the other members have not removed this node yet")
+        }
+        RepairAttempt::Cleared => {
+            tracing::warn!("repairing: the node has left the cluster and removed its files; it joins again")
+        }
+        RepairAttempt::Joining(attempt) => log_join_attempt(attempt),
+    }
+}
+
+/// Prints an attempt to join, whatever the log level is.
+fn log_join_attempt(attempt: &JoinAttempt) {
+    logging::print(Level::INFO, &printable(&attempt.to_string(), ATTEMPT_CHARS_MAX));
+}
+
+/// Reads the token of the first administrator. It must be as hard to guess as a generated one.
+fn read_admin_token(path: &Path) -> Result<String, String> {
+    let token = read_token(path)?;
+    match ClusterSecret::new(&token) {
+        Ok(_) => Ok(token),
+        Err(_) => Err(format!("the token in {} could be guessed: it needs at least 43 characters", path.display())),
+    }
+}
+
+fn report_refusal(why: &str, (exit, next): (Exit, String)) -> Exit {
+    logging::print(Level::ERROR, &Failure::new(exit, "the node cannot run", why, next).to_string());
+    exit
+}
+
+fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Result<Config, String> {
+    if args.name.is_none() && !args.initial_members.is_empty() {
+        return Err("--initial-members needs --name, the name of this node in the list".to_owned());
+    }
+    let members = args
+        .initial_members
+        .iter()
+        .map(|member| FoundingMember { name: member.name.clone(), address: member.address.clone() })
+        .collect();
+    let budgets = Arc::clone(budgets);
+    // The settings that can change while the node runs are set before each start: see `set_live`.
+    Ok(Config {
+        name: args.name.clone(),
+        listen: Some(args.listen.clone()),
+        advertise: args.advertise.clone(),
+        peers: args.peers.clone(),
+        non_voting: args.non_voting,
+        log_dir: args.log_dir.clone(),
+        engine: args.engine.map(|engine| match engine {
+            Engine::Lsm => drey_io::Engine::Lsm,
+            Engine::Btree => drey_io::Engine::Btree,
+            Engine::Memory => drey_io::Engine::Memory,
+        }),
+        runtime: match args.runtime {
+            Runtime::Auto => RuntimeChoice::Auto,
+            Runtime::IoUring => RuntimeChoice::Only(RuntimeKind::IoUring),
+            Runtime::Epoll => RuntimeChoice::Only(RuntimeKind::Epoll),
+        },
+        watch_memory: args.watch_memory,
+        connections_max: args.max_connections.map(|max| usize::try_from(max.get()).unwrap_or(usize::MAX)),
+        shards: args.shards.map(Into::into),
+        groups: args.groups.map(Into::into),
+        initial_members: members,
+        cluster_secret: common.secret.source(),
+        certificates: common.tls.files(),
+        plaintext_clients: args.allow_plaintext,
+        anonymous_clients: match (args.allow_anonymous, &args.admin_token_file) {
+            (true, _) => AnonymousClients::Allowed,
+            (false, Some(_)) => AnonymousClients::Refused,
+            (false, None) => AnonymousClients::IfLocal,
+        },
+        insecure: args.insecure,
+        on_connection: Some(Arc::new(move |handle, stream, admitted| {
+            Box::pin(listen::serve_with_reload(
+                handle,
+                Some(|| Box::pin(reload())),
+                Arc::clone(&budgets),
+                stream,
+                admitted,
+            ))
+        })),
+        ..Config::new(&args.data_dir)
+    })
+}
+
+/// Prints one line to stdout when the node is ready. Scripts wait for this line.
+fn announce(node: &Node, args: &StartArgs) {
+    let address = node.address().map_or_else(String::new, |address| address.to_string());
+    match block_on(node.status()) {
+        Ok(status) => logging::announce(&format!(
+            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {})",
+            status.name,
+            address,
+            status.cluster,
+            status.members.len(),
+            status.shards,
+            status.engine,
+            args.data_dir.display()
+        )),
+        Err(error) => {
+            tracing::error!(address, %error, "the node listens, but cannot report its status")
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Tests `drey import` and `drey export`: exported data can be imported again, also after an
+//! interruption.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use crate::support::command_line::drey;
+use crate::support::fake::{Cluster, Fault};
+
+/// Returns the entries of a bucket, without versions.
+fn rows(cluster: &Cluster, bucket: &str) -> String {
+    drey(cluster, &format!("export {bucket} - --timeout 60s")).done().text().to_owned()
+}
+
+#[test]
+fn exported_data_can_be_imported() {
+    let cluster = Cluster::of(1);
+    cluster.put_all((0..2_500).map(|number| (format!("key-{number:04}"), format!("line\n{number}"))));
+    drey(&cluster, "set key-x forever --ttl 36500d").done();
+    let directory = tempfile::tempdir().unwrap();
+    for name in ["all.jsonl", "all.csv", "all.jsonl.gz", "all.csv.gz"] {
+        let file = directory.path().join(name);
+        let file = file.display();
+        assert_eq!(drey(&cluster, &format!("export default {file}")).done().json()["rows"], 2_501, "{name}");
+        drey(&cluster, "create copy").done();
+        assert_eq!(drey(&cluster, &format!("import copy {file}")).done().json()["rows"], 2_501, "{name}");
+        let (copy, all) = (rows(&cluster, "copy"), rows(&cluster, "default"));
+        assert!(copy.contains("\"ttl_ms\":31535999"), "the time to live is kept");
+        let without_last = |rows: &str| rows.lines().take(2_500).collect::<Vec<_>>().join("\n");
+        assert_eq!(without_last(&copy), without_last(&all), "{name}");
+        drey(&cluster, "drop copy").done();
+    }
+    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 4, "no other files remain");
+}
+
+#[test]
+fn the_last_row_of_a_key_is_imported() {
+    let cluster = Cluster::of(1);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("many.csv");
+    let lines = (0..6_000).fold("key,value\n".to_owned(), |mut lines, number| {
+        writeln!(lines, "key-{},{number}", number % 1_500).unwrap();
+        lines
+    });
+    std::fs::write(&file, lines).unwrap();
+    drey(&cluster, &format!("import {}", file.display())).done();
+    assert_eq!(drey(&cluster, "get key-0").done().text(), "4500");
+    assert_eq!(drey(&cluster, "get key-1499").done().text(), "5999");
+    std::fs::write(&file, "key,value\na,b\n,c\n").unwrap();
+    drey(&cluster, &format!("import {}", file.display()))
+        .failed(2, &["line 3: the key is empty", "imported 1 row before it"]);
+    drey(&cluster, &format!("import nowhere {}", file.display())).failed(1, &["drey create nowhere"]);
+    drey(&cluster, "import no-such-file").failed(2, &["No such file"]);
+}
+
+#[test]
+fn an_interrupted_export_continues() {
+    let cluster = Cluster::of(1);
+    cluster.put_all((0..7).map(|number| (format!("key-{number}"), "v".to_owned())));
+    let directory = tempfile::tempdir().unwrap();
+    for name in ["all.jsonl", "all.jsonl.gz"] {
+        let file = directory.path().join(name);
+        let line = format!("export default {} --timeout 1s", file.display());
+        cluster.nodes[0].fail_next(Fault::HangAfterFirstChunk);
+        drey(&cluster, &line).failed(4, &["after 2 rows", "--resume"]);
+        // Rows that were written after the progress was saved are written again.
+        let half = std::fs::read(&file).unwrap();
+        std::fs::write(&file, [&half[..], b"half a li"].concat()).unwrap();
+        assert_eq!(drey(&cluster, &format!("{line} --resume")).done().json()["rows"], 7);
+        drey(&cluster, "create copy").done();
+        drey(&cluster, &format!("import copy {}", file.display())).done();
+        assert_eq!(rows(&cluster, "copy"), rows(&cluster, "default"), "{name}");
+        drey(&cluster, "drop copy").done();
+    }
+}
+
+#[test]
+fn an_interrupted_import_continues() {
+    let cluster = Cluster::of(1);
+    drey(&cluster, "create small --max-bytes 256KiB").done();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("large.jsonl");
+    let value = "v".repeat(100);
+    // This is much more than the import sends before the bucket is known to be full.
+    let line = |number| format!("{{\"key\":\"key-{number:05}\",\"value\":\"{value}\"}}\n");
+    std::fs::write(&file, (0..30_000).map(line).collect::<String>()).unwrap();
+    let import = format!("import small {}", file.display());
+    drey(&cluster, &import).failed(5, &["quota_exceeded", "--resume"]);
+    // Whenever there is space again, the import continues at its last position.
+    let mut tries = 0;
+    loop {
+        drey(&cluster, "delete small --all").done();
+        let finished = drey(&cluster, &format!("{import} --resume"));
+        if finished.code == Some(0) {
+            break;
+        }
+        tries += 1;
+        assert!(finished.err.contains("quota_exceeded") && tries < 40, "{finished:?}");
+    }
+    let last = rows(&cluster, "small");
+    assert!(last.ends_with(&line(29_999)) && !last.contains("key-00000"), "{last}");
+    assert_eq!(files(directory.path()), 1);
+}
+
+fn files(directory: &Path) -> usize {
+    std::fs::read_dir(directory).unwrap().count()
+}

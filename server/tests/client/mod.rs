@@ -1,0 +1,4 @@
+//! Tests the client library against fake and real nodes.
+
+mod calls;
+mod watches;

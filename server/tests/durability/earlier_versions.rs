@@ -1,0 +1,135 @@
+//! Tests that this version reads the files of earlier versions in `tests/compat`, and continues to
+//! use them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use drey_client::proto::kv_client::KvClient;
+use drey_client::proto::{BatchRequest, Entry, IncrementOp, Op, RequestId, op};
+use drey_client::{Client, Scan};
+use serde::Deserialize;
+use tonic::Request;
+use tonic::transport::Endpoint;
+
+use crate::support::processes::Cluster;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The expected contents of an archive, written by `tests/compat/save.py`.
+#[derive(Deserialize)]
+struct Expected {
+    /// Name of the node.
+    name: String,
+    buckets: BTreeMap<String, Entries>,
+    /// The session and the sequence number of the last write to each bucket's counter.
+    sessions: BTreeMap<String, (u64, u64)>,
+    /// The administrator's token, if the cluster has tokens.
+    token: Option<String>,
+}
+
+/// The value, the version and the expiry of each key. Keys and values are in base64.
+type Entries = BTreeMap<String, (String, u64, bool)>;
+
+fn archives() -> Vec<PathBuf> {
+    let files = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let versions =
+        files(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat"))).filter(|path| path.is_dir());
+    versions.flat_map(|version| files(&version).collect::<Vec<_>>()).collect()
+}
+
+async fn entries(client: &Client, bucket: &str) -> Entries {
+    let found = client.bucket(bucket).scan(Scan::all()).await.unwrap().collect().await.unwrap();
+    let entry = |entry: Entry| {
+        (STANDARD.encode(entry.key), (STANDARD.encode(entry.value), entry.version, entry.ttl_ms.is_some()))
+    };
+    found.into_iter().map(entry).collect()
+}
+
+/// Repeats the last write of a session.
+async fn repeat(cluster: &Cluster, expected: &Expected, bucket: &str, (session, sequence): (u64, u64)) {
+    let increment = IncrementOp { key: "counter".into(), by: 1 };
+    let mut request = Request::new(BatchRequest {
+        bucket: bucket.to_owned(),
+        ops: vec![Op { op: Some(op::Op::Increment(increment)) }],
+        id: Some(RequestId { session, sequence, first_unacked: sequence }),
+    });
+    if let Some(token) = &expected.token {
+        request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+    }
+    let channel = Endpoint::from_shared(format!("http://{}", cluster.address(0))).unwrap().connect().await.unwrap();
+    KvClient::new(channel).batch(request).await.unwrap();
+}
+
+async fn read_and_go_on(archive: &Path) {
+    let directory = tempfile::tempdir().unwrap();
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status().unwrap();
+    assert!(unpacked.success(), "{}", archive.display());
+    let expected = fs::read(directory.path().join("expected.json")).unwrap();
+    let expected: Expected = serde_json::from_slice(&expected).unwrap();
+    let mut cluster = Cluster::start_on(&directory.path().join("data"), &expected.name);
+    let client = Client::builder([cluster.address(0)]).timeout(TIMEOUT).discover(false);
+    let client = match &expected.token {
+        Some(token) => client.token(token).unwrap(),
+        None => client,
+    };
+    let client = client.connect().unwrap();
+
+    let buckets = client.list_buckets("").await.unwrap();
+    let names: Vec<_> = buckets.iter().map(|bucket| &bucket.name).collect();
+    assert_eq!(names, expected.buckets.keys().collect::<Vec<_>>(), "{}", archive.display());
+    for (bucket, saved) in &expected.buckets {
+        assert_eq!(&entries(&client, bucket).await, saved, "{bucket} of {}", archive.display());
+    }
+    for (bucket, last) in &expected.sessions {
+        repeat(&cluster, &expected, bucket, *last).await;
+        // The repeated write did not count again.
+        let (value, ..) = &expected.buckets[bucket][&STANDARD.encode("counter")];
+        let sum = client.bucket(bucket).increment("counter", 1).await.unwrap();
+        assert_eq!(STANDARD.encode((sum - 1).to_string()), *value, "{bucket} of {}", archive.display());
+    }
+    // The log now has entries of both versions.
+    cluster.kill(0);
+    cluster.start_node(0);
+    for (bucket, saved) in &expected.buckets {
+        assert_eq!(entries(&client, bucket).await.len(), saved.len(), "{bucket} of {}", archive.display());
+    }
+
+    let backup = directory.path().join("backup.drey");
+    if backup.exists() {
+        restore(&backup, &expected.buckets).await;
+    }
+}
+
+/// Restores a backup into a new cluster, where all keys get new versions.
+async fn restore(backup: &Path, saved: &BTreeMap<String, Entries>) {
+    let cluster = Cluster::start_single();
+    cluster.wait_until_reachable(0, TIMEOUT).await;
+    cluster.command(0, &["backup", "restore", backup.to_str().unwrap()]);
+    let client = Client::builder([cluster.address(0)]).timeout(TIMEOUT).connect().unwrap();
+    let without_versions = |entries: Entries| -> Vec<_> {
+        entries.into_iter().map(|(key, (value, _, expires))| (key, value, expires)).collect()
+    };
+    for (bucket, entries) in saved {
+        let found = self::entries(&client, bucket).await;
+        assert_eq!(without_versions(found), without_versions(entries.clone()), "{bucket}");
+    }
+}
+
+#[test]
+fn files_of_earlier_versions_are_read() {
+    let archives = archives();
+    assert!(archives.len() >= 8, "{archives:?}");
+    for some in archives.chunks(4) {
+        thread::scope(|scope| {
+            for archive in some {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+                scope.spawn(move || runtime.block_on(read_and_go_on(archive)));
+            }
+        });
+    }
+}

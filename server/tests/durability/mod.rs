@@ -1,0 +1,9 @@
+//! Tests that real nodes lose no write: after kills, with old disks, and across versions.
+
+mod earlier_versions;
+mod killed_nodes;
+mod retried_creates;
+mod rolled_back_disks;
+mod scrubs;
+mod sessions;
+mod snapshot;

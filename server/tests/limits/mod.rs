@@ -1,0 +1,5 @@
+//! Tests the limits that keep one client or bucket from harming the others.
+
+mod buckets;
+mod budgets;
+mod growing_requests;

@@ -1,0 +1,8 @@
+//! Tests the Redis interface of a real node on a real socket, byte by byte.
+
+mod commands;
+mod hostile;
+mod notifications;
+mod scripts;
+mod server;
+mod sessions;

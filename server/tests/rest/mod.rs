@@ -1,0 +1,12 @@
+//! Tests the REST interface of a real node on a real socket.
+
+mod conditions;
+mod dashboard;
+mod keys;
+mod live;
+mod metrics;
+mod openapi;
+mod ranges;
+mod refused;
+mod watch;
+mod wire;

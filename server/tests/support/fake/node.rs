@@ -1,0 +1,132 @@
+//! A node of a fake cluster: a socket, a thread, and the faults that the test requests.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use drey_server::proto::buckets_server::BucketsServer;
+use drey_server::proto::cluster_server::ClusterServer;
+use drey_server::proto::health::health_server::HealthServer;
+use drey_server::proto::kv_server::KvServer;
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
+
+use super::ClusterState;
+use super::service::{Health, Service};
+
+/// The largest accepted request. It exceeds the largest value, so that a value that is too large
+/// gets a proper error.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+/// A fault of a call on keys or buckets.
+#[derive(Debug, Clone)]
+pub enum Fault {
+    /// Refuses the call with this status and this `drey-error`.
+    Refuse(tonic::Code, &'static str),
+    /// Refuses the call with this status alone.
+    RefuseUnnamed(tonic::Code),
+    /// Never answers.
+    Hang,
+    /// Sends the first chunk of a scan, and then nothing.
+    HangAfterFirstChunk,
+}
+
+/// A call that the node received.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Call {
+    pub name: &'static str,
+    /// The timeout in the `grpc-timeout` header.
+    pub timeout: Option<Duration>,
+}
+
+/// State that a node's service shares with the test.
+#[derive(Default)]
+pub struct Shared {
+    pub calls: Mutex<Vec<Call>>,
+    pub faults: Mutex<VecDeque<Fault>>,
+}
+
+struct Running {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// A node that listens on loopback until it is dropped.
+pub struct Node {
+    pub id: u64,
+    pub address: String,
+    shared: Arc<Shared>,
+    running: Option<Running>,
+}
+
+impl Node {
+    pub(super) fn start(id: u64, cluster_state: &Arc<Mutex<ClusterState>>) -> Node {
+        let mut node = Node { id, address: "127.0.0.1:0".to_owned(), shared: Arc::default(), running: None };
+        node.start_server(cluster_state);
+        node
+    }
+
+    pub(super) fn start_server(&mut self, cluster_state: &Arc<Mutex<ClusterState>>) {
+        let (id, cluster_state, shared) = (self.id, Arc::clone(cluster_state), Arc::clone(&self.shared));
+        let address = self.address.clone();
+        let (stop, stopped) = oneshot::channel();
+        let (bound, listening) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            runtime.block_on(async move {
+                let service = Service::new(id, cluster_state, shared);
+                let listener = TcpListener::bind(&address).await.expect("the address is free");
+                bound.send(listener.local_addr().expect("it is bound")).expect("the test waits");
+                tokio::select! {
+                    outcome = serve(service, listener) => outcome.expect("it serves until it is stopped"),
+                    _ = stopped => {}
+                }
+            });
+            // Dropping the runtime closes all connections, whatever their state.
+        });
+        self.address = listening.recv().expect("the node listens").to_string();
+        self.running = Some(Running { stop, thread });
+    }
+
+    /// Stops the node like a crash: its connections break, and it accepts no more.
+    pub fn kill(&mut self) {
+        if let Some(running) = self.running.take() {
+            drop(running.stop);
+            running.thread.join().expect("the node did not panic");
+        }
+    }
+
+    /// Adds a fault for the next call on keys or buckets. Each fault applies to one call, in order.
+    pub fn fail_next(&self, fault: Fault) {
+        self.shared.faults.lock().expect("not poisoned").push_back(fault);
+    }
+
+    /// Returns the received calls, except `Cluster.Status` and health checks.
+    pub fn calls(&self) -> Vec<Call> {
+        self.shared.calls.lock().expect("not poisoned").clone()
+    }
+
+    /// Returns the number of received calls with this name.
+    pub fn count(&self, name: &str) -> usize {
+        self.calls().iter().filter(|call| call.name == name).count()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+async fn serve(service: Service, listener: TcpListener) -> Result<(), tonic::transport::Error> {
+    Server::builder()
+        .add_service(KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(BucketsServer::new(service.clone()))
+        .add_service(ClusterServer::new(service))
+        .add_service(HealthServer::new(Health))
+        .serve_with_incoming(TcpIncoming::from(listener))
+        .await
+}
