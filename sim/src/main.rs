@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use drey_core::GroupId;
 use drey_sim::driver::DriverKind;
 use drey_sim::plan::Plan;
@@ -33,6 +33,21 @@ struct Arguments {
     command: Command,
 }
 
+/// The option `--driver` of the commands that must agree on the run of a seed.
+#[derive(Clone, Copy, Args)]
+struct DriverChoice {
+    /// The network that connects the hosts. By default, every fourth seed (3, 7, 11, ...) runs on
+    /// turmoil, and the others on the queue.
+    #[arg(long, value_enum)]
+    driver: Option<DriverKind>,
+}
+
+impl DriverChoice {
+    fn of(self, seed: u64) -> DriverKind {
+        self.driver.unwrap_or(DriverKind::for_seed(seed))
+    }
+}
+
 #[derive(Subcommand)]
 enum Command {
     /// Run one seed twice, and print the result.
@@ -40,9 +55,8 @@ enum Command {
         /// The seed.
         #[arg(long)]
         seed: u64,
-        /// The network that connects the hosts.
-        #[arg(long, value_enum, default_value_t = DriverKind::Turmoil)]
-        driver: DriverKind,
+        #[command(flatten)]
+        driver: DriverChoice,
         #[command(flatten)]
         overrides: Overrides,
     },
@@ -65,9 +79,8 @@ enum Command {
         /// Continue after a seed that fails.
         #[arg(long)]
         keep_going: bool,
-        /// The network that connects the hosts.
-        #[arg(long, value_enum, default_value_t = DriverKind::Queue)]
-        driver: DriverKind,
+        #[command(flatten)]
+        driver: DriverChoice,
         #[command(flatten)]
         overrides: Overrides,
     },
@@ -76,9 +89,8 @@ enum Command {
         /// The seed.
         #[arg(long)]
         seed: u64,
-        /// The network that connects the hosts.
-        #[arg(long, value_enum, default_value_t = DriverKind::Turmoil)]
-        driver: DriverKind,
+        #[command(flatten)]
+        driver: DriverChoice,
         /// Write an HTML page with the nodes as lanes over time, instead of printing events.
         #[arg(long)]
         html: Option<PathBuf>,
@@ -92,14 +104,13 @@ enum Command {
         #[command(flatten)]
         overrides: Overrides,
     },
-    /// Reduce a run that fails to a smaller one that breaks the same law.
+    /// Reduce a run that fails to a smaller one that breaks the same invariant.
     Shrink {
         /// The seed.
         #[arg(long)]
         seed: u64,
-        /// The network that connects the hosts.
-        #[arg(long, value_enum, default_value_t = DriverKind::Queue)]
-        driver: DriverKind,
+        #[command(flatten)]
+        driver: DriverChoice,
         #[command(flatten)]
         overrides: Overrides,
     },
@@ -153,30 +164,30 @@ enum Command {
 fn main() -> ExitCode {
     let failed = match Arguments::parse().command {
         Command::Run { seed, driver, overrides } => {
-            let report = run_plan_twice(&overrides.plan(seed), driver);
+            let report = run_plan_twice(&overrides.plan(seed), driver.of(seed));
             println!("{}", report::line(&report));
             print_failure(&report)
         }
         Command::Trace { seed, driver, replay: Some(file), until_ms, overrides, .. } => {
             let text = Text::Timeline(html::replay_filter(GroupId(1), until_ms));
-            let report = run_plan(&overrides.plan(seed), driver, text);
+            let report = run_plan(&overrides.plan(seed), driver.of(seed), text);
             println!("{}", report::line(&report));
             report.verdict.is_err() | !write_page(&file, &html::replay(&report, until_ms))
         }
         Command::Trace { seed, driver, html: None, overrides, .. } => {
-            let report = run_plan(&overrides.plan(seed), driver, Text::Print);
+            let report = run_plan(&overrides.plan(seed), driver.of(seed), Text::Print);
             println!("{}", report::line(&report));
             if let Err(violation) = &report.verdict {
-                println!("seed {seed} breaks a law: {violation}");
+                println!("seed {seed} breaks an invariant: {violation}");
             }
             report.verdict.is_err()
         }
         Command::Trace { seed, driver, html: Some(file), overrides, .. } => {
-            let report = run_plan(&overrides.plan(seed), driver, Text::Timeline(Filter::ALL));
+            let report = run_plan(&overrides.plan(seed), driver.of(seed), Text::Timeline(Filter::ALL));
             println!("{}", report::line(&report));
             report.verdict.is_err() | !write_page(&file, &html::page(&report))
         }
-        Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver),
+        Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver.of(seed)),
         #[cfg(feature = "mutations")]
         Command::Mutations { only, seeds, selection, quickest, threads } => {
             let chosen = drey_sim::search::mutations::chosen(&only, quickest);
@@ -228,7 +239,7 @@ fn shrink(plan: &Plan, driver: DriverKind) -> bool {
     // A panic is one way to fail. One line about it is enough.
     std::panic::set_hook(Box::new(|panic| eprintln!("{panic}")));
     let Some(Shrunk { report, runs }) = shrink::shrink(plan, driver, |step| println!("{step}")) else {
-        println!("seed {} breaks no law on {driver}", plan.plan_seed);
+        println!("seed {} breaks no invariant on {driver}", plan.plan_seed);
         return false;
     };
     println!("after {runs} runs, no further step succeeds. The smallest plan differs from the seed's plan:");
@@ -243,7 +254,7 @@ const PROGRESS_EVERY: u64 = 20;
 fn explore(
     seeds: std::ops::Range<u64>,
     selection: &Selection,
-    (driver, overrides): (DriverKind, &Overrides),
+    (driver, overrides): (DriverChoice, &Overrides),
     threads: Option<usize>,
     once: bool,
     keep_going: bool,
@@ -251,8 +262,8 @@ fn explore(
     let (started, runs_each) = (Instant::now(), if once { 1 } else { 2 });
     let mut totals = Totals::default();
     let run_seed = |seed| match once {
-        true => run_plan(&overrides.plan(seed), driver, Text::None),
-        false => run_plan_twice(&overrides.plan(seed), driver),
+        true => run_plan(&overrides.plan(seed), driver.of(seed), Text::None),
+        false => run_plan_twice(&overrides.plan(seed), driver.of(seed)),
     };
     pool::each(selection.of(seeds), threads.unwrap_or_else(pool::cores), run_seed, |_, report| {
         totals.add(&report);

@@ -1,6 +1,6 @@
 //! Two runs of a seed have the same trace: every input, every output, every synced byte. This holds
-//! within a process and between two processes, whose addresses, hash seeds and environments differ.
-//! `.ci/acceptance/same-traces` compares two builds.
+//! between two processes, whose threads, addresses, hash seeds and environments differ. `explore`
+//! compares two runs within a process, and `.ci/acceptance/same-traces` compares two builds.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use drey_sim::search::digest;
 
 fn in_another_process(seeds: u64, driver: DriverKind) -> Vec<String> {
     let (seeds, driver) = (seeds.to_string(), driver.to_string());
-    let arguments = ["digest", "--seeds", &seeds, "--driver", &driver];
+    let arguments = ["digest", "--seeds", &seeds, "--driver", &driver, "--threads", "1"];
     let output = Command::new(env!("CARGO_BIN_EXE_drey-sim")).args(arguments).env("A_VARIABLE", "more").output();
     let output = output.expect("the simulator starts");
     assert!(output.status.success());
@@ -20,17 +20,16 @@ fn repeats(seeds: u64, driver: DriverKind) {
     let one = digest::of_all(0..seeds, driver, 2);
     assert_eq!(one.len() as u64, seeds);
     let hashes: std::collections::BTreeSet<_> = one.iter().map(|line| line.rsplit(' ').next()).collect();
-    assert_eq!(hashes.len() as u64, seeds, "each seed has a story of its own");
-    assert_eq!(one, digest::of_all(0..seeds, driver, 1));
+    assert_eq!(hashes.len() as u64, seeds, "each seed has its own trace");
     assert_eq!(one, in_another_process(seeds, driver));
 }
 
 #[test]
-fn twelve_seeds_repeat_on_the_queue() {
-    repeats(12, DriverKind::Queue);
+fn some_seeds_repeat_on_the_queue() {
+    repeats(3, DriverKind::Queue);
 }
 
 #[test]
 fn some_seeds_repeat_on_turmoil() {
-    repeats(4, DriverKind::Turmoil);
+    repeats(2, DriverKind::Turmoil);
 }

@@ -1,5 +1,5 @@
-//! A failing run is reduced to a smaller one that breaks the same law, and the printed command
-//! repeats it.
+//! A failing run is reduced to a smaller one that breaks the same invariant, and the printed
+//! command repeats it.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ fn ignoring_syncs(seed: u64) -> Plan {
     Overrides { disks_lie: true, ..Overrides::default() }.plan(seed)
 }
 
-fn law(report: &Report) -> Option<&'static str> {
+fn invariant(report: &Report) -> Option<&'static str> {
     report.verdict.as_ref().err().map(|violation| violation.law)
 }
 
@@ -27,8 +27,8 @@ fn a_failing_plan_is_reduced() {
     let mut steps = Vec::new();
     let shrunk = shrink(&whole, DriverKind::Queue, |step| steps.push(step.to_owned())).expect("it fails");
     let plan = &shrunk.report.plan;
-    assert!(law(&failed).is_some());
-    assert_eq!(law(&shrunk.report), law(&failed));
+    assert!(invariant(&failed).is_some());
+    assert_eq!(invariant(&shrunk.report), invariant(&failed));
     assert!(steps.len() > 5, "{steps:#?}");
     assert!(plan.overrides.without.len() > 8, "{:?}", plan.overrides);
     assert!(plan.nodes <= whole.nodes && plan.clients.clients < whole.clients.clients, "{:?}", plan.overrides);
@@ -43,7 +43,7 @@ fn a_failing_plan_is_reduced() {
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success(), "{said}");
     assert!(said.contains(&format!("trace {:016x}", shrunk.report.hash)), "{line}\n{said}");
-    assert!(said.contains(&format!("breaks a law: {}", law(&failed).unwrap_or_default())), "{said}");
+    assert!(said.contains(&format!("breaks an invariant: {}", invariant(&failed).unwrap_or_default())), "{said}");
     assert!(said.contains(&line), "{said}");
 }
 

@@ -40,7 +40,7 @@ fn a_timeline_does_not_change_the_run_and_covers_all_hosts() {
 }
 
 #[test]
-fn a_failure_shows_the_law_the_last_events_and_the_command() {
+fn a_failure_shows_the_invariant_the_last_events_and_the_command() {
     // In some seeds, a node is lost so early that hardly anything happened before.
     let words = ["Append", "committed", "applied"];
     let tells = |seed| {
@@ -52,7 +52,7 @@ fn a_failure_shows_the_law_the_last_events_and_the_command() {
     let (seed, plan, failed, said) = (0..10).find_map(tells).expect("disks lie, and reports tell of it");
     let violation = failed.verdict.expect_err("disks lie");
     let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines[0], format!("seed {seed} breaks a law: {}", violation.law));
+    assert_eq!(lines[0], format!("seed {seed} breaks an invariant: {}", violation.law));
     assert!(lines.iter().all(|line| line.chars().count() < 260), "{said}");
     assert!(said.lines().count() < 140, "{said}");
     let titles = lines.iter().find(|line| line.contains("| clients")).expect("a row of titles");

@@ -9,7 +9,7 @@ use drey_core::{GroupId, NodeId};
 pub struct Corruptions {
     present: BTreeSet<(GroupId, NodeId)>,
     /// Healed replicas, each with an index at which it was right again. A leader waits for late
-    /// hashes, so it may report a comparison at an earlier index long after that.
+    /// hashes, so it may report a scrub at an earlier index long after that.
     healed: BTreeMap<(GroupId, NodeId), u64>,
 }
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_healed_replica_may_differ_only_in_earlier_comparisons() {
+    fn a_healed_replica_may_differ_only_in_earlier_scrubs() {
         let (group, other, node) = (GroupId(1), GroupId(2), NodeId(3));
         let mut corruptions = Corruptions::default();
         corruptions.add(group, node);

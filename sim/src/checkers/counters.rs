@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::workloads::counters::{Count, Counted};
 
-/// The law that no acknowledged increment is missing.
+/// The invariant that no acknowledged increment is missing.
 pub const LOST: &str = "no increment is lost";
-/// The law that no increment is applied twice.
+/// The invariant that no increment is applied twice.
 pub const TWICE: &str = "no increment is done twice";
-/// The law that a later read returns no older sum.
+/// The invariant that a later read returns no older sum.
 pub const STALE: &str = "sums never fall";
 
 /// Checks each counter. `last` has the final sums.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
-const LAW: &str = "acknowledged implies durable";
+const INVARIANT: &str = "acknowledged implies durable";
 
 /// Checks the last read of every key that was ever written.
 pub fn check(history: &History) -> Result<(), Violation> {
@@ -45,15 +45,15 @@ impl Key<'_> {
     fn check(&self) -> Result<(), Violation> {
         let Some((written, put)) = self.put else { return Ok(()) };
         let Some((version, read)) = self.last_read.filter(|(_, read)| read.called > put.returned) else {
-            return Err(Violation::new(LAW, format!("nobody looked for it at the end: {put:?}")));
+            return Err(Violation::new(INVARIANT, format!("nobody looked for it at the end: {put:?}")));
         };
         match version {
             Some(version) if version >= written => Ok(()),
-            Some(_) => Err(Violation::new(LAW, format!("{put:?} is gone: the last read is {read:?}"))),
+            Some(_) => Err(Violation::new(INVARIANT, format!("{put:?} is gone: the last read is {read:?}"))),
             // If the key is absent, something must have deleted it that did not end before the put
             // began.
             None if self.deletes.iter().any(|delete| may_explain(delete, written, put, read)) => Ok(()),
-            None => Err(Violation::new(LAW, format!("{put:?} is gone and nothing deleted it: {read:?}"))),
+            None => Err(Violation::new(INVARIANT, format!("{put:?} is gone and nothing deleted it: {read:?}"))),
         }
     }
 }

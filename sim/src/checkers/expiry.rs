@@ -4,17 +4,21 @@
 use super::Violation;
 use crate::workloads::ttl_keys::{KeyOperation, LATE_MS_MAX, Seen, TimedCall, TtlKeys};
 
-/// The law that no key disappears before its TTL has passed.
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::WALL_CLOCK_SKEW_MS_MAX as RIGHT_WALLS_DIFFER_MS_MAX;
+
+/// The invariant that no key disappears before its TTL has passed.
 pub const EARLY: &str = "nothing expires early";
-/// The law that an expired key does not return.
+/// The invariant that an expired key does not return.
 pub const BACK: &str = "what has expired stays gone";
-/// The law that a key disappears soon after its TTL has passed.
+/// The invariant that a key disappears soon after its TTL has passed.
 pub const LATE: &str = "what has expired goes";
 const LEFT: &str = "no more time is left than was given";
 
 /// Twice the largest difference between two right wall clocks. After a restart of all nodes, they
 /// decide how much time has passed.
-pub const RIGHT_WALLS_DIFFER_MS_MAX: u64 = 40;
+pub const WALL_CLOCK_SKEW_MS_MAX: u64 = 40;
 /// How late a key may expire that was written during the faults. While a group has no leader, its
 /// clock advances by the members' wall clocks, and a wrong one may hide that all nodes were down
 /// for a while.
@@ -25,10 +29,10 @@ pub fn check(ttl_keys: &TtlKeys) -> Result<(), Violation> {
     for (number, key) in ttl_keys.keys.iter().enumerate() {
         let (name, calls) = ttl_keys.of(number);
         let late_ms_max = if key.probe { LATE_MS_MAX } else { LATE_AFTER_FAULTS_MS_MAX };
-        check_key(&calls, late_ms_max).map_err(|(law, at)| {
+        check_key(&calls, late_ms_max).map_err(|(invariant, at)| {
             let calls: String = calls.iter().map(|call| format!("\n  {call:?}")).collect();
             let seen = format!("{name}: {at:?}; all that was asked about it:{calls}");
-            Violation { at_ms: Some(at.returned_ms), ..Violation::new(law, seen) }
+            Violation { at_ms: Some(at.returned_ms), ..Violation::new(invariant, seen) }
         })?;
     }
     Ok(())
@@ -36,12 +40,12 @@ pub fn check(ttl_keys: &TtlKeys) -> Result<(), Violation> {
 
 /// The lifetime of a key after a write: it cannot expire before `from_ms`, and must have expired by
 /// `until_ms`.
-struct Life {
+struct Lifetime {
     from_ms: u64,
     until_ms: u64,
 }
 
-fn life(call: &TimedCall) -> Life {
+fn lifetime(call: &TimedCall) -> Lifetime {
     let ttl_ms = match call.ask {
         KeyOperation::Put { ttl_ms, .. } => Some(ttl_ms),
         KeyOperation::Expire { ttl_ms } => ttl_ms,
@@ -49,7 +53,7 @@ fn life(call: &TimedCall) -> Life {
     };
     let known = matches!(call.seen, Seen::There { .. });
     let after = |ms: u64| ttl_ms.map_or(u64::MAX, |ttl_ms| ms.saturating_add(ttl_ms));
-    Life { from_ms: after(call.called_ms), until_ms: if known { after(call.returned_ms) } else { u64::MAX } }
+    Lifetime { from_ms: after(call.called_ms), until_ms: if known { after(call.returned_ms) } else { u64::MAX } }
 }
 
 fn check_key(calls: &[&TimedCall], late_ms_max: u64) -> Result<(), (&'static str, TimedCall)> {
@@ -66,11 +70,11 @@ fn check_key(calls: &[&TimedCall], late_ms_max: u64) -> Result<(), (&'static str
                 && last_known.is_none_or(|known| write.called_ms >= known.returned_ms)
                 && !std::ptr::eq(**write, *call)
         });
-        let possible: Vec<Life> = last_known.into_iter().chain(later).map(|write| life(write)).collect();
+        let possible: Vec<Lifetime> = last_known.into_iter().chain(later).map(|write| lifetime(write)).collect();
         match call.seen {
             Seen::Gone => {
-                let earliest_ms = possible.iter().map(|life| life.from_ms).min().unwrap_or_default();
-                if last_known.is_some() && call.returned_ms.saturating_add(RIGHT_WALLS_DIFFER_MS_MAX) < earliest_ms {
+                let earliest_ms = possible.iter().map(|lifetime| lifetime.from_ms).min().unwrap_or_default();
+                if last_known.is_some() && call.returned_ms.saturating_add(WALL_CLOCK_SKEW_MS_MAX) < earliest_ms {
                     return Err((EARLY, (*call).clone()));
                 }
             }
@@ -90,7 +94,7 @@ fn check_key(calls: &[&TimedCall], late_ms_max: u64) -> Result<(), (&'static str
                 if gone_between {
                     return Err((BACK, (*call).clone()));
                 }
-                let latest_ms = possible.iter().map(|life| life.until_ms).max().unwrap_or(u64::MAX);
+                let latest_ms = possible.iter().map(|lifetime| lifetime.until_ms).max().unwrap_or(u64::MAX);
                 if call.called_ms > latest_ms.saturating_add(late_ms_max) {
                     return Err((LATE, (*call).clone()));
                 }
@@ -122,7 +126,7 @@ mod tests {
     const PUT: KeyOperation = KeyOperation::Put { ttl_ms: 1_000, batch: false };
 
     fn broken(calls: &[TimedCall]) -> Option<&'static str> {
-        check_key(&calls.iter().collect::<Vec<_>>(), 500).err().map(|(law, _)| law)
+        check_key(&calls.iter().collect::<Vec<_>>(), 500).err().map(|(invariant, _)| invariant)
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests the checkers with false replies. Some replies of the nodes are changed before the clients
-//! receive them. Each kind of change breaks one law, and the checkers must report exactly that law.
-//! Only `tests/false_replies.rs` uses this: no seed does.
+//! receive them. Each kind of change breaks one invariant, and the checkers must report exactly
+//! that invariant. Only `tests/false_replies.rs` uses this: no seed does.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::workloads::{invalid_requests, limited_bucket, watches};
 const FORGED: u32 = 100;
 
 macro_rules! false_replies {
-    ($($(#[$doc:meta])* $name:ident breaks $law:expr,)*) => {
+    ($($(#[$doc:meta])* $name:ident breaks $invariant:expr,)*) => {
         /// A kind of false reply.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum FalseReply { $($(#[$doc])* $name,)* }
@@ -26,9 +26,9 @@ macro_rules! false_replies {
             /// All kinds.
             pub const ALL: &'static [FalseReply] = &[$(FalseReply::$name,)*];
 
-            /// Returns the law that it breaks.
+            /// Returns the invariant that it breaks.
             pub fn law(self) -> &'static str {
-                match self { $(FalseReply::$name => $law,)* }
+                match self { $(FalseReply::$name => $invariant,)* }
             }
         }
     };
@@ -50,15 +50,15 @@ false_replies! {
     /// The creation of a new bucket reports that it existed.
     MadeBefore breaks "linearizability",
     /// A scan omits a key.
-    ScanSkips breaks scans::LAW,
+    ScanSkips breaks scans::INVARIANT,
     /// A watch omits a change.
-    ChangeMissing breaks watches::LAW,
+    ChangeMissing breaks watches::INVARIANT,
     /// A page of a scan has another version.
-    PagesDiffer breaks scans::LAW,
+    PagesDiffer breaks scans::INVARIANT,
     /// A local read returns an older value.
     LocalGoesBack breaks local_reads::BACK,
     /// A local read returns a value whose write was refused.
-    LocalShowsRefused breaks local_reads::NOWHERE,
+    LocalShowsRefused breaks local_reads::UNWRITTEN_VALUE,
     /// Two increments return the same sum.
     UpdateLost breaks counters::LOST,
     /// A sum is larger than all increments together.
@@ -70,9 +70,9 @@ false_replies! {
     /// A lock disappears while a client holds it.
     LockGone breaks locks::TAKEN_AWAY,
     /// An invalid request succeeds.
-    Misuse breaks invalid_requests::LAW,
+    Misuse breaks invalid_requests::INVARIANT,
     /// A bucket is larger than its limit.
-    BucketTooLarge breaks limited_bucket::LAW,
+    BucketTooLarge breaks limited_bucket::INVARIANT,
     /// A key expires too early.
     ExpiredEarly breaks expiry::EARLY,
     /// An expired key exists again.
@@ -116,7 +116,7 @@ impl ReplyForger {
                     && !is_final
                     && matches!(answer, Err(Error::BucketNotFound(_)))
                 {
-                    self.bring_back(bucket, keys, answer);
+                    self.resurrect(bucket, keys, answer);
                 }
                 let Ok(Reply::Entries(entries)) = answer else { return };
                 for (key, entry) in keys.iter().zip(entries) {
@@ -134,7 +134,7 @@ impl ReplyForger {
     }
 
     /// Replaces the reply with the latest values of these keys, if there are any.
-    fn bring_back(&self, bucket: &BucketName, keys: &[Key], answer: &mut Result<Reply, Error>) {
+    fn resurrect(&self, bucket: &BucketName, keys: &[Key], answer: &mut Result<Reply, Error>) {
         let latest = |key: &Key| self.seen.get(&(bucket.clone(), key.clone())).and_then(|[latest, _]| latest.clone());
         let seen: Vec<Option<Entry>> = keys.iter().map(latest).collect();
         if seen.iter().any(Option::is_some) {

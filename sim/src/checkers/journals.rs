@@ -7,11 +7,15 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::workloads::journal::{Appended, Event};
 
-/// The law that no acknowledged entry is missing.
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::UNEXPECTED_ENTRY as STRANGE;
+
+/// The invariant that no acknowledged entry is missing.
 pub const LOST: &str = "no entry is lost";
-/// The law that there are no duplicate or refused entries.
-pub const STRANGE: &str = "a journal has each entry once, and none that was refused";
-/// The law that all reads agree on the order.
+/// The invariant that there are no duplicate or refused entries.
+pub const UNEXPECTED_ENTRY: &str = "a journal has each entry once, and none that was refused";
+/// The invariant that all reads agree on the order.
 pub const ORDER: &str = "a journal only grows, at its end";
 
 /// Checks all operations on a journal. `last` is its final content.
@@ -19,7 +23,7 @@ pub fn check(events: &[Event], last: &[u32]) -> Result<(), Violation> {
     let mut places = BTreeMap::new();
     for (place, entry) in last.iter().enumerate() {
         if places.insert(*entry, place).is_some() {
-            return Err(Violation::new(STRANGE, format!("entry {entry} is there twice: {last:?}")));
+            return Err(Violation::new(UNEXPECTED_ENTRY, format!("entry {entry} is there twice: {last:?}")));
         }
     }
     let mut appended = 0;
@@ -34,7 +38,7 @@ pub fn check(events: &[Event], last: &[u32]) -> Result<(), Violation> {
         }
     }
     if places.len() > appended {
-        return Err(Violation::new(STRANGE, format!("of {last:?} some were never appended")));
+        return Err(Violation::new(UNEXPECTED_ENTRY, format!("of {last:?} some were never appended")));
     }
     check_times(events, &places)
 }
@@ -42,7 +46,9 @@ pub fn check(events: &[Event], last: &[u32]) -> Result<(), Violation> {
 fn check_append(event: &Event, place: Option<usize>) -> Result<(), Violation> {
     match (&event.appended, place) {
         (Appended::Done, None) => Err(Violation::new(LOST, format!("{event:?} is not there at the end"))),
-        (Appended::Nothing, Some(place)) => Err(Violation::new(STRANGE, format!("{event:?} is there, at {place}"))),
+        (Appended::Nothing, Some(place)) => {
+            Err(Violation::new(UNEXPECTED_ENTRY, format!("{event:?} is there, at {place}")))
+        }
         _ => Ok(()),
     }
 }
@@ -106,9 +112,9 @@ mod tests {
         let done = append(1, (1, 2), Appended::Done);
         assert_eq!(broken(std::slice::from_ref(&done), &[1]), None);
         assert_eq!(broken(std::slice::from_ref(&done), &[]), Some(LOST));
-        assert_eq!(broken(std::slice::from_ref(&done), &[1, 1]), Some(STRANGE));
-        assert_eq!(broken(std::slice::from_ref(&done), &[1, 2]), Some(STRANGE), "nobody appended that");
-        assert_eq!(broken(&[append(1, (1, 2), Appended::Nothing)], &[1]), Some(STRANGE));
+        assert_eq!(broken(std::slice::from_ref(&done), &[1, 1]), Some(UNEXPECTED_ENTRY));
+        assert_eq!(broken(std::slice::from_ref(&done), &[1, 2]), Some(UNEXPECTED_ENTRY), "nobody appended that");
+        assert_eq!(broken(&[append(1, (1, 2), Appended::Nothing)], &[1]), Some(UNEXPECTED_ENTRY));
         for last in [&[][..], &[1]] {
             assert_eq!(broken(&[append(1, (1, 2), Appended::Unknown)], last), None);
         }

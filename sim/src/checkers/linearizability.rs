@@ -57,7 +57,7 @@ const HEAD: usize = 0;
 const END: usize = usize::MAX;
 
 /// A placed operation, and what is needed to remove it again.
-struct Placed {
+struct PlacedOperation {
     call: usize,
     state: State,
     /// Whether it was placed in the second pass, which tries operations with unknown outcomes.
@@ -70,7 +70,7 @@ struct Search<'a> {
     events: Vec<Event>,
     /// For each operation, the event of its return.
     returns: Vec<Option<usize>>,
-    placed: Vec<Placed>,
+    placed: Vec<PlacedOperation>,
     /// For each operation, its bit in the set of its kind: with a known or an unknown outcome.
     bits: Vec<usize>,
     definite_set: BitSet,
@@ -209,7 +209,7 @@ impl<'a> Search<'a> {
             self.unlink(event);
             self.definite_left -= 1;
         }
-        self.placed.push(Placed { call, state: self.state, unknown: self.unknown_pass });
+        self.placed.push(PlacedOperation { call, state: self.state, unknown: self.unknown_pass });
         if self.placed.len() > self.longest.len() {
             self.longest = self.placed.iter().map(|placed| self.events[placed.call].operation).collect();
         }
@@ -220,7 +220,7 @@ impl<'a> Search<'a> {
 
     /// Removes the last operation and continues after it. Returns false if there is none.
     fn back(&mut self) -> bool {
-        let Some(Placed { call, state, unknown }) = self.placed.pop() else { return false };
+        let Some(PlacedOperation { call, state, unknown }) = self.placed.pop() else { return false };
         let operation = self.events[call].operation;
         if let Some(event) = self.returns[operation] {
             self.relink(event);

@@ -11,9 +11,13 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
 
-/// The law that local reads return only values that were written.
-pub const NOWHERE: &str = "a local read shows only what was written";
-/// The law that a node's copy never becomes older.
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::UNWRITTEN_VALUE as NOWHERE;
+
+/// The invariant that local reads return only values that were written.
+pub const UNWRITTEN_VALUE: &str = "a local read shows only what was written";
+/// The invariant that a node's copy never becomes older.
 pub const BACK: &str = "a node's copy never goes back";
 
 /// Checks all local reads.
@@ -33,7 +37,7 @@ fn check_values(history: &History) -> Result<(), Violation> {
         for (value, _) in read.found().iter().flatten() {
             let write = writes.get(value);
             if write.is_none_or(|write| write.called > read.returned || write.outcome == Outcome::Refused) {
-                return Err(Violation::new(NOWHERE, format!("value {value} of {write:?} is seen by {read:?}")));
+                return Err(Violation::new(UNWRITTEN_VALUE, format!("value {value} of {write:?} is seen by {read:?}")));
             }
         }
     }
@@ -55,7 +59,7 @@ fn written(call: &Call) -> Vec<ValueId> {
 
 /// The latest state of a key in the copy of a process, as far as reads have shown it.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct KeyState {
     version: u64,
     /// Whether the key was absent after that version.
     gone: bool,
@@ -64,7 +68,7 @@ struct Seen {
 /// The state of a process's copy, as far as finished reads have shown it.
 #[derive(Default)]
 struct Copy {
-    keys: BTreeMap<(ObjectId, Slot), Seen>,
+    keys: BTreeMap<(ObjectId, Slot), KeyState>,
     /// The highest version that a scan has returned for each group.
     groups: BTreeMap<drey_core::GroupId, u64>,
 }
@@ -82,7 +86,7 @@ fn check_processes(history: &History) -> Result<(), Violation> {
     }
     events.sort_unstable();
     let mut copies: BTreeMap<(u64, Option<u64>), Copy> = BTreeMap::new();
-    let mut floors: BTreeMap<usize, (Vec<(Slot, Seen)>, u64)> = BTreeMap::new();
+    let mut floors: BTreeMap<usize, (Vec<(Slot, KeyState)>, u64)> = BTreeMap::new();
     for (_, is_return, position) in events {
         let read = &history.operations[position];
         let (object, group) = (read.object, history.groups[read.object.0]);
@@ -109,7 +113,9 @@ fn check_processes(history: &History) -> Result<(), Violation> {
                     let gone = if seen.gone { ", and then nothing," } else { "" };
                     return Err(broken(format!("version {}{gone} of key {slot} had been seen there", seen.version)));
                 }
-                Some((_, version)) if *version > latest.version => *latest = Seen { version: *version, gone: false },
+                Some((_, version)) if *version > latest.version => {
+                    *latest = KeyState { version: *version, gone: false }
+                }
                 // The value that existed when this read began is gone. Writes meanwhile may have
                 // happened before or after that.
                 None if latest.version == seen.version => latest.gone = true,

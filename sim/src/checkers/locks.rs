@@ -4,9 +4,9 @@
 use super::Violation;
 use crate::workloads::locks::Hold;
 
-/// The law that no two clients hold a lock at the same time.
+/// The invariant that no two clients hold a lock at the same time.
 pub const TWO: &str = "a lock has one holder";
-/// The law that the token of the holder does not disappear.
+/// The invariant that the token of the holder does not disappear.
 pub const TAKEN_AWAY: &str = "what is locked stays locked";
 
 /// Checks each lock. `last` has the final tokens of the locks that were read at the end.

@@ -1,6 +1,9 @@
-//! The laws that must hold in every run. Each file checks one law or a few related ones. Tests run
-//! each checker on handmade histories, good and broken, so that a checker that accepts everything
-//! is noticed.
+//! The invariants that must hold in every run. Each file checks one invariant or a few related
+//! ones. Tests run each checker on handmade histories, good and broken, so that a checker that
+//! accepts everything is noticed.
+//!
+//! `replica_state.md` in this folder lists which invariant notices a stale value in each field of
+//! core's state.
 
 pub mod corruptions;
 pub mod counters;
@@ -30,10 +33,10 @@ use drey_core::{GroupId, NodeId};
 use crate::checkers::history::{History, ObjectId, Operation};
 use linearizability::Verdict;
 
-/// A broken law.
+/// A broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The law.
+    /// The name of the invariant.
     pub law: &'static str,
     /// What was observed.
     pub seen: String,
@@ -45,9 +48,9 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// Creates a violation of a law.
-    pub fn new(law: &'static str, seen: impl Into<String>) -> Violation {
-        Violation { law, seen: seen.into(), at_ms: None, group: None }
+    /// Creates a violation of an invariant.
+    pub fn new(invariant: &'static str, seen: impl Into<String>) -> Violation {
+        Violation { law: invariant, seen: seen.into(), at_ms: None, group: None }
     }
 
     /// Adds the time and the group of the operation whose reply shows the violation.
@@ -63,14 +66,15 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The law that no value has two versions.
+/// The invariant that no value has two versions.
 pub const ONE_VERSION: &str = "one version for each value";
-/// The "law" that is reported if the search for an order takes too long. It does not prove a bug.
+/// The "invariant" that is reported if the search for an order takes too long. It does not prove a
+/// bug.
 pub const UNDECIDED: &str = "linearizability can be decided";
 /// The most steps of the search for one object. Histories here need some thousands.
 const STEPS_MAX: u64 = 3_000_000;
 
-/// Checks all laws about the operations on objects.
+/// Checks all invariants about the operations on objects.
 pub fn check_history(history: &History) -> Result<(), Violation> {
     let objects = history.by_object();
     let check = |(object, operations): (usize, &Vec<&Operation>)| check_object(history, ObjectId(object), operations);

@@ -105,15 +105,15 @@ impl Versions {
     }
 
     /// Returns whether a slot's value has this version.
-    fn is(&self, slot: Slot, value: ValueId, version: u64) -> Held {
+    fn is(&self, slot: Slot, value: ValueId, version: u64) -> GuardResult {
         if value == ABSENT || version == 0 {
-            return Held::of(value == ABSENT && version == 0);
+            return GuardResult::of(value == ABSENT && version == 0);
         }
         match (self.of.get(&value), self.at.get(&(slot, version))) {
-            (Some(&known), _) => Held::of(known == version),
+            (Some(&known), _) => GuardResult::of(known == version),
             // No two writes of a key have the same version.
-            (None, Some(&other)) if other != value => Held::No,
-            (None, _) => Held::Open,
+            (None, Some(&other)) if other != value => GuardResult::No,
+            (None, _) => GuardResult::Open,
         }
     }
 }
@@ -141,8 +141,8 @@ pub fn step(state: State, operation: &Operation, versions: &Versions) -> Option<
                 return None;
             }
             match applied {
-                true if expected != Held::No => Some(state.set(*slot, *value)),
-                false if expected != Held::Yes && versions.fits(state.at(*slot), *version) => Some(state),
+                true if expected != GuardResult::No => Some(state.set(*slot, *value)),
+                false if expected != GuardResult::Yes && versions.fits(state.at(*slot), *version) => Some(state),
                 _ => None,
             }
         }
@@ -155,8 +155,8 @@ pub fn step(state: State, operation: &Operation, versions: &Versions) -> Option<
                 return None;
             }
             match applied {
-                true if expected != Held::No => Some(state.set(*slot, ABSENT)),
-                false if expected != Held::Yes => Some(state),
+                true if expected != GuardResult::No => Some(state.set(*slot, ABSENT)),
+                false if expected != GuardResult::Yes => Some(state),
                 _ => None,
             }
         }
@@ -170,8 +170,8 @@ pub fn step(state: State, operation: &Operation, versions: &Versions) -> Option<
         (Call::Txn { compare, success, failure }, Outcome::Txn { succeeded, results, .. }) => {
             let expected = all_hold(state, compare, versions);
             match succeeded {
-                true if expected != Held::No => do_steps(state, success, results, versions),
-                false if expected != Held::Yes => do_steps(state, failure, results, versions),
+                true if expected != GuardResult::No => do_steps(state, success, results, versions),
+                false if expected != GuardResult::Yes => do_steps(state, failure, results, versions),
                 _ => None,
             }
         }
@@ -202,8 +202,8 @@ fn step_bucket(state: State, operation: &Operation, versions: &Versions) -> Opti
         (Call::Create { if_not_exists: false, .. }, Outcome::BucketExists) => (state.bucket != ABSENT).then_some(state),
         (Call::Drop { version }, Outcome::Dropped { existed }) => {
             match (existed, is_dropped(state, *version, versions)) {
-                (true, Held::Yes | Held::Open) => Some(State::of_bucket(ABSENT)),
-                (false, Held::No | Held::Open) => Some(state),
+                (true, GuardResult::Yes | GuardResult::Open) => Some(State::of_bucket(ABSENT)),
+                (false, GuardResult::No | GuardResult::Open) => Some(state),
                 _ => None,
             }
         }
@@ -211,10 +211,10 @@ fn step_bucket(state: State, operation: &Operation, versions: &Versions) -> Opti
     }
 }
 
-fn is_dropped(state: State, version: Option<u64>, versions: &Versions) -> Held {
+fn is_dropped(state: State, version: Option<u64>, versions: &Versions) -> GuardResult {
     match version {
-        _ if state.bucket == ABSENT => Held::No,
-        None => Held::Yes,
+        _ if state.bucket == ABSENT => GuardResult::No,
+        None => GuardResult::Yes,
         Some(version) => versions.is(BUCKET, state.bucket, version),
     }
 }
@@ -224,12 +224,12 @@ fn is_dropped(state: State, version: Option<u64>, versions: &Versions) -> Held {
 fn apply_unknown(state: State, call: &Call, versions: &Versions) -> Option<State> {
     let next = match call {
         Call::Create { value, .. } if state.bucket == ABSENT => State::of_bucket(*value),
-        Call::Drop { version } if is_dropped(state, *version, versions) != Held::No => State::of_bucket(ABSENT),
+        Call::Drop { version } if is_dropped(state, *version, versions) != GuardResult::No => State::of_bucket(ABSENT),
         _ if state.bucket == ABSENT => state,
         // An undecided condition is taken as true. The search covers the other case by never
         // placing the operation.
         Call::Put { slot, guard, .. } | Call::Delete { slot, guard }
-            if holds(state, *slot, *guard, versions) == Held::No =>
+            if holds(state, *slot, *guard, versions) == GuardResult::No =>
         {
             state
         }
@@ -240,8 +240,8 @@ fn apply_unknown(state: State, call: &Call, versions: &Versions) -> Option<State
         // An undecided condition is taken as true. Clients compare only with versions that they
         // have read together with the value, so nothing is undecided for them.
         Call::Txn { compare, success, failure } => match all_hold(state, compare, versions) {
-            Held::Yes | Held::Open => apply_unknown_steps(state, success),
-            Held::No => apply_unknown_steps(state, failure),
+            GuardResult::Yes | GuardResult::Open => apply_unknown_steps(state, success),
+            GuardResult::No => apply_unknown_steps(state, failure),
         },
         _ => state,
     };
@@ -257,33 +257,35 @@ fn apply_unknown_steps(state: State, steps: &[Step]) -> State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Held {
+enum GuardResult {
     Yes,
     No,
     /// It depends on a version that no reply has contained.
     Open,
 }
 
-impl Held {
-    fn of(held: bool) -> Held {
-        if held { Held::Yes } else { Held::No }
+impl GuardResult {
+    fn of(held: bool) -> GuardResult {
+        if held { GuardResult::Yes } else { GuardResult::No }
     }
 }
 
-fn all_hold(state: State, compare: &[(Slot, Guard)], versions: &Versions) -> Held {
-    compare.iter().fold(Held::Yes, |all, (slot, guard)| match (all, holds(state, *slot, Some(*guard), versions)) {
-        (Held::No, _) | (_, Held::No) => Held::No,
-        (Held::Open, _) | (_, Held::Open) => Held::Open,
-        _ => Held::Yes,
+fn all_hold(state: State, compare: &[(Slot, Guard)], versions: &Versions) -> GuardResult {
+    compare.iter().fold(GuardResult::Yes, |all, (slot, guard)| {
+        match (all, holds(state, *slot, Some(*guard), versions)) {
+            (GuardResult::No, _) | (_, GuardResult::No) => GuardResult::No,
+            (GuardResult::Open, _) | (_, GuardResult::Open) => GuardResult::Open,
+            _ => GuardResult::Yes,
+        }
     })
 }
 
-fn holds(state: State, slot: Slot, guard: Option<Guard>, versions: &Versions) -> Held {
+fn holds(state: State, slot: Slot, guard: Option<Guard>, versions: &Versions) -> GuardResult {
     let value = state.at(slot);
     match guard {
-        None => Held::Yes,
-        Some(Guard::Exists(exists)) => Held::of(exists == (value != ABSENT)),
-        Some(Guard::ValueIs(wanted)) => Held::of(value == wanted && value != ABSENT),
+        None => GuardResult::Yes,
+        Some(Guard::Exists(exists)) => GuardResult::of(exists == (value != ABSENT)),
+        Some(Guard::ValueIs(wanted)) => GuardResult::of(value == wanted && value != ABSENT),
         Some(Guard::VersionIs(version)) => versions.is(slot, value, version),
     }
 }

@@ -1,5 +1,5 @@
-//! The law that a cluster without faults and requests ends up sending heartbeats and nothing else.
-//! A retry that never ends breaks it, even if no client notices.
+//! The invariant that a cluster without faults and requests ends up sending heartbeats and nothing
+//! else. A retry that never ends breaks it, even if no client notices.
 
 use drey_core::config::{LiveSettings, ScrubLimits};
 
@@ -18,7 +18,7 @@ const WORK_MS_MAX: u64 = 90_000;
 /// Ends everything that gives the nodes new work.
 pub fn begin(world: &mut World, plan: &Plan) {
     world.stop_disturbances();
-    // A comparison that is under way must end by itself. For a large state, that takes too long.
+    // A scrub that is under way must end by itself. For a large state, that takes too long.
     let is_small = plan.compare_every() == 1;
     world.change_settings(LiveSettings {
         snapshot_bytes_per_second: plan.transfer.bytes_per_second,

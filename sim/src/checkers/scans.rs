@@ -9,18 +9,22 @@ use drey_core::GroupId;
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
-/// The law that this file checks.
-pub const LAW: &str = "a scan shows one state";
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::INVARIANT as LAW;
+
+/// The invariant that this file checks.
+pub const INVARIANT: &str = "a scan shows one state";
 
 /// Checks all scans.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let times = Times::of(history);
+    let times = VersionTimes::of(history);
     let changes = Changes::of(history);
     for scan in &history.operations {
         let Outcome::Scanned { found, version } = &scan.outcome else { continue };
         let broken = |what: &str| {
             let names = &history.names[scan.object.0];
-            Violation::new(LAW, format!("{what}; keys {names:?}: {scan:?}"))
+            Violation::new(INVARIANT, format!("{what}; keys {names:?}: {scan:?}"))
         };
         times.check(history.groups[scan.object.0], scan, *version).map_err(&broken)?;
         for (slot, found) in found.iter().enumerate() {
@@ -32,7 +36,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// For each group, which versions existed when.
 #[derive(Default)]
-struct Times {
+struct VersionTimes {
     /// Writes in the order of their returns, each with the highest version that was returned by
     /// then.
     returned: BTreeMap<GroupId, Vec<(u64, u64)>>,
@@ -41,9 +45,9 @@ struct Times {
     called: BTreeMap<GroupId, Vec<(u64, u64)>>,
 }
 
-impl Times {
-    fn of(history: &History) -> Times {
-        let mut times = Times::default();
+impl VersionTimes {
+    fn of(history: &History) -> VersionTimes {
+        let mut times = VersionTimes::default();
         for operation in &history.operations {
             let Some(version) = operation.written_version() else { continue };
             let group = history.groups[operation.object.0];

@@ -9,7 +9,7 @@ use drey_core::GroupId;
 use super::Violation;
 use crate::checkers::history::{History, ObjectId, Operation, Slot};
 
-const LAW: &str = "versions never fall";
+const INVARIANT: &str = "versions never fall";
 
 /// Checks the versions of all groups.
 pub fn check(history: &History) -> Result<(), Violation> {
@@ -42,11 +42,14 @@ fn check_writes(history: &History) -> Result<(), Violation> {
         }
         if version <= at_call[&position] {
             let seen = format!("group {group}: {operation:?} began when version {} was out", at_call[&position]);
-            return Err(Violation::new(LAW, seen));
+            return Err(Violation::new(INVARIANT, seen));
         }
         if let Some(other) = writers.insert((group, version), position) {
             let other = &history.operations[other];
-            return Err(Violation::new(LAW, format!("group {group}: one version for {other:?} and {operation:?}")));
+            return Err(Violation::new(
+                INVARIANT,
+                format!("group {group}: one version for {other:?} and {operation:?}"),
+            ));
         }
         *floor = version.max(*floor);
     }
@@ -76,7 +79,7 @@ fn check_reads(history: &History) -> Result<(), Violation> {
             let expected = at_call[&(position, slot)];
             if version < expected {
                 let seen = format!("{operation:?} began when version {expected} of its key had been read");
-                return Err(Violation::new(LAW, seen));
+                return Err(Violation::new(INVARIANT, seen));
             }
             *floor = version.max(*floor);
         }

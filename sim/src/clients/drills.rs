@@ -3,7 +3,7 @@
 use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, RequestId};
 
-use super::{Asked, Clients, Exchange};
+use super::{Clients, Exchange, PendingRequest};
 use crate::world::shared::Shared;
 
 impl Clients {
@@ -17,7 +17,7 @@ impl Clients {
     ) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
-        shared.exchange.requests.insert(id, Asked { operation, deadline_in_ms });
+        shared.exchange.requests.insert(id, PendingRequest { operation, deadline_in_ms });
         shared.exchange.drilled.insert(id, None);
         self.drill_requests.push((host, id));
         id

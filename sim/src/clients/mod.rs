@@ -23,7 +23,7 @@ use drey_core::{Error, GroupId, Incarnation, NodeId, RequestId};
 
 use crate::checkers::false_replies::ReplyForger;
 use crate::checkers::history::{History, ObjectId, Outcome};
-use crate::clients::sessions::{Repeatable, Sessions};
+use crate::clients::sessions::{RetryableWrite, Sessions};
 use crate::driver::Net;
 use crate::faults::network::CLIENTS;
 use crate::plan::Plan;
@@ -31,15 +31,19 @@ use crate::rng::Rng;
 use crate::timeline::{Event, EventKind, MessageId, Topic, describe};
 use crate::workloads::keyspace::Keyspace;
 use crate::workloads::ttl_keys::{TimedId, TtlKeys};
-use crate::workloads::{self, Place, Request, Workload};
+use crate::workloads::{self, ReplyOrigin, Request, Workload};
 use crate::world::shared::Shared;
 
-use routed::Program;
-pub use workload_clients::Follower;
+use routed::LibraryClient;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{PendingRequest as Asked, WorkloadClient as Follower};
+pub use workload_clients::WorkloadClient;
 
 /// A request in transit.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct PendingRequest {
     /// The operation.
     pub operation: Operation,
     /// How long the client waits.
@@ -50,7 +54,7 @@ pub struct Asked {
 #[derive(Default)]
 pub struct Exchange {
     /// Requests by id.
-    pub requests: BTreeMap<RequestId, Asked>,
+    pub requests: BTreeMap<RequestId, PendingRequest>,
     /// Replies by id.
     pub replies: BTreeMap<RequestId, Result<Reply, Error>>,
     /// The requests of a drill, with the replies that have arrived.
@@ -114,7 +118,7 @@ pub enum Task {
     /// Sends an operation to this host, with this deadline. Nothing waits for the reply.
     Tell(usize, Operation, u64),
     /// An operation of a workload's client. The workload decides what follows.
-    Script(Follower, Place, u64),
+    Script(WorkloadClient, ReplyOrigin, u64),
     /// One of the last reads of a workload.
     Look(usize, usize),
     /// Opens a session for a client. It is not repeated: the client will ask for one again.
@@ -131,10 +135,10 @@ enum State {
         give_up_ms: u64,
         recorded: Option<usize>,
         task: Option<Task>,
-        repeatable: Option<Repeatable>,
+        repeatable: Option<RetryableWrite>,
     },
     /// It will repeat a write.
-    Repeating { at_ms: u64, recorded: Option<usize>, task: Option<Task>, repeatable: Repeatable },
+    Repeating { at_ms: u64, recorded: Option<usize>, task: Option<Task>, repeatable: RetryableWrite },
 }
 
 /// All clients.
@@ -151,7 +155,7 @@ pub struct Clients {
     /// The workloads of this run.
     pub workloads: Vec<Box<dyn Workload>>,
     /// The clients of the workloads. They come after all other clients.
-    followers: Vec<Follower>,
+    workload_clients: Vec<WorkloadClient>,
     /// Requests of workload clients that wait for a session.
     deferred: BTreeMap<usize, Request>,
     /// The clients that will read what they have just written: the object, and the host to ask.
@@ -161,7 +165,7 @@ pub struct Clients {
     states: Vec<State>,
     sessions: Vec<Sessions>,
     /// The client library that some clients share.
-    program: Option<Program>,
+    library: Option<LibraryClient>,
     /// Whether clients start new operations by themselves.
     pub is_drawing: bool,
     /// Tasks, each with the time from which it may start.
@@ -198,10 +202,13 @@ impl Clients {
     pub fn new(plan: &Plan) -> Clients {
         let keyspace = Keyspace::new(plan);
         let (counts, workloads): (Vec<usize>, Vec<_>) = workloads::of(plan, &keyspace).into_iter().unzip();
-        let followers = counts.iter().enumerate();
-        let followers: Vec<Follower> =
-            followers.flat_map(|(script, &count)| (0..count).map(move |number| Follower { script, number })).collect();
-        let clients = plan.clients.clients + plan.clients.ttl_clients + followers.len();
+        let workload_clients = counts.iter().enumerate();
+        let workload_clients: Vec<WorkloadClient> = workload_clients
+            .flat_map(|(workload_index, &count)| {
+                (0..count).map(move |number| WorkloadClient { workload_index, number })
+            })
+            .collect();
+        let clients = plan.clients.clients + plan.clients.ttl_clients + workload_clients.len();
         let creates =
             keyspace.buckets.iter().skip(1).map(|bucket| (plan.clients.begin_ms, Task::Create(bucket.clone())));
         Clients {
@@ -213,13 +220,13 @@ impl Clients {
             ttl_keys: TtlKeys::new(keyspace.buckets.clone(), plan.groups),
             keyspace,
             workloads,
-            followers,
+            workload_clients,
             deferred: BTreeMap::new(),
             rereads: BTreeMap::new(),
             history: History::default(),
             states: (0..clients).map(|_| State::Idle(0)).collect(),
             sessions: (0..clients).map(|_| Sessions::default()).collect(),
-            program: Program::draw(plan),
+            library: LibraryClient::draw(plan),
             is_drawing: true,
             hosts: (1..=plan.nodes).collect(),
             incarnations: BTreeMap::new(),

@@ -10,13 +10,17 @@ use drey_core::{Incarnation, NodeId};
 use crate::plan::Plan;
 use crate::rng::Rng;
 
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{DiskLossOutcome as Aftermath, OperatorState as Doing};
+
 /// The operator adds no members beyond this number.
 const MEMBERS_WANTED_MAX: usize = 5;
 /// The operator removes no members below this number.
 pub const MEMBERS_WANTED_MIN: usize = 3;
 
 /// The shortest pause between two changes, unless the plan has changes more often.
-const REST_MS_MIN: u64 = 200;
+const PAUSE_MS_MIN: u64 = 200;
 /// How long after a node has left its join request may arrive again.
 const LATE_JOIN_MS_MAX: u64 = 1000;
 
@@ -42,7 +46,7 @@ pub struct Membership {
 
 /// The operator's current change. Reports of failures contain the `Debug` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doing {
+pub enum OperatorState {
     /// None, until this time.
     Nothing(u64),
     /// The node on this host asks for a place with this incarnation.
@@ -71,7 +75,7 @@ pub enum Change {
 
 /// What else happens when a disk is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aftermath {
+pub enum DiskLossOutcome {
     /// Nothing: the member is removed.
     Removed,
     /// Its node restarts with an empty disk under its old id.
@@ -84,7 +88,7 @@ pub enum Aftermath {
 pub struct Operator {
     rng: Rng,
     /// The current change.
-    pub doing: Doing,
+    pub doing: OperatorState,
     /// A member that has lost its disk and is to be removed next.
     pub lost: Option<(usize, NodeId)>,
     /// All members whose removal was ever requested.
@@ -101,7 +105,7 @@ pub struct Operator {
     every_ms: u64,
     disks_are_lost: bool,
     bits_are_lost: bool,
-    leavers_isolated: u32,
+    leaving_members_isolated: u32,
 }
 
 impl Operator {
@@ -109,7 +113,7 @@ impl Operator {
     pub fn new(plan: &Plan) -> Operator {
         let mut rng = Rng::stream(plan.seed, "operator", 0);
         let Plan { change_every_ms, disks_are_lost, bits_are_lost, targeted_faults, .. } = *plan;
-        let doing = Doing::Nothing(plan.changes_begin_ms + rng.between(0, 2 * change_every_ms));
+        let doing = OperatorState::Nothing(plan.changes_begin_ms + rng.between(0, 2 * change_every_ms));
         Operator {
             rng,
             doing,
@@ -123,14 +127,14 @@ impl Operator {
             every_ms: change_every_ms,
             disks_are_lost,
             bits_are_lost,
-            leavers_isolated: targeted_faults.leavers,
+            leaving_members_isolated: targeted_faults.leavers,
         }
     }
 
     /// Returns the next change, if it is time for one. `settled`: all groups have all members as
     /// voters, so that one of three may be lost.
     pub fn begin(&mut self, now_ms: u64, spares: &[usize], members: &[usize], settled: bool) -> Option<Change> {
-        let due = matches!(self.doing, Doing::Nothing(until_ms) if now_ms >= until_ms);
+        let due = matches!(self.doing, OperatorState::Nothing(until_ms) if now_ms >= until_ms);
         if !due {
             return None;
         }
@@ -151,14 +155,14 @@ impl Operator {
     }
 
     /// Draws what else happens after a disk was lost, and which of the other members it may hit.
-    pub fn aftermath(&mut self, others: &[usize]) -> (Aftermath, usize) {
-        let aftermaths = [Aftermath::Removed, Aftermath::ComesBack, Aftermath::WrongOneFirst];
+    pub fn aftermath(&mut self, others: &[usize]) -> (DiskLossOutcome, usize) {
+        let aftermaths = [DiskLossOutcome::Removed, DiskLossOutcome::ComesBack, DiskLossOutcome::WrongOneFirst];
         (*self.rng.pick(&aftermaths), *self.rng.pick(others))
     }
 
     /// Draws how long a member that is to leave is isolated, if it is.
     pub fn leaver_isolation_ms(&mut self, election_ms: u64) -> Option<u64> {
-        let cut_off = self.rng.chance(self.leavers_isolated);
+        let cut_off = self.rng.chance(self.leaving_members_isolated);
         cut_off.then(|| self.rng.between(election_ms / 8, 2 * election_ms))
     }
 
@@ -215,7 +219,8 @@ impl Operator {
 
     /// Pauses until the next change.
     pub fn rest(&mut self, now_ms: u64) {
-        self.doing = Doing::Nothing(now_ms + self.rng.between(self.every_ms.min(REST_MS_MIN), 2 * self.every_ms));
+        self.doing =
+            OperatorState::Nothing(now_ms + self.rng.between(self.every_ms.min(PAUSE_MS_MIN), 2 * self.every_ms));
     }
 }
 

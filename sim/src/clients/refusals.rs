@@ -3,7 +3,7 @@
 use drey_core::Error;
 use drey_core::operation::{BatchOp, Operation, Reply, Write};
 
-/// Returns the law that a refusal breaks, if it breaks one.
+/// Returns the invariant that a refusal breaks, if it breaks one.
 pub(super) fn wrong_refusal(
     operation: &Operation,
     answer: &Result<Reply, Error>,

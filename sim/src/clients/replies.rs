@@ -9,10 +9,10 @@ use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, RequestId};
 
 use super::refusals::wrong_refusal;
-use super::{Asked, Clients, State, Task};
+use super::{Clients, PendingRequest, State, Task};
 use crate::checkers::Violation;
 use crate::checkers::history::Outcome;
-use crate::clients::sessions::{Repeatable, Settled};
+use crate::clients::sessions::{RetryableWrite, Settled};
 use crate::workloads::ttl_keys::TimedId;
 use crate::world::shared::Shared;
 
@@ -24,28 +24,29 @@ const STRAY_AFTER_MS_MAX: u64 = 4_000;
 impl Clients {
     pub(super) fn handle_reply(&mut self, id: RequestId, mut answer: Result<Reply, Error>, shared: &mut Shared) {
         let Some(client) = self.waiting_for(id) else { return };
-        let rng = if self.follower(client).is_some() { &mut self.workloads_rng } else { &mut self.rng };
+        let rng = if self.workload_client(client).is_some() { &mut self.workloads_rng } else { &mut self.rng };
         let idle = State::Idle(shared.now_ms + rng.between(0, self.plan.clients.think_ms_max));
         let State::Waiting { recorded, task, repeatable, .. } = std::mem::replace(&mut self.states[client], idle)
         else {
             return;
         };
         let asked = shared.exchange.requests.remove(&id);
-        if let (Some(forger), Some(Asked { operation, .. })) = (&mut self.forger, &asked) {
+        if let (Some(forger), Some(PendingRequest { operation, .. })) = (&mut self.forger, &asked) {
             forger.forge(operation, &mut answer, self.is_final);
         }
         let has_large_writes = self.plan.workloads.large_writes > 0;
-        if let Some(Asked { operation, .. }) = &asked
-            && let Some(law) = wrong_refusal(operation, &answer, has_large_writes)
+        if let Some(PendingRequest { operation, .. }) = &asked
+            && let Some(invariant) = wrong_refusal(operation, &answer, has_large_writes)
         {
-            return shared.record_violation(Violation::new(law, format!("client {client}: {operation:?}: {answer:?}")));
+            return shared
+                .record_violation(Violation::new(invariant, format!("client {client}: {operation:?}: {answer:?}")));
         }
         if answer == Err(Error::SessionExpired) && repeatable.is_some() && !self.is_flooded() {
             let seen = format!("client {client}, though there were never too many: {asked:?}");
             return shared.record_violation(Violation::new("a session that is used stays", seen));
         }
         if answer == Err(Error::SessionExpired)
-            && let (Some(Asked { operation, .. }), true) = (asked, repeatable.is_some())
+            && let (Some(PendingRequest { operation, .. }), true) = (asked, repeatable.is_some())
             && let Some(group) = operation.group(self.plan.groups)
         {
             self.sessions[client].forget(group);
@@ -91,8 +92,8 @@ impl Clients {
         match (recorded, task) {
             (Some(recorded), task) => self.record(recorded, Outcome::Unknown, task, shared),
             (None, Some(Task::Timed(id))) => self.ttl_answered(id, None, shared),
-            (None, Some(Task::Script(follower, place, process))) => {
-                self.workload_answered((follower, place, process), None, shared);
+            (None, Some(Task::Script(workload_client, place, process))) => {
+                self.workload_answered((workload_client, place, process), None, shared);
             }
             (None, task) => self.retry(task, shared.now_ms),
         }
@@ -103,7 +104,7 @@ impl Clients {
         client: usize,
         recorded: Option<usize>,
         task: Option<Task>,
-        repeatable: Repeatable,
+        repeatable: RetryableWrite,
         now_ms: u64,
     ) {
         let rng = if recorded.is_none() { &mut self.workloads_rng } else { &mut self.rng };
@@ -112,9 +113,9 @@ impl Clients {
     }
 
     /// Sometimes schedules a late repetition of an answered write, through any node.
-    pub(super) fn draw_late_repeat(&mut self, repeatable: Repeatable, now_ms: u64) {
+    pub(super) fn draw_late_repeat(&mut self, repeatable: RetryableWrite, now_ms: u64) {
         if self.is_drawing && self.rng.chance(self.plan.clients.strays) {
-            let Repeatable { operation, deadline_in_ms, .. } = repeatable;
+            let RetryableWrite { operation, deadline_in_ms, .. } = repeatable;
             let at_ms = now_ms + self.rng.between(0, STRAY_AFTER_MS_MAX);
             self.tasks.push_back((at_ms, Task::Stray(operation, deadline_in_ms)));
         }
@@ -129,8 +130,8 @@ impl Clients {
     ) {
         match (task, answer) {
             (Some(Task::Timed(id)), answer) => self.ttl_answered(id, Some(answer), shared),
-            (Some(Task::Script(follower, place, process)), answer) => {
-                self.workload_answered((follower, place, process), Some(answer), shared);
+            (Some(Task::Script(workload_client, place, process)), answer) => {
+                self.workload_answered((workload_client, place, process), Some(answer), shared);
             }
             (Some(Task::Look(workload, number)), Ok(reply)) => {
                 let result = self.workloads[workload].final_read_answered(number, reply);

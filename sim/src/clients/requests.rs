@@ -4,7 +4,7 @@ use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Write};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{GroupId, RequestId};
 
-use super::{Asked, Clients, State, Task};
+use super::{Clients, PendingRequest, State, Task};
 use crate::checkers::history::{Call, ObjectId, Operation as Recorded, Outcome};
 use crate::faults::Fault;
 use crate::faults::network::CLIENTS;
@@ -38,8 +38,8 @@ impl Clients {
         if !self.is_drawing || now_ms < self.plan.clients.begin_ms || self.drawn >= self.plan.clients.operations_max {
             return None;
         }
-        if let Some(follower) = self.follower(client) {
-            let asked = self.next_workload_request(client, follower, shared);
+        if let Some(workload_client) = self.workload_client(client) {
+            let asked = self.next_workload_request(client, workload_client, shared);
             self.drawn += usize::from(asked.is_some());
             return asked;
         }
@@ -70,7 +70,7 @@ impl Clients {
         let ids = (0..sessions).map(|_| {
             self.requests += 1;
             let id = RequestId(self.requests);
-            let asked = Asked { operation: operation.clone(), deadline_in_ms: FLOOD_DEADLINE_MS };
+            let asked = PendingRequest { operation: operation.clone(), deadline_in_ms: FLOOD_DEADLINE_MS };
             shared.exchange.requests.insert(id, asked);
             id
         });
@@ -227,7 +227,7 @@ impl Clients {
         self.requests += 1;
         let id = RequestId(self.requests);
         let give_up_ms = shared.now_ms + deadline_in_ms + LOST_AFTER_MS;
-        shared.exchange.requests.insert(id, Asked { operation, deadline_in_ms });
+        shared.exchange.requests.insert(id, PendingRequest { operation, deadline_in_ms });
         self.states[client] = State::Waiting { id, give_up_ms, recorded, task, repeatable: None };
         id
     }

@@ -12,7 +12,7 @@ use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, ShardStatus, Writ
 use drey_core::system::Members;
 use drey_core::{Error, NodeId, RequestId};
 
-use super::{Asked, Clients, State, Task};
+use super::{Clients, PendingRequest, State, Task};
 use crate::clients::operator::{address_of, host_of, host_of_address};
 use crate::node::CLUSTER;
 use crate::plan::Plan;
@@ -27,7 +27,7 @@ const ABANDONED_AFTER_MS: u64 = 5_000;
 const REFRESH_TIMEOUT_MS: u64 = 500;
 
 /// A program that uses the client library: what it knows about the cluster, and its requests.
-pub(super) struct Program {
+pub(super) struct LibraryClient {
     router: Router,
     /// One in this many clients is a thread of the program.
     every: usize,
@@ -58,9 +58,9 @@ struct Refresh {
     until_ms: u64,
 }
 
-impl Program {
+impl LibraryClient {
     /// Creates the program of a plan, if it has one.
-    pub(super) fn draw(plan: &Plan) -> Option<Program> {
+    pub(super) fn draw(plan: &Plan) -> Option<LibraryClient> {
         let every = plan.workloads.routed_every;
         if every == 0 {
             return None;
@@ -77,7 +77,7 @@ impl Program {
         rng.shuffle(&mut hosts);
         hosts.truncate(rng.between(1, 3) as usize);
         let router = Router::new(policy, hosts.iter().copied().map(address_of), rng.next_u64());
-        Some(Program {
+        Some(LibraryClient {
             router,
             every,
             calls: Vec::new(),
@@ -89,7 +89,7 @@ impl Program {
     }
 }
 
-impl Program {
+impl LibraryClient {
     fn call_of(&self, client: usize) -> Option<&RoutedCall> {
         self.calls.get(client)?.as_ref()
     }
@@ -109,7 +109,7 @@ impl Clients {
     /// for a certain node. A program that knows no present member cannot find any: its operator
     /// would restart it with new addresses.
     pub(super) fn is_routed(&self, client: usize) -> bool {
-        let Some(program) = &self.program else { return false };
+        let Some(library) = &self.library else { return false };
         let State::Waiting { task, .. } = &self.states[client] else { return false };
         let anywhere = match task {
             None => true,
@@ -117,34 +117,34 @@ impl Clients {
             Some(Task::Read(_, node)) => node.is_none(),
             Some(_) => true,
         };
-        anywhere && self.uses_router(client, program) && program.knows_any(&self.hosts)
+        anywhere && self.uses_router(client, library) && library.knows_any(&self.hosts)
     }
 
-    fn uses_router(&self, client: usize, program: &Program) -> bool {
-        self.follower(client).is_none() && client % program.every == program.every - 1
+    fn uses_router(&self, client: usize, library: &LibraryClient) -> bool {
+        self.workload_client(client).is_none() && client % library.every == library.every - 1
     }
 
     /// Returns whether a client can perform a task.
     pub(super) fn can_take(&self, client: usize, task: &Task) -> bool {
         !matches!(task, Task::Reach(_))
-            || self.program.as_ref().is_some_and(|program| self.uses_router(client, program))
+            || self.library.as_ref().is_some_and(|library| self.uses_router(client, library))
     }
 
     /// Passes a client's request to the library instead of sending it.
     pub(super) fn start_routed_call(&mut self, client: usize, shared: &mut Shared) -> Option<(usize, RequestId)> {
         let State::Waiting { id, .. } = self.states[client] else { return None };
-        let Asked { operation, deadline_in_ms } = shared.exchange.requests.remove(&id)?;
-        let program = self.program.as_mut()?;
+        let PendingRequest { operation, deadline_in_ms } = shared.exchange.requests.remove(&id)?;
+        let library = self.library.as_mut()?;
         let timeout_ms = deadline_in_ms * DEADLINES;
-        let call = program.router.begin(shared.now_ms, kind(&operation), bucket(&operation), timeout_ms);
-        program.calls.resize_with(program.calls.len().max(client + 1), || None);
-        program.calls[client] = Some(RoutedCall { call, operation, sent: None });
+        let call = library.router.begin(shared.now_ms, kind(&operation), bucket(&operation), timeout_ms);
+        library.calls.resize_with(library.calls.len().max(client + 1), || None);
+        library.calls[client] = Some(RoutedCall { call, operation, sent: None });
         self.advance_call(client, shared)
     }
 
     /// Returns whether the library handles the client's request.
     pub(super) fn has_routed_call(&self, client: usize) -> bool {
-        self.program.as_ref().is_some_and(|program| program.call_of(client).is_some())
+        self.library.as_ref().is_some_and(|library| library.call_of(client).is_some())
     }
 
     /// Performs the next step of a request. Returns the host and the id of what must be sent now,
@@ -152,9 +152,9 @@ impl Clients {
     pub(super) fn advance_call(&mut self, client: usize, shared: &mut Shared) -> Option<(usize, RequestId)> {
         let now_ms = shared.now_ms;
         loop {
-            let program = self.program.as_mut()?;
-            let routed = program.calls.get_mut(client).and_then(Option::as_mut)?;
-            match program.router.next(now_ms, &mut routed.call) {
+            let library = self.library.as_mut()?;
+            let routed = library.calls.get_mut(client).and_then(Option::as_mut)?;
+            match library.router.next(now_ms, &mut routed.call) {
                 Step::Wait { until_ms } => {
                     self.wait_until(client, until_ms);
                     return None;
@@ -164,9 +164,9 @@ impl Clients {
                     return None;
                 }
                 Step::Send { endpoint, timeout_ms } => {
-                    let host = host_of_address(program.router.address(endpoint));
+                    let host = host_of_address(library.router.address(endpoint));
                     if shared.exchange.refuses(host) == Some(true) {
-                        let verdict = program.router.finished(now_ms, &mut routed.call, Outcome::NotSent);
+                        let verdict = library.router.finished(now_ms, &mut routed.call, Outcome::NotSent);
                         if let Verdict::Fail(code) = verdict {
                             self.finish_call(client, Err(error_of(code)), shared);
                             return None;
@@ -178,7 +178,7 @@ impl Clients {
                     let operation = routed.operation.clone();
                     self.requests += 1;
                     let id = RequestId(self.requests);
-                    shared.exchange.requests.insert(id, Asked { operation, deadline_in_ms: timeout_ms });
+                    shared.exchange.requests.insert(id, PendingRequest { operation, deadline_in_ms: timeout_ms });
                     self.set_attempt(client, id, (host, process));
                     self.wait_until(client, now_ms + timeout_ms);
                     return Some((host, id));
@@ -190,7 +190,7 @@ impl Clients {
     /// Returns whether the process that received the current attempt has ended, and the connection
     /// with it.
     pub(super) fn is_lost(&self, client: usize, shared: &Shared) -> bool {
-        let routed = self.program.as_ref().and_then(|program| program.call_of(client));
+        let routed = self.library.as_ref().and_then(|library| library.call_of(client));
         let sent = routed.and_then(|routed| routed.sent);
         sent.is_some_and(|(host, process)| shared.exchange.process(host) != process)
     }
@@ -200,16 +200,16 @@ impl Clients {
     pub(super) fn end_attempt(&mut self, client: usize, shared: &mut Shared) -> Option<Option<(usize, RequestId)>> {
         let is_lost = self.is_lost(client, shared);
         let State::Waiting { id, .. } = self.states[client] else { return None };
-        let program = self.program.as_mut()?;
-        let routed = program.calls.get_mut(client).and_then(Option::as_mut)?;
+        let library = self.library.as_mut()?;
+        let routed = library.calls.get_mut(client).and_then(Option::as_mut)?;
         if routed.sent.take().is_some() {
-            program.abandoned.push_back((shared.now_ms + ABANDONED_AFTER_MS, id));
+            library.abandoned.push_back((shared.now_ms + ABANDONED_AFTER_MS, id));
             let outcome = match is_lost {
                 _ if is_on(Mutation::LateMeansNotSent) => Outcome::NotSent,
                 true => Outcome::Lost,
                 false => Outcome::TimedOut,
             };
-            if let Verdict::Fail(code) = program.router.finished(shared.now_ms, &mut routed.call, outcome) {
+            if let Verdict::Fail(code) = library.router.finished(shared.now_ms, &mut routed.call, outcome) {
                 self.finish_call(client, Err(error_of(code)), shared);
                 return Some(None);
             }
@@ -225,18 +225,18 @@ impl Clients {
         answer: Result<Reply, Error>,
         shared: &mut Shared,
     ) -> Option<Result<Reply, Error>> {
-        let Some(program) = &mut self.program else { return Some(answer) };
-        let Some(routed) = program.calls.get_mut(client).and_then(Option::as_mut) else { return Some(answer) };
+        let Some(library) = &mut self.library else { return Some(answer) };
+        let Some(routed) = library.calls.get_mut(client).and_then(Option::as_mut) else { return Some(answer) };
         // The reply to an earlier attempt is too late.
         routed.sent.take()?;
         let outcome = match &answer {
             Ok(_) => Outcome::Answered,
             Err(error) => Outcome::Refused { code: code_of(error), named: true },
         };
-        let verdict = program.router.finished(shared.now_ms, &mut routed.call, outcome);
-        let endpoint = program.router.endpoints().find(|&at| host_of_address(program.router.address(at)) == from);
+        let verdict = library.router.finished(shared.now_ms, &mut routed.call, outcome);
+        let endpoint = library.router.endpoints().find(|&at| host_of_address(library.router.address(at)) == from);
         if let (Some(endpoint), Some(members)) = (endpoint, shared.exchange.members.get(&from)) {
-            program.router.heard_of_members(endpoint, members.changes());
+            library.router.heard_of_members(endpoint, members.changes());
         }
         let ends = match (verdict, answer) {
             (Verdict::Again, _) => {
@@ -247,17 +247,17 @@ impl Clients {
             (Verdict::Fail(code), Err(error)) if code == code_of(&error) => Err(error),
             (Verdict::Fail(code), _) => Err(error_of(code)),
         };
-        program.end(client);
+        library.end(client);
         Some(ends)
     }
 
     /// Ends a request with the result that the library reports.
     fn finish_call(&mut self, client: usize, answer: Result<Reply, Error>, shared: &mut Shared) {
         let State::Waiting { id, .. } = self.states[client] else { return };
-        let routed = self.program.as_mut().and_then(|program| program.end(client));
+        let routed = self.library.as_mut().and_then(|library| library.end(client));
         // The last attempt may already have removed the request.
         if let Some(RoutedCall { operation, .. }) = routed {
-            shared.exchange.requests.entry(id).or_insert(Asked { operation, deadline_in_ms: 0 });
+            shared.exchange.requests.entry(id).or_insert(PendingRequest { operation, deadline_in_ms: 0 });
         }
         self.handle_reply(id, answer, shared);
     }
@@ -280,29 +280,29 @@ impl Clients {
 
     /// Asks a node for leaders and members, when the library wants it.
     pub(super) fn refresh(&mut self, shared: &mut Shared) -> Option<(usize, RequestId)> {
-        let program = self.program.as_mut()?;
+        let library = self.library.as_mut()?;
         let now_ms = shared.now_ms;
-        while program.abandoned.front().is_some_and(|(until_ms, _)| now_ms >= *until_ms) {
-            let (_, id) = program.abandoned.pop_front()?;
+        while library.abandoned.front().is_some_and(|(until_ms, _)| now_ms >= *until_ms) {
+            let (_, id) = library.abandoned.pop_front()?;
             shared.exchange.requests.remove(&id);
             shared.exchange.replies.remove(&id);
         }
-        if let Some(Refresh { endpoint, .. }) = program.refresh.take_if(|refresh| now_ms >= refresh.until_ms) {
-            program.router.refresh_failed(now_ms, endpoint);
+        if let Some(Refresh { endpoint, .. }) = library.refresh.take_if(|refresh| now_ms >= refresh.until_ms) {
+            library.router.refresh_failed(now_ms, endpoint);
         }
         // As with gRPC, only while there are requests.
-        if program.calls.iter().flatten().all(|routed| routed.sent.is_none()) {
+        if library.calls.iter().flatten().all(|routed| routed.sent.is_none()) {
             return None;
         }
-        let endpoint = program.router.poll_refresh(now_ms)?;
+        let endpoint = library.router.poll_refresh(now_ms)?;
         self.requests += 1;
         let id = RequestId(self.requests);
         let until_ms = now_ms + REFRESH_TIMEOUT_MS;
-        program.refresh = Some(Refresh { id, endpoint, until_ms });
-        program.abandoned.push_back((now_ms + ABANDONED_AFTER_MS, id));
-        let asked = Asked { operation: Operation::Status, deadline_in_ms: REFRESH_TIMEOUT_MS };
+        library.refresh = Some(Refresh { id, endpoint, until_ms });
+        library.abandoned.push_back((now_ms + ABANDONED_AFTER_MS, id));
+        let asked = PendingRequest { operation: Operation::Status, deadline_in_ms: REFRESH_TIMEOUT_MS };
         shared.exchange.requests.insert(id, asked);
-        Some((host_of_address(program.router.address(endpoint)), id))
+        Some((host_of_address(library.router.address(endpoint)), id))
     }
 
     /// Takes the reply to a request for leaders and members. Returns false if it is another reply.
@@ -313,37 +313,37 @@ impl Clients {
         answer: &Result<Reply, Error>,
         shared: &Shared,
     ) -> bool {
-        let Some(program) = &mut self.program else { return false };
-        let Some(Refresh { endpoint, .. }) = program.refresh.take_if(|refresh| refresh.id == id) else { return false };
+        let Some(library) = &mut self.library else { return false };
+        let Some(Refresh { endpoint, .. }) = library.refresh.take_if(|refresh| refresh.id == id) else { return false };
         let members = shared.exchange.members.get(&from);
         match (answer, members) {
             (Ok(Reply::Status(status)), Some(members)) => {
                 let view = view(status, shared.exchange.nodes.get(&from).copied(), members);
-                drop(program.router.learn(shared.now_ms, endpoint, &view));
-                if members.changes() >= program.learned.0 {
-                    program.learned = (members.changes(), members.iter().map(host_of).collect());
+                drop(library.router.learn(shared.now_ms, endpoint, &view));
+                if members.changes() >= library.learned.0 {
+                    library.learned = (members.changes(), members.iter().map(host_of).collect());
                 }
             }
-            _ => program.router.refresh_failed(shared.now_ms, endpoint),
+            _ => library.router.refresh_failed(shared.now_ms, endpoint),
         }
         true
     }
 
     /// Returns whether the program knows these hosts only from the nodes that it asked.
     pub fn learned_only(&self, hosts: &[usize]) -> bool {
-        let knows = |program: &Program| {
-            let is_initial = hosts.iter().any(|host| program.initial_hosts.contains(host));
-            !is_initial && hosts.iter().all(|host| program.learned.1.contains(host))
+        let knows = |library: &LibraryClient| {
+            let is_initial = hosts.iter().any(|host| library.initial_hosts.contains(host));
+            !is_initial && hosts.iter().all(|host| library.learned.1.contains(host))
         };
-        self.program.as_ref().is_some_and(knows)
+        self.library.as_ref().is_some_and(knows)
     }
 
     /// Adds a read of each group that the library must complete by itself, if it knows one of these
     /// hosts. There are no faults any more.
     pub fn add_reachability_reads(&mut self, hosts: &[usize]) {
-        let Some(program) = &self.program else { return };
-        let has_threads = (0..self.states.len()).any(|client| self.uses_router(client, program));
-        if !has_threads || !program.knows_any(hosts) {
+        let Some(library) = &self.library else { return };
+        let has_threads = (0..self.states.len()).any(|client| self.uses_router(client, library));
+        if !has_threads || !library.knows_any(hosts) {
             return;
         }
         for bucket in self.keyspace.buckets.clone() {

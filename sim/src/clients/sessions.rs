@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use drey_core::operation::{Operation, Reply, WriteId};
 use drey_core::{Error, GroupId};
 
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::RetryableWrite as Repeatable;
+
 /// The most attempts of a write. After that, its outcome is unknown.
 const ATTEMPTS_MAX: u32 = 4;
 
@@ -24,7 +28,7 @@ struct Session {
 
 /// A write with an id, which is repeated until its outcome is known.
 #[derive(Clone, Debug)]
-pub struct Repeatable {
+pub struct RetryableWrite {
     /// The write with its id.
     pub operation: Operation,
     /// How long the client waits for each reply.
@@ -58,7 +62,12 @@ pub fn was_not_proposed(error: &Error) -> bool {
 
 impl Sessions {
     /// Gives a write an id. Returns `None` if there is no session in its group.
-    pub fn identify(&mut self, group: GroupId, operation: &mut Operation, deadline_in_ms: u64) -> Option<Repeatable> {
+    pub fn identify(
+        &mut self,
+        group: GroupId,
+        operation: &mut Operation,
+        deadline_in_ms: u64,
+    ) -> Option<RetryableWrite> {
         let Operation::Write(command) = operation else { return None };
         let session = self.0.get_mut(&group)?;
         // A client sends one request at a time, so all earlier ones are complete.
@@ -67,7 +76,7 @@ impl Sessions {
             false => WriteId { session: session.id, sequence: session.next, first_unacked: session.next },
         });
         session.next += 1;
-        Some(Repeatable { operation: operation.clone(), deadline_in_ms, attempts: 1 })
+        Some(RetryableWrite { operation: operation.clone(), deadline_in_ms, attempts: 1 })
     }
 
     /// Returns whether a write to this group needs a session first.
@@ -86,7 +95,7 @@ impl Sessions {
     }
 }
 
-impl Repeatable {
+impl RetryableWrite {
     /// Interprets a reply, or a missing one.
     pub fn settle(&mut self, answer: Option<&Result<Reply, Error>>) -> Settled {
         let known = match answer {

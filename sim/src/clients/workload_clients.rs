@@ -4,28 +4,30 @@ use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, NodeId, RequestId};
 
 use super::{Clients, State, Task};
-use crate::workloads::{Answer, Context, Place};
+use crate::workloads::{Answer, Context, ReplyOrigin};
 use crate::world::shared::Shared;
 
 /// A client of a workload. Reports of failures contain the `Debug` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Follower {
+pub struct WorkloadClient {
     /// The position of its workload.
-    pub(super) script: usize,
+    pub(super) workload_index: usize,
     /// Its number among the clients of the workload.
     pub(super) number: usize,
 }
 
 impl Clients {
-    pub(super) fn follower(&self, client: usize) -> Option<Follower> {
-        self.followers.get(client.checked_sub(self.plan.clients.clients + self.plan.clients.ttl_clients)?).copied()
+    pub(super) fn workload_client(&self, client: usize) -> Option<WorkloadClient> {
+        self.workload_clients
+            .get(client.checked_sub(self.plan.clients.clients + self.plan.clients.ttl_clients)?)
+            .copied()
     }
 
     /// Sends the next request of a workload.
     pub(super) fn next_workload_request(
         &mut self,
         client: usize,
-        follower: Follower,
+        workload_client: WorkloadClient,
         shared: &mut Shared,
     ) -> Option<(usize, RequestId)> {
         let request = match self.deferred.remove(&client) {
@@ -33,7 +35,7 @@ impl Clients {
             None => {
                 let event = self.next_event();
                 let context = Context { ms: shared.now_ms, event, keyspace: &self.keyspace };
-                self.workloads[follower.script].next(follower.number, &context)?
+                self.workloads[workload_client.workload_index].next(workload_client.number, &context)?
             }
         };
         if let Operation::Write(command) = &request.operation
@@ -56,8 +58,8 @@ impl Clients {
             _ => None,
         };
         let disturbed = shared.exchange.disturbed(host);
-        let place = Place { host, node: NodeId(0), same_process: true, disturbed, disturbed_before: disturbed };
-        let task = Task::Script(follower, place, shared.exchange.process(host));
+        let place = ReplyOrigin { host, node: NodeId(0), same_process: true, disturbed, disturbed_before: disturbed };
+        let task = Task::Script(workload_client, place, shared.exchange.process(host));
         let id = self.send(client, operation, deadline_in_ms, None, Some(task), shared);
         if let State::Waiting { repeatable: waiting, .. } = &mut self.states[client] {
             *waiting = repeatable;
@@ -67,7 +69,7 @@ impl Clients {
 
     pub(super) fn workload_answered(
         &mut self,
-        (follower, mut place, process): (Follower, Place, u64),
+        (workload_client, mut place, process): (WorkloadClient, ReplyOrigin, u64),
         answer: Option<&Result<Reply, Error>>,
         shared: &mut Shared,
     ) {
@@ -76,8 +78,8 @@ impl Clients {
         place.disturbed = shared.exchange.disturbed(place.host);
         let event = self.next_event();
         let context = Context { ms: shared.now_ms, event, keyspace: &self.keyspace };
-        let workload = &mut self.workloads[follower.script];
-        let result = workload.answered(follower.number, Answer::of(answer), place, &context);
+        let workload = &mut self.workloads[workload_client.workload_index];
+        let result = workload.answered(workload_client.number, Answer::of(answer), place, &context);
         self.workload_calls += 1;
         self.completed += usize::from(matches!(answer, Some(Ok(_))));
         shared.record_result(result);

@@ -8,7 +8,7 @@ use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadOp, Reply, Wr
 use drey_core::placement::group_of;
 use drey_core::{GroupId, Version};
 
-use super::driller::{Driller, Stop, all_served, broken, create_bucket, ensure, has_code, key, prefix, put};
+use super::client::{DrillClient, Stop, all_served, broken, create_bucket, ensure, has_code, key, prefix, put};
 
 /// The age of the archive that is restored.
 const AGE_MS: u64 = 60_000;
@@ -18,69 +18,65 @@ const ARCHIVED: u64 = 3_300;
 const BOUND_BYTES: usize = 100;
 
 /// A group refuses buckets beyond its limit, until one is dropped.
-pub(super) fn many_buckets(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.create(None, Some(BOUND_BYTES as u64))?;
+pub(super) fn many_buckets(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.create(None, Some(BOUND_BYTES as u64))?;
     let large = || vec![7; BOUND_BYTES];
     let in_txn = Write::Txn { compare: Vec::new(), success: Vec::new(), failure: vec![put("k", large())] };
-    let replace = driller.batch([BatchOp::Replace { key: key("k"), value: large().into() }]);
-    for write in [driller.write(in_txn), replace] {
-        driller.fails("an entry fits into its bucket", write, "quota_exceeded")?;
+    let replace = client.batch([BatchOp::Replace { key: key("k"), value: large().into() }]);
+    for write in [client.write(in_txn), replace] {
+        client.fails("an entry fits into its bucket", write, "quota_exceeded")?;
     }
 
     let create = |bucket| Operation::Write(Command { bucket, id: None, write: create_bucket(None, None) });
-    let mut creations = driller.names_in(driller.group()).map(create);
-    let answers = driller.ask_all(creations.by_ref().take(BUCKETS_PER_GROUP_MAX))?;
+    let mut creations = client.names_in(client.group()).map(create);
+    let answers = client.request_all(creations.by_ref().take(BUCKETS_PER_GROUP_MAX))?;
     let wrong = answers.iter().find(|answer| answer.is_err() && !has_code(answer, "quota_exceeded"));
     ensure("buckets are created or refused", wrong.is_none(), wrong)?;
-    let listed = match driller.succeeds(driller.read(ReadOp::ListBuckets { prefix: String::new() }))? {
+    let listed = match client.succeeds(client.read(ReadOp::ListBuckets { prefix: String::new() }))? {
         Reply::Buckets(buckets) => buckets.len(),
         reply => return Err(broken("buckets are listed", reply)),
     };
     ensure("a group has as many buckets as it may", listed == BUCKETS_PER_GROUP_MAX, listed)?;
-    driller.succeeds(driller.write(Write::DropBucket { created_version: None }))?;
-    creations.take(1).try_for_each(|create| driller.succeeds(create).map(drop))
+    client.succeeds(client.write(Write::DropBucket { created_version: None }))?;
+    creations.take(1).try_for_each(|create| client.succeeds(create).map(drop))
 }
 
 /// More buckets come and go than a group remembers. A watch of the first one still learns that its
 /// changes are forgotten.
-pub(super) fn passing_buckets(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    const AT_ONCE: usize = 512;
-    let first = driller.create(None, None)?.created_version;
-    driller.apply([put("k", "v")])?;
-    let names: Vec<BucketName> = driller.names_in(driller.group()).take(2 * BUCKETS_PER_GROUP_MAX).collect();
-    for names in names.chunks(AT_ONCE) {
+pub(super) fn passing_buckets(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    const CHUNK_LEN: usize = 512;
+    let first = client.create(None, None)?.created_version;
+    client.apply([put("k", "v")])?;
+    let names: Vec<BucketName> = client.names_in(client.group()).take(2 * BUCKETS_PER_GROUP_MAX).collect();
+    for names in names.chunks(CHUNK_LEN) {
         for write in [create_bucket(None, None), Write::DropBucket { created_version: None }] {
             let command = |bucket: &BucketName| Command { bucket: bucket.clone(), id: None, write: write.clone() };
-            all_served(&driller.ask_all(names.iter().map(command).map(Operation::Write))?)?;
+            all_served(&client.request_all(names.iter().map(command).map(Operation::Write))?)?;
         }
     }
-    let reply = driller.succeeds(driller.watch(KeyRange::default(), first))?;
+    let reply = client.succeeds(client.watch(KeyRange::default(), first))?;
     ensure("a watch learns that changes are missing", matches!(reply, Reply::ChangesForgotten { .. }), reply)
 }
 
 /// A bucket is filled under another name, and then takes the place of the default bucket.
-pub(super) fn restores(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let group = group_of(&BucketName::DEFAULT, driller.plan.groups);
-    let names: Vec<BucketName> = driller.names_in(group).take(3).collect();
+pub(super) fn restores(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let group = group_of(&BucketName::DEFAULT, client.plan.groups);
+    let names: Vec<BucketName> = client.names_in(group).take(3).collect();
     let [emptied, filled, free] = [0, 1, 2].map(|number| names[number].clone());
-    let foreign = driller.names_in(GroupId(group.0 % driller.plan.groups + 1)).take(1);
+    let foreign = client.names_in(GroupId(group.0 % client.plan.groups + 1)).take(1);
     let rename =
         |to: &BucketName, created_version, replace| Write::RenameBucket { to: to.clone(), created_version, replace };
     let clear = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
 
-    driller.bucket = emptied.clone();
-    let created = driller.create(None, None)?.created_version;
-    driller.apply([put("k", "v")])?;
-    driller.succeeds(driller.write(clear.clone()))?;
-    driller.fails(
-        "an emptied bucket is not renamed",
-        driller.write(rename(&free, created, true)),
-        "bucket_not_found",
-    )?;
+    client.bucket = emptied.clone();
+    let created = client.create(None, None)?.created_version;
+    client.apply([put("k", "v")])?;
+    client.succeeds(client.write(clear.clone()))?;
+    client.fails("an emptied bucket is not renamed", client.write(rename(&free, created, true)), "bucket_not_found")?;
 
-    driller.bucket = filled.clone();
-    let created = driller.create(Some(AGE_MS), None)?.created_version;
-    let expected = restore(driller)?;
+    client.bucket = filled.clone();
+    let created = client.create(Some(AGE_MS), None)?.created_version;
+    let expected = restore(client)?;
     let mut refused = vec![
         (rename(&filled, created, true), "invalid_argument"),
         (rename(&emptied, created, false), "bucket_exists"),
@@ -88,34 +84,34 @@ pub(super) fn restores(driller: &mut Driller<'_>) -> Result<(), Stop> {
     ];
     refused.extend(foreign.map(|foreign| (rename(&foreign, created, true), "invalid_argument")));
     for (write, code) in refused {
-        driller.fails("only a complete bucket is renamed, within its group", driller.write(write), code)?;
+        client.fails("only a complete bucket is renamed, within its group", client.write(write), code)?;
     }
 
-    let replace = driller.rng.chance(500);
-    let to_default = driller.write(rename(&BucketName::DEFAULT, created, replace));
-    driller.bucket = BucketName::DEFAULT;
-    driller.apply([put("old", "v")])?;
+    let replace = client.rng.chance(500);
+    let to_default = client.write(rename(&BucketName::DEFAULT, created, replace));
+    client.bucket = BucketName::DEFAULT;
+    client.apply([put("old", "v")])?;
     if !replace {
-        driller.fails("keys are not replaced by accident", to_default.clone(), "bucket_exists")?;
-        driller.succeeds(driller.write(clear))?;
+        client.fails("keys are not replaced by accident", to_default.clone(), "bucket_exists")?;
+        client.succeeds(client.write(clear))?;
     }
-    let next = Version(driller.apply([BatchOp::Delete { key: key("none") }])?.0 + 1);
-    let watch = driller.send([driller.watch(prefix("k0"), next)]);
+    let next = Version(client.apply([BatchOp::Delete { key: key("none") }])?.0 + 1);
+    let watch = client.send([client.watch(prefix("k0"), next)]);
     // The second attempt finds the work done.
     for _ in 0..2 {
-        driller.get("none")?;
-        driller.succeeds(to_default.clone())?;
+        client.get("none")?;
+        client.succeeds(to_default.clone())?;
     }
-    let answers = driller.receive(&watch)?;
+    let answers = client.receive(&watch)?;
     ensure("a watch learns of the new keys", matches!(answers[0], Ok(Reply::ChangesForgotten { .. })), answers)?;
-    let found = driller.list(KeyRange::default())?;
+    let found = client.list(KeyRange::default())?;
     let found: Vec<_> = found.into_iter().map(|entry| (entry.key, entry.ttl_ms.is_some())).collect();
     ensure("a restore brings exactly the keys that live", found == expected, (found.len(), expected.len()))
 }
 
 /// Restores keys that stay, that will expire, and that have expired. Returns those that must be
 /// there, and whether each has a time to live.
-fn restore(driller: &mut Driller<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
+fn restore(client: &mut DrillClient<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
     let entry = |number: u64| Entry {
         key: format!("k{number:04}").into(),
         // The first batch is full of keys, and a later one of bytes.
@@ -124,18 +120,18 @@ fn restore(driller: &mut Driller<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
         ttl_ms: [None, Some(10 * AGE_MS), Some(AGE_MS)][number as usize % 3],
     };
     let entries: Vec<Entry> = (0..ARCHIVED).map(entry).collect();
-    archive_options(driller)?;
+    archive_options(client)?;
     let living = entries.iter().filter(|entry| entry.ttl_ms != Some(AGE_MS));
     let expected = living.map(|entry| (entry.key.clone(), entry.ttl_ms.is_some())).collect();
     for batch in restoring_batches(entries, AGE_MS, true).map_err(|error| broken("keys are valid", error))? {
-        driller.apply(batch.ops)?;
+        client.apply(batch.ops)?;
     }
     Ok(expected)
 }
 
 /// An archive keeps the options of a bucket.
-fn archive_options(driller: &Driller<'_>) -> Result<(), Stop> {
-    let (name, default_ttl_ms, max_bytes) = (driller.bucket.clone(), Some(AGE_MS), Some(BOUND_BYTES as u64));
+fn archive_options(client: &DrillClient<'_>) -> Result<(), Stop> {
+    let (name, default_ttl_ms, max_bytes) = (client.bucket.clone(), Some(AGE_MS), Some(BOUND_BYTES as u64));
     let bucket = ArchivedBucket { name, created_ms: 1, version: Version(1), default_ttl_ms, max_bytes };
     let (mut writer, start) = Writer::start(&Source::default());
     let archive = [start, writer.bucket(&bucket)].concat();

@@ -3,7 +3,7 @@
 
 use drey_core::operation::{BatchOp, Operation, ReadOp, Reply};
 
-use super::driller::{Driller, Stop, key, violated};
+use super::client::{DrillClient, Stop, key, violated};
 use crate::world::TICK_MS;
 
 /// The time between two reads that no write precedes. They keep a read index request under way.
@@ -20,89 +20,89 @@ enum Lag {
     Restart,
 }
 
-pub(super) fn lagging_follower(driller: &mut Driller<'_>) -> Result<(), Stop> {
+pub(super) fn lagging_follower(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     use Lag::*;
-    driller.create(None, None)?;
+    client.create(None, None)?;
     let mut lags = [SlowLinks, LostAppend, HangingDisk, StalledStore, Pause, Restart];
-    driller.rng.shuffle(&mut lags);
+    client.rng.shuffle(&mut lags);
     let mut acknowledged = 0;
     for lag in lags {
-        let (leader, follower) = driller.leader_and_follower()?;
-        let length_ms = draw_length_ms(driller, lag);
-        let until_ms = driller.world.now_ms() + length_ms;
-        driller.host = leader;
+        let (leader, follower) = client.leader_and_follower()?;
+        let length_ms = draw_length_ms(client, lag);
+        let until_ms = client.world.now_ms() + length_ms;
+        client.host = leader;
         match lag {
-            SlowLinks => driller.world.slow_down(follower, length_ms / 2, until_ms),
-            LostAppend => driller.world.block_messages(leader, follower, true),
-            HangingDisk => driller.world.hang_disk(follower, until_ms),
-            StalledStore => driller.world.stall_store(follower, length_ms),
-            Pause => driller.world.pause(follower, length_ms),
-            Restart => driller.world.stop(&[follower]),
+            SlowLinks => client.world.slow_down(follower, length_ms / 2, until_ms),
+            LostAppend => client.world.block_messages(leader, follower, true),
+            HangingDisk => client.world.hang_disk(follower, until_ms),
+            StalledStore => client.world.stall_store(follower, length_ms),
+            Pause => client.world.pause(follower, length_ms),
+            Restart => client.world.stop(&[follower]),
         }
-        let written = driller.succeeds(increment(driller));
+        let written = client.succeeds(increment(client));
         match lag {
-            LostAppend => driller.world.block_messages(leader, follower, false),
+            LostAppend => client.world.block_messages(leader, follower, false),
             Restart => {
-                driller.world.start(&[follower]);
-                driller.world.run_for(TICK_MS)?;
-                driller.world.stop_disturbances();
+                client.world.start(&[follower]);
+                client.world.run_for(TICK_MS)?;
+                client.world.stop_disturbances();
             }
             _ => {}
         }
         written?;
-        acknowledged = write_and_read(driller, (leader, follower), acknowledged + 1, lag, length_ms)?;
+        acknowledged = write_and_read(client, (leader, follower), acknowledged + 1, lag, length_ms)?;
     }
     Ok(())
 }
 
 /// Draws how long a follower lags. Often that exceeds the time after which it acts: it repeats a
 /// request for a read index, or leaves its reads to the leader.
-fn draw_length_ms(driller: &mut Driller<'_>, lag: Lag) -> u64 {
-    let timing = driller.plan.timing;
-    let patience_ms = match lag {
+fn draw_length_ms(client: &mut DrillClient<'_>, lag: Lag) -> u64 {
+    let timing = client.plan.timing;
+    let deadline_ms = match lag {
         // The latency is half of the length.
         Lag::SlowLinks => 2 * (timing.read_retry_ms + timing.tick_ms),
         Lag::HangingDisk | Lag::StalledStore => timing.election_ms(),
         Lag::LostAppend | Lag::Pause | Lag::Restart => 0,
     };
-    let length_ms = driller.rng.between(timing.election_ms() / 4, timing.election_ms() / 2);
-    if driller.rng.chance(700) { patience_ms + length_ms } else { length_ms }
+    let length_ms = client.rng.between(timing.election_ms() / 4, timing.election_ms() / 2);
+    if client.rng.chance(700) { deadline_ms + length_ms } else { length_ms }
 }
 
-fn increment(driller: &Driller<'_>) -> Operation {
-    driller.batch([BatchOp::Increment { key: key("count"), by: 1 }])
+fn increment(client: &DrillClient<'_>) -> Operation {
+    client.batch([BatchOp::Increment { key: key("count"), by: 1 }])
 }
 
 /// Increments a counter at the leader, and reads it at the follower. Takes and returns the number
 /// of acknowledged increments.
 fn write_and_read(
-    driller: &mut Driller<'_>,
+    client: &mut DrillClient<'_>,
     (leader, follower): (usize, usize),
     mut acknowledged: u64,
     lag: Lag,
     length_ms: u64,
 ) -> Result<u64, Stop> {
-    let get = driller.read(ReadOp::Get { bucket: driller.bucket.clone(), key: key("count") });
-    let until_ms = driller.world.now_ms() + length_ms;
+    let get = client.read(ReadOp::Get { bucket: client.bucket.clone(), key: key("count") });
+    let until_ms = client.world.now_ms() + length_ms;
     let (mut reads, mut least, mut write) = (Vec::new(), Vec::new(), None);
-    while driller.world.now_ms() < until_ms {
-        if write.is_none() || driller.world.now_ms().is_multiple_of(READ_EVERY_MS) {
-            driller.host = follower;
-            reads.extend(driller.send([get.clone()]));
+    while client.world.now_ms() < until_ms {
+        if write.is_none() || client.world.now_ms().is_multiple_of(READ_EVERY_MS) {
+            client.host = follower;
+            reads.extend(client.send([get.clone()]));
             least.push(acknowledged);
         }
         if write.is_none() {
-            driller.host = leader;
-            write = driller.send([increment(driller)]).pop();
+            client.host = leader;
+            write = client.send([increment(client)]).pop();
         }
-        driller.world.run_for(TICK_MS)?;
-        if let Some(answer) = write.and_then(|id| driller.world.shared.borrow_mut().exchange.take_drill_reply(id)) {
+        client.world.run_for(TICK_MS)?;
+        if let Some(answer) = write.and_then(|id| client.world.shared.borrow_mut().exchange.take_drill_reply(id)) {
             acknowledged += u64::from(answer.is_ok());
             write = None;
         }
     }
-    acknowledged += driller.receive(write.as_slice())?.iter().filter(|answer| answer.is_ok()).count() as u64;
-    for (answer, least) in driller.receive(&reads)?.into_iter().zip(least) {
+    acknowledged += client.receive(write.as_slice())?.iter().filter(|answer| answer.is_ok()).count() as u64;
+    for (answer, least) in client.receive(&reads)?.into_iter().zip(least) {
         // A follower may refuse a read.
         let Ok(Reply::Entry(entry)) = answer else { continue };
         let count = entry.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse::<u64>().ok());

@@ -9,8 +9,8 @@ use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::system::{Member, Members, SystemWrite};
 use drey_core::wire::{Body, Envelope};
 
-use super::cluster::WAITS_MS_MAX;
-use super::driller::{Driller, Stop, broken, ensure, has_code};
+use super::client::{DrillClient, Stop, broken, ensure, has_code};
+use super::cluster_control::WAITS_MS_MAX;
 use crate::clients::operator::address_after;
 use crate::scenarios::with_changes;
 use crate::world::World;
@@ -26,75 +26,75 @@ const FALSE_CHANGES: u64 = 1 << 40;
 
 /// Nodes without a leader believe a false list of members. They must drop it, although joins that
 /// are refused keep the system group busy.
-pub(super) fn false_members(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let (hosts, members) = (driller.world.member_hosts(), read_members(driller)?);
-    let lie = with_changes(&members, FALSE_CHANGES).ok_or_else(|| broken("members are encoded", &members))?;
-    let until_ms = driller.world.now_ms() + BELIEVED_MS_MAX;
-    driller.world.stop(&hosts);
-    driller.world.start(&hosts);
-    driller.world.run_until(|world| world.are_all_up() || world.now_ms() >= until_ms)?;
+pub(super) fn false_members(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let (hosts, members) = (client.world.member_hosts(), read_members(client)?);
+    let false_list = with_changes(&members, FALSE_CHANGES).ok_or_else(|| broken("members are encoded", &members))?;
+    let until_ms = client.world.now_ms() + BELIEVED_MS_MAX;
+    client.world.stop(&hosts);
+    client.world.start(&hosts);
+    client.world.run_until(|world| world.are_all_up() || world.now_ms() >= until_ms)?;
     for (&sender, &victim) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
-        let envelope = Envelope { group: SYSTEM_GROUP, body: Body::Members(Arc::clone(&lie)) };
-        driller.world.send_false_message(sender, victim, envelope);
+        let envelope = Envelope { group: SYSTEM_GROUP, body: Body::Members(Arc::clone(&false_list)) };
+        client.world.send_false_message(sender, victim, envelope);
     }
-    driller.world.run_for(PAUSE_MS)?;
-    if all_know(driller.world, &members) {
+    client.world.run_for(PAUSE_MS)?;
+    if all_know(client.world, &members) {
         // Nobody has believed it.
         return Err(Stop::Interrupted);
     }
     let joins: Vec<SystemWrite> = members.iter().flat_map(conflicting_joins).collect();
     loop {
         for join in joins.iter().cloned() {
-            driller.fails("nobody takes the place of a member", Operation::Write(Command::system(join)), "refused")?;
-            driller.world.run_for(PAUSE_MS)?;
+            client.fails("nobody takes the place of a member", Operation::Write(Command::system(join)), "refused")?;
+            client.world.run_for(PAUSE_MS)?;
         }
-        let members = read_members(driller)?;
-        if all_know(driller.world, &members) {
+        let members = read_members(client)?;
+        if all_know(client.world, &members) {
             return Ok(());
         }
-        ensure("a false list of members is dropped", driller.world.now_ms() < until_ms, members)?;
+        ensure("a false list of members is dropped", client.world.now_ms() < until_ms, members)?;
     }
 }
 
 /// More nodes join than a leader waits for. None of them starts, so all lose their places again.
-pub(super) fn many_joins(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let before = read_members(driller)?.iter().count();
-    driller.host = driller.world.leader_host(SYSTEM_GROUP).ok_or(Stop::Interrupted)?;
-    let host = driller.host;
+pub(super) fn many_joins(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let before = read_members(client)?.iter().count();
+    client.host = client.world.leader_host(SYSTEM_GROUP).ok_or(Stop::Interrupted)?;
+    let host = client.host;
     let join = |number| absent_join(host, number);
-    let answers = driller.ask_all((0..=JOINS_PENDING_MAX).map(join))?;
+    let answers = client.request_all((0..=JOINS_PENDING_MAX).map(join))?;
     let is_right =
         answers.iter().flatten().count() == JOINS_PENDING_MAX && has_code(&answers[JOINS_PENDING_MAX], "overloaded");
     ensure("one join is too many", is_right, answers.last())?;
-    driller.fails("a leader waits for few members", join(JOINS_PENDING_MAX), "overloaded")?;
+    client.fails("a leader waits for few members", join(JOINS_PENDING_MAX), "overloaded")?;
 
-    remove_absent(driller, 0)?;
-    driller.fails("a removed disk does not join again", join(0), "refused")?;
+    remove_absent(client, 0)?;
+    client.fails("a removed disk does not join again", join(0), "refused")?;
     // Removals that overlap are proposed again after some seconds.
-    driller.world.run_for(WAITS_MS_MAX)?;
+    client.world.run_for(WAITS_MS_MAX)?;
     let has_none = |world: &World| {
         world.shared.borrow().exchange.members.get(&host).is_some_and(|members| members.iter().count() == before)
     };
-    driller.wait_until("absent members lose their places", has_none)?;
-    fill_members(driller)?;
-    driller.wait_until("removed members are forgotten", has_none)
+    client.wait_until("absent members lose their places", has_none)?;
+    fill_members(client)?;
+    client.wait_until("removed members are forgotten", has_none)
 }
 
 /// A removed member is listed until all groups have reported that it is gone. If one cannot, the
 /// list grows to its limit.
-fn fill_members(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let (host, groups) = (driller.host, driller.plan.groups);
-    let mut leaders = all_groups(groups).filter_map(|group| driller.world.leader_host(group));
+fn fill_members(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let (host, groups) = (client.host, client.plan.groups);
+    let mut leaders = all_groups(groups).filter_map(|group| client.world.leader_host(group));
     let silent = leaders.find(|&leader| leader != host).ok_or(Stop::Interrupted)?;
-    driller.world.stall_store(silent, STALL_MS);
+    client.world.stall_store(silent, STALL_MS);
     for number in (1..=MEMBERS_MAX).map(|number| JOINS_PENDING_MAX + number) {
-        let answer = driller.ask(absent_join(host, number))?;
-        let listed = read_members(driller)?.iter().count();
+        let answer = client.request(absent_join(host, number))?;
+        let listed = read_members(client)?.iter().count();
         ensure("members are bounded", listed <= MEMBERS_MAX, listed)?;
         if has_code(&answer, "quota_exceeded") {
             return Ok(());
         }
-        remove_absent(driller, number)?;
+        remove_absent(client, number)?;
     }
     Err(Stop::Interrupted)
 }
@@ -106,15 +106,15 @@ fn absent_join(host: usize, number: usize) -> Operation {
     Operation::Write(Command::system(SystemWrite::Join { name, address, incarnation, never_votes: false }))
 }
 
-fn remove_absent(driller: &mut Driller<'_>, number: usize) -> Result<(), Stop> {
-    let members = read_members(driller)?;
+fn remove_absent(client: &mut DrillClient<'_>, number: usize) -> Result<(), Stop> {
+    let members = read_members(client)?;
     let absent = members.iter().find(|member| member.name == format!("absent-{number}"));
     let member = absent.ok_or_else(|| broken("a join takes a place", &members))?.id;
-    driller.succeeds(Operation::Write(Command::system(SystemWrite::Leave { member }))).map(drop)
+    client.succeeds(Operation::Write(Command::system(SystemWrite::Leave { member }))).map(drop)
 }
 
-fn read_members(driller: &mut Driller<'_>) -> Result<Members, Stop> {
-    match driller.succeeds(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members))? {
+fn read_members(client: &mut DrillClient<'_>) -> Result<Members, Stop> {
+    match client.succeeds(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members))? {
         Reply::Members { members, .. } => Ok(Members::clone(&members)),
         reply => Err(broken("the members are read", reply)),
     }

@@ -1,28 +1,30 @@
-//! Drills: fixed series of requests with known replies. Each takes a calm cluster to limits or
+//! Drills: fixed series of requests with known replies. Each takes an idle cluster to limits or
 //! into histories that random clients never reach. Some seeds run one after their last reads.
 //!
 //! Afterwards, a node loses power, and all replicas must become equal again. So whatever a drill
 //! has built up is also replayed from a log, loaded from a store, and compared.
+//!
+//! `README.md` in this folder lists what each drill checks.
 
+mod administration;
 mod buckets;
+mod cached_replies;
+mod client;
 mod clocks;
-mod cluster;
+mod cluster_control;
 mod damage;
-mod driller;
-mod histories;
+mod divergence;
+mod expiry;
+mod forged_messages;
+mod invalid_requests;
 mod keys;
 mod lagging_follower;
-mod lies;
 mod members;
-mod mistakes;
-mod operations;
 mod overload;
 mod recovery;
-mod replies;
 mod snapshots;
 mod stalls;
 mod steady_use;
-mod time;
 mod values;
 
 use clap::ValueEnum;
@@ -35,7 +37,7 @@ use crate::faults::network::CLIENTS;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
-use driller::{Driller, Stop};
+use client::{DrillClient, Stop};
 
 /// The memory for recent changes in drills with real sizes.
 const CHANGES_BYTES_MAX: usize = 16 << 20;
@@ -91,7 +93,7 @@ pub enum Drill {
     LateMessages,
     /// Pages of scans arrive around their deadlines.
     LatePages,
-    /// Leaders change while a store is stuck in a comparison.
+    /// Leaders change while a store is stuck in a scrub.
     StalledComparison,
     /// A log disk hangs while a snapshot is installed.
     HangingInstallation,
@@ -183,12 +185,12 @@ impl Drill {
     /// Runs the drill. All members are up, and there are no faults.
     pub fn run(self, world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.stop_disturbances();
-        let driller = &mut Driller::new(world, plan);
-        match self.perform(driller) {
+        let client = &mut DrillClient::new(world, plan);
+        match self.perform(client) {
             Ok(()) => world.shared.borrow_mut().record_fault(CLIENTS, Fault::Drilled, format_args!("{self:?}")),
             Err(Stop::Broken(violation)) => return Err(violation),
             Err(Stop::Interrupted) => {
-                driller.change_settings(plan.transfer.bytes_per_second, plan.scrub.interval_ms);
+                client.change_settings(plan.transfer.bytes_per_second, plan.scrub.interval_ms);
                 world.start_all();
                 world.shared.borrow_mut().record_fault(CLIENTS, Fault::DrillInterrupted, format_args!("{self:?}"));
             }
@@ -199,43 +201,43 @@ impl Drill {
         Ok(())
     }
 
-    fn perform(self, driller: &mut Driller<'_>) -> Result<(), Stop> {
+    fn perform(self, client: &mut DrillClient<'_>) -> Result<(), Stop> {
         match self {
-            Drill::ManyKeys => keys::many_keys(driller),
-            Drill::ManyExpiries => time::many_expiries(driller),
-            Drill::ManyBuckets => buckets::many_buckets(driller),
-            Drill::ManyIdentities => operations::many_identities(driller),
-            Drill::ManyScans => keys::many_scans(driller),
-            Drill::ManyRequests => overload::many_requests(driller),
-            Drill::ManyWatches => overload::many_watches(driller),
-            Drill::ManyBytes => overload::many_bytes(driller),
-            Drill::ManyChanges => overload::many_changes(driller),
-            Drill::LargeValues => values::large_values(driller),
-            Drill::LargeReplies => replies::large_replies(driller),
-            Drill::Restores => buckets::restores(driller),
-            Drill::Mistakes => mistakes::mistakes(driller),
-            Drill::Settings => operations::settings(driller),
-            Drill::NextDay => time::next_day(driller),
-            Drill::MissingFiles => damage::missing_files(driller),
-            Drill::ForgetfulFollower => damage::forgetful_follower(driller),
-            Drill::NoMajority => damage::no_majority(driller),
-            Drill::FalseMembers => members::false_members(driller),
-            Drill::ManyJoins => members::many_joins(driller),
-            Drill::PassingBuckets => buckets::passing_buckets(driller),
-            Drill::LargeBucket => values::large_bucket(driller),
-            Drill::LateMessages => lies::late_messages(driller),
-            Drill::LatePages => stalls::late_pages(driller),
-            Drill::StalledComparison => stalls::stalled_comparison(driller),
-            Drill::HangingInstallation => snapshots::hanging_installation(driller),
-            Drill::TwoSnapshots => snapshots::two_snapshots(driller),
-            Drill::SlowHealing => snapshots::slow_healing(driller),
-            Drill::LostHistories => histories::lost_histories(driller),
-            Drill::Contradiction => histories::contradiction(driller),
-            Drill::TwoLosses => recovery::two_losses(driller),
-            Drill::CorrectedClocks => clocks::corrected_clocks(driller),
-            Drill::SteadyUse => steady_use::steady_use(driller),
-            Drill::SlowSnapshot => steady_use::slow_snapshot(driller),
-            Drill::LaggingFollower => lagging_follower::lagging_follower(driller),
+            Drill::ManyKeys => keys::many_keys(client),
+            Drill::ManyExpiries => expiry::many_expiries(client),
+            Drill::ManyBuckets => buckets::many_buckets(client),
+            Drill::ManyIdentities => administration::many_identities(client),
+            Drill::ManyScans => keys::many_scans(client),
+            Drill::ManyRequests => overload::many_requests(client),
+            Drill::ManyWatches => overload::many_watches(client),
+            Drill::ManyBytes => overload::many_bytes(client),
+            Drill::ManyChanges => overload::many_changes(client),
+            Drill::LargeValues => values::large_values(client),
+            Drill::LargeReplies => cached_replies::large_replies(client),
+            Drill::Restores => buckets::restores(client),
+            Drill::Mistakes => invalid_requests::invalid_requests(client),
+            Drill::Settings => administration::settings(client),
+            Drill::NextDay => expiry::next_day(client),
+            Drill::MissingFiles => damage::missing_files(client),
+            Drill::ForgetfulFollower => damage::forgetful_follower(client),
+            Drill::NoMajority => damage::no_majority(client),
+            Drill::FalseMembers => members::false_members(client),
+            Drill::ManyJoins => members::many_joins(client),
+            Drill::PassingBuckets => buckets::passing_buckets(client),
+            Drill::LargeBucket => values::large_bucket(client),
+            Drill::LateMessages => forged_messages::late_messages(client),
+            Drill::LatePages => stalls::late_pages(client),
+            Drill::StalledComparison => stalls::stalled_scrub(client),
+            Drill::HangingInstallation => snapshots::hanging_installation(client),
+            Drill::TwoSnapshots => snapshots::two_snapshots(client),
+            Drill::SlowHealing => snapshots::slow_healing(client),
+            Drill::LostHistories => divergence::lost_histories(client),
+            Drill::Contradiction => divergence::contradiction(client),
+            Drill::TwoLosses => recovery::two_losses(client),
+            Drill::CorrectedClocks => clocks::corrected_clocks(client),
+            Drill::SteadyUse => steady_use::steady_use(client),
+            Drill::SlowSnapshot => steady_use::slow_snapshot(client),
+            Drill::LaggingFollower => lagging_follower::lagging_follower(client),
         }
     }
 }

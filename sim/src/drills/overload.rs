@@ -13,7 +13,7 @@ use drey_core::operation::{BatchOp, Operation, Reply};
 use drey_core::wire::Body;
 use drey_core::{Error, RequestId, Version};
 
-use super::driller::{Answer, Driller, Stop, all_served, broken, ensure, has_code, key, prefix, put};
+use super::client::{Answer, DrillClient, Stop, all_served, broken, ensure, has_code, key, prefix, put};
 use super::snapshots::next_page_at;
 
 /// The time between two waves of requests. Each arrives in another turn.
@@ -22,71 +22,75 @@ const WAVE_MS: u64 = 50;
 const BATCHES: usize = 14;
 
 /// Increments pile up while the leader cannot commit them.
-pub(super) fn many_requests(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.create(None, None)?;
-    let increment = driller.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
+pub(super) fn many_requests(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.create(None, None)?;
+    let increment = client.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
     // The first wave is too large for the inbox, and the second one finds the shard full.
     let waves = [vec![increment.clone(); REQUESTS_PENDING_MAX + 1], vec![increment.clone(); 10]];
-    stall_logs(driller, waves.len() + 1);
-    let ids = send_waves(driller, waves)?;
-    let (full, of_peer) = (driller.host, ask_as_peer(driller, increment));
-    let served = count_served(&driller.receive(&ids)?, near(REQUESTS_PENDING_MAX))?;
-    let answers = driller.receive(&of_peer)?;
+    stall_logs(client, waves.len() + 1);
+    let ids = send_waves(client, waves)?;
+    let (full, of_peer) = (client.host, send_as_peer(client, increment));
+    let served = count_served(&client.receive(&ids)?, near(REQUESTS_PENDING_MAX))?;
+    let answers = client.receive(&of_peer)?;
     let is_refused = |answer| has_code(answer, "overloaded");
     ensure("a peer's read is refused", answers.iter().all(is_refused), answers.clone())?;
-    driller.host = full;
-    let counted = driller.get("count")?;
+    client.host = full;
+    let counted = client.get("count")?;
     ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
 }
 
 /// Lets a peer send a read to the host, and a write that the host would have to pass on.
-fn ask_as_peer(driller: &mut Driller<'_>, write: Operation) -> Vec<RequestId> {
-    let (full, leader) = (driller.host, driller.world.leader_host(driller.group()));
+fn send_as_peer(client: &mut DrillClient<'_>, write: Operation) -> Vec<RequestId> {
+    let (full, leader) = (client.host, client.world.leader_host(client.group()));
     let is_third = |&host: &usize| host != full && Some(host) != leader;
-    let Some(peer) = driller.world.member_hosts().into_iter().find(is_third) else { return Vec::new() };
+    let Some(peer) = client.world.member_hosts().into_iter().find(is_third) else { return Vec::new() };
     if let Operation::Write(command) = write
         && leader.is_some_and(|leader| leader != full)
     {
-        driller.tell(driller.world.id_of(peer), full, Body::Forward { id: u64::MAX, deadline_in_ms: 1_000, command });
+        client.forge_message(
+            client.world.id_of(peer),
+            full,
+            Body::Forward { id: u64::MAX, deadline_in_ms: 1_000, command },
+        );
     }
-    driller.host = peer;
-    driller.send([next_page_at(driller, driller.world.id_of(full))])
+    client.host = peer;
+    client.send([next_page_at(client, client.world.id_of(full))])
 }
 
 /// Large values pile up while the leader cannot commit them.
-pub(super) fn many_bytes(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.create(None, None)?;
+pub(super) fn many_bytes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.create(None, None)?;
     // The links of another node would drop so many bytes.
-    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
+    client.host = client.world.leader_host(client.group()).ok_or(Stop::Interrupted)?;
     let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
-    let write = driller.batch([put("large", value), BatchOp::Increment { key: key("count"), by: 1 }]);
+    let write = client.batch([put("large", value), BatchOp::Increment { key: key("count"), by: 1 }]);
     let wave = vec![write; UNAPPLIED_BYTES_MAX / VALUE_BYTES_MAX + 2];
-    let answers = send_to_stalled_group(driller, [wave.clone(), wave.clone(), wave])?;
+    let answers = send_to_stalled_group(client, [wave.clone(), wave.clone(), wave])?;
     // One turn takes up to the first limit, and all turns together up to the second one.
     let served =
         count_served(&answers, UNAPPLIED_BYTES_MAX / VALUE_BYTES_MAX - 1..=UNCOMMITTED_BYTES_MAX / VALUE_BYTES_MAX)?;
-    let counted = driller.get("count")?;
+    let counted = client.get("count")?;
     ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
 }
 
 /// Batches pile up while the leader cannot commit them, and are then applied together.
-pub(super) fn many_changes(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.create(None, None)?;
-    let batch = |first: usize| driller.batch((first..first + BATCH_OPS_MAX).map(|key| put(key.to_string(), "")));
+pub(super) fn many_changes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.create(None, None)?;
+    let batch = |first: usize| client.batch((first..first + BATCH_OPS_MAX).map(|key| put(key.to_string(), "")));
     let mut batches: Vec<Operation> = (0..BATCHES).map(|number| number * BATCH_OPS_MAX).map(batch).collect();
     let last = batches.split_off(BATCHES - 1);
-    all_served(&send_to_stalled_group(driller, [batches, last])?)?;
-    let listed = driller.list(KeyRange::default())?.len();
+    all_served(&send_to_stalled_group(client, [batches, last])?)?;
+    let listed = client.list(KeyRange::default())?.len();
     ensure("each batch is there", listed == BATCHES * BATCH_OPS_MAX, listed)
 }
 
 /// Every watch that was accepted gets the next change.
-pub(super) fn many_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let next = Version(driller.create(None, None)?.created_version.0 + 1);
-    let wave = vec![driller.watch(prefix("k"), next); REQUESTS_PENDING_MAX / 2 + 1];
-    let ids = send_waves(driller, vec![wave; 2 * WATCHES_WAITING_MAX / REQUESTS_PENDING_MAX])?;
-    let version = driller.apply([put("k", "v")])?;
-    let answers = driller.receive(&ids)?;
+pub(super) fn many_watches(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let next = Version(client.create(None, None)?.created_version.0 + 1);
+    let wave = vec![client.watch(prefix("k"), next); REQUESTS_PENDING_MAX / 2 + 1];
+    let ids = send_waves(client, vec![wave; 2 * WATCHES_WAITING_MAX / REQUESTS_PENDING_MAX])?;
+    let version = client.apply([put("k", "v")])?;
+    let answers = client.receive(&ids)?;
     count_served(&answers, near(WATCHES_WAITING_MAX))?;
     let has_change = |reply: &Reply| match reply {
         Reply::Changes(read) => read.changes.iter().map(|change| change.version).eq([version]),
@@ -98,27 +102,27 @@ pub(super) fn many_watches(driller: &mut Driller<'_>) -> Result<(), Stop> {
 
 /// Sends waves of writes while no log is synced, for less than an election timeout.
 pub(super) fn send_to_stalled_group<const N: usize>(
-    driller: &mut Driller<'_>,
+    client: &mut DrillClient<'_>,
     waves: [Vec<Operation>; N],
 ) -> Result<Vec<Answer>, Stop> {
-    stall_logs(driller, N);
-    let ids = send_waves(driller, waves)?;
-    driller.receive(&ids)
+    stall_logs(client, N);
+    let ids = send_waves(client, waves)?;
+    client.receive(&ids)
 }
 
-fn stall_logs(driller: &mut Driller<'_>, waves: usize) {
-    let until_ms = driller.world.now_ms() + (waves as u64 + 1) * WAVE_MS;
-    driller.world.member_hosts().into_iter().for_each(|host| driller.world.hang_disk(host, until_ms));
+fn stall_logs(client: &mut DrillClient<'_>, waves: usize) {
+    let until_ms = client.world.now_ms() + (waves as u64 + 1) * WAVE_MS;
+    client.world.member_hosts().into_iter().for_each(|host| client.world.hang_disk(host, until_ms));
 }
 
 fn send_waves(
-    driller: &mut Driller<'_>,
+    client: &mut DrillClient<'_>,
     waves: impl IntoIterator<Item = Vec<Operation>>,
 ) -> Result<Vec<RequestId>, Stop> {
     let mut ids = Vec::new();
     for wave in waves {
-        ids.extend(driller.send(wave));
-        driller.world.run_for(WAVE_MS)?;
+        ids.extend(client.send(wave));
+        client.world.run_for(WAVE_MS)?;
     }
     Ok(ids)
 }

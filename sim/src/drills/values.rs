@@ -7,7 +7,7 @@ use drey_core::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX, VALUE_BYT
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
 
-use super::driller::{Driller, Stop, all_served, empty_range, ensure, key, prefix, put};
+use super::client::{DrillClient, Stop, all_served, empty_range, ensure, key, prefix, put};
 use super::overload::send_to_stalled_group;
 
 /// More of the largest values than one reply or one page may read.
@@ -21,48 +21,48 @@ const TTL_MS: u64 = 5_000;
 const LATE_MS: u64 = 1_000;
 
 /// What would exceed the size of a value or of a reply is refused as a whole.
-pub(super) fn large_values(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    let bucket = driller.create(None, None)?.name;
+pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let bucket = client.create(None, None)?.name;
     let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
     let names: Vec<String> = (0..VALUES).map(|number| format!("k{number}")).collect();
     for name in &names {
-        driller.apply([put(name, value.clone())])?;
+        client.apply([put(name, value.clone())])?;
     }
-    let listed = driller.list(KeyRange::default())?.len();
+    let listed = client.list(KeyRange::default())?.len();
     ensure("a scan reads large values in several pages", listed == VALUES, listed)?;
 
     let keys: Vec<_> = names.iter().map(key).collect();
-    let get_all = driller.read(ReadOp::GetMany { bucket: bucket.clone(), keys: keys.clone() });
-    driller.fails("a reply is bounded", get_all, "invalid_argument")?;
+    let get_all = client.read(ReadOp::GetMany { bucket: bucket.clone(), keys: keys.clone() });
+    client.fails("a reply is bounded", get_all, "invalid_argument")?;
     let gets = keys.iter().map(|key| BatchOp::Get { key: key.clone() });
-    let get_all = driller.batch([put("k0", "changed")].into_iter().chain(gets));
-    driller.fails("the reply to a batch is bounded", get_all, "invalid_argument")?;
-    let append = driller.batch([BatchOp::Append { key: key("k0"), value: "1".into() }]);
-    driller.fails("an append is bounded", append, "invalid_argument")?;
-    let is_unchanged = driller.get("k0")? == Some(value);
+    let get_all = client.batch([put("k0", "changed")].into_iter().chain(gets));
+    client.fails("the reply to a batch is bounded", get_all, "invalid_argument")?;
+    let append = client.batch([BatchOp::Append { key: key("k0"), value: "1".into() }]);
+    client.fails("an append is bounded", append, "invalid_argument")?;
+    let is_unchanged = client.get("k0")? == Some(value);
     ensure("refused writes have no effect", is_unchanged, "k0")?;
 
     let bytes_max = VALUE_BYTES_MAX;
     let one = ReadOp::GetUpTo { bucket: bucket.clone(), key: key("k0"), bytes_max };
     for op in [one, ReadOp::GetManyUpTo { bucket, keys: keys[..1].to_vec(), bytes_max }] {
-        let reply = driller.succeeds(driller.read(op))?;
+        let reply = client.succeeds(client.read(op))?;
         let is_told = matches!(reply, Reply::TooLarge { bytes, .. } if bytes == VALUE_BYTES_MAX + "k0".len());
         ensure("a bounded read tells the size", is_told, reply)?;
     }
-    let fits = ReadOp::GetUpTo { bucket: driller.bucket.clone(), key: key("k0"), bytes_max: 2 * bytes_max };
-    let reply = driller.succeeds(driller.read(fits))?;
+    let fits = ReadOp::GetUpTo { bucket: client.bucket.clone(), key: key("k0"), bytes_max: 2 * bytes_max };
+    let reply = client.succeeds(client.read(fits))?;
     ensure("a bounded read returns what fits", matches!(reply, Reply::Entry(Some(_))), reply)?;
     for number in [&b"007"[..], b"9223372036854775807", b"9223372036854775808", b"\xff"] {
-        let increment = driller.batch([put("n", number), BatchOp::Increment { key: key("n"), by: 1 }]);
-        driller.fails("only plain numbers of 64 bits are incremented", increment, "invalid_argument")?;
+        let increment = client.batch([put("n", number), BatchOp::Increment { key: key("n"), by: 1 }]);
+        client.fails("only plain numbers of 64 bits are incremented", increment, "invalid_argument")?;
     }
-    scan_past_expired(driller)?;
-    outgrow_changes(driller)
+    scan_past_expired(client)?;
+    overflow_recent_changes(client)
 }
 
 /// The keys of a whole page have expired, but are still stored. The scan continues behind them.
-fn scan_past_expired(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.apply([put("e", "first"), put("e.", vec![7; SCAN_PAGE_BYTES_MAX]), put("ez", "last")])?;
+fn scan_past_expired(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.apply([put("e", "first"), put("e.", vec![7; SCAN_PAGE_BYTES_MAX]), put("ez", "last")])?;
     let timed = |name: String, bytes: usize| {
         let (key, value) = (key(name), vec![7; bytes].into());
         BatchOp::Put { key, value, ttl_ms: Some(TTL_MS) }
@@ -70,15 +70,15 @@ fn scan_past_expired(driller: &mut Driller<'_>) -> Result<(), Stop> {
     // The store removes these first, so the large values stay a little longer.
     let small = (0..BATCH_OPS_MAX).map(|number| timed(format!("a{number}"), 0));
     let large = (0..2 * VALUES).map(|number| timed(format!("e{number}"), VALUE_BYTES_MAX));
-    let mut batches = vec![driller.batch(small)];
-    batches.extend(large.map(|put| driller.batch([put])));
-    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
-    all_served(&driller.ask_all(batches)?)?;
-    driller.world.stall_store(driller.host, TTL_MS + LATE_MS + ARRIVES_MS);
-    driller.world.run_for(TTL_MS + LATE_MS)?;
-    let (mut keys, mut read) = (Vec::new(), Some(driller.scan(prefix("e"), false)));
+    let mut batches = vec![client.batch(small)];
+    batches.extend(large.map(|put| client.batch([put])));
+    client.host = client.world.leader_host(client.group()).ok_or(Stop::Interrupted)?;
+    all_served(&client.request_all(batches)?)?;
+    client.world.stall_store(client.host, TTL_MS + LATE_MS + ARRIVES_MS);
+    client.world.run_for(TTL_MS + LATE_MS)?;
+    let (mut keys, mut read) = (Vec::new(), Some(client.scan(prefix("e"), false)));
     while let Some(op) = read.take() {
-        if let Reply::Page(page) = driller.succeeds(driller.read(op))? {
+        if let Reply::Page(page) = client.succeeds(client.read(op))? {
             keys.extend(page.entries.into_iter().map(|entry| entry.key));
             read = page.next.map(|view| ReadOp::ScanNext { view });
         }
@@ -88,40 +88,40 @@ fn scan_past_expired(driller: &mut Driller<'_>) -> Result<(), Stop> {
 
 /// A bucket has more bytes than one request may delete, and than a follower with a stalled store
 /// accepts.
-pub(super) fn large_bucket(driller: &mut Driller<'_>) -> Result<(), Stop> {
+pub(super) fn large_bucket(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     // The size of a bounded bucket is counted again after a restart.
-    driller.create(None, Some(1 << 30))?;
-    let (leader, follower) = driller.leader_and_follower()?;
+    client.create(None, Some(1 << 30))?;
+    let (leader, follower) = client.leader_and_follower()?;
     let (values, value) = (DELETE_RANGE_BYTES_MAX / VALUE_BYTES_MAX, Bytes::from(vec![7; VALUE_BYTES_MAX]));
-    driller.host = leader;
-    driller.world.stall_store(follower, STALL_MS);
+    client.host = leader;
+    client.world.stall_store(follower, STALL_MS);
     for number in 0..values + 2 {
-        driller.apply([put(format!("k{number:02}"), value.clone())])?;
+        client.apply([put(format!("k{number:02}"), value.clone())])?;
     }
     let delete = |in_steps| Write::DeleteRange { range: prefix("k"), return_keys: false, in_steps };
-    driller.fails("too many bytes are not deleted", driller.write(delete(false)), "invalid_argument")?;
-    let reply = driller.succeeds(driller.write(delete(true)))?;
+    client.fails("too many bytes are not deleted", client.write(delete(false)), "invalid_argument")?;
+    let reply = client.succeeds(client.write(delete(true)))?;
     // Keys count, too.
     let is_right = matches!(reply, Reply::DeleteRange { deleted: Some(deleted), more: true, .. }
         if deleted as usize == values - 1);
     ensure("a step deletes as much as it may", is_right, reply)?;
-    driller.await_agreement()
+    client.await_agreement()
 }
 
 /// A small batch changes more than is kept for watches. They must learn that changes are missing.
-fn outgrow_changes(driller: &mut Driller<'_>) -> Result<(), Stop> {
+fn overflow_recent_changes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let half = VALUE_BYTES_MAX / 2;
-    let next = Version(driller.apply([put("grows", vec![7; half])])?.0 + 1);
-    let watches = driller.send([driller.watch(prefix("grows"), next), driller.watch(empty_range(), next)]);
-    driller.world.run_for(ARRIVES_MS)?;
+    let next = Version(client.apply([put("grows", vec![7; half])])?.0 + 1);
+    let watches = client.send([client.watch(prefix("grows"), next), client.watch(empty_range(), next)]);
+    client.world.run_for(ARRIVES_MS)?;
     let append = BatchOp::Append { key: key("grows"), value: "1".into() };
-    driller.apply(vec![append; CHANGES_APPLIED_BYTES_MAX / half + 1])?;
-    let answers = driller.receive(&watches)?;
+    client.apply(vec![append; CHANGES_APPLIED_BYTES_MAX / half + 1])?;
+    let answers = client.receive(&watches)?;
     let are_told = answers.iter().all(|answer| matches!(answer, Ok(Reply::ChangesForgotten { .. })));
     ensure("watches learn that changes are missing", are_told, answers)?;
 
     // Two smaller batches do the same, if they are applied together.
     let append = BatchOp::Append { key: key("grows"), value: "1".into() };
-    let batch = driller.batch(vec![append; CHANGES_APPLIED_BYTES_MAX / half * 2 / 3]);
-    all_served(&send_to_stalled_group(driller, [vec![batch.clone()], vec![batch]])?)
+    let batch = client.batch(vec![append; CHANGES_APPLIED_BYTES_MAX / half * 2 / 3]);
+    all_served(&send_to_stalled_group(client, [vec![batch.clone()], vec![batch]])?)
 }

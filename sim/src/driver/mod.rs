@@ -3,7 +3,7 @@
 //! hold.
 //!
 //! [`turmoil_driver`] runs every host as a task on turmoil's network. [`queue`] is a simple event
-//! queue, and many times faster. They draw latencies and orders in different ways. So a seed has
+//! queue, and faster. They draw latencies and orders in different ways. So a seed has
 //! the same faults at the same times on both, but different races.
 
 pub mod queue;
@@ -22,6 +22,14 @@ pub enum DriverKind {
     Turmoil,
     /// A queue of events.
     Queue,
+}
+
+impl DriverKind {
+    /// Returns the driver of a seed for which none was chosen: turmoil for every fourth seed, and
+    /// the faster queue for the others. Only the seed decides, so all commands agree.
+    pub fn for_seed(seed: u64) -> DriverKind {
+        if seed % 4 == 3 { DriverKind::Turmoil } else { DriverKind::Queue }
+    }
 }
 
 impl fmt::Display for DriverKind {

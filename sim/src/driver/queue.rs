@@ -149,7 +149,7 @@ mod tests {
     struct Sender {
         number: usize,
         now_ms: u64,
-        heard: Rc<RefCell<Vec<(usize, u64, u64)>>>,
+        received_log: Rc<RefCell<Vec<(usize, u64, u64)>>>,
     }
 
     impl Host for Sender {
@@ -161,7 +161,7 @@ mod tests {
             self.now_ms += 5;
             while let Some(datagram) = net.receive() {
                 let sent = datagram.body.first_chunk().copied().expect("a number");
-                self.heard.borrow_mut().push((self.number, self.now_ms, u64::from_le_bytes(sent)));
+                self.received_log.borrow_mut().push((self.number, self.now_ms, u64::from_le_bytes(sent)));
             }
             let body = Bytes::copy_from_slice(&self.now_ms.to_le_bytes());
             let datagram = Datagram { from: self.number, is_copy: false, number: 0, not_before_ms: 0, body };
@@ -169,14 +169,15 @@ mod tests {
         }
     }
 
-    type Heard = Rc<RefCell<Vec<(usize, u64, u64)>>>;
+    type ReceivedLog = Rc<RefCell<Vec<(usize, u64, u64)>>>;
 
-    fn two_senders(seed: u64) -> (Queue, Heard) {
-        let heard = Heard::default();
-        let sender = |number| Box::new(Sender { number, now_ms: 0, heard: heard.clone() }) as Box<dyn Host>;
+    fn two_senders(seed: u64) -> (Queue, ReceivedLog) {
+        let received_log = ReceivedLog::default();
+        let sender =
+            |number| Box::new(Sender { number, now_ms: 0, received_log: received_log.clone() }) as Box<dyn Host>;
         let mut plan = Plan::draw(seed);
         plan.network.latency_ms_max = 40;
-        (Queue::new(&plan, vec![sender(0), sender(1)]), heard)
+        (Queue::new(&plan, vec![sender(0), sender(1)]), received_log)
     }
 
     fn steps(queue: &mut Queue, ticks: std::ops::RangeInclusive<u64>) {
@@ -188,17 +189,18 @@ mod tests {
     #[test]
     fn datagrams_arrive_within_their_latency_and_may_overtake_each_other() {
         let received = |seed| {
-            let (mut queue, heard) = two_senders(seed);
+            let (mut queue, received_log) = two_senders(seed);
             steps(&mut queue, 1..=400);
-            heard.take()
+            received_log.take()
         };
         let mut overtakes = 0;
         for seed in 0..10 {
-            let heard = received(seed);
-            assert_eq!(heard, received(seed));
-            assert!(heard.len() > 760, "{} of 800", heard.len());
-            assert!(heard.iter().all(|(_, now_ms, sent_ms)| (0..=40).contains(&(now_ms - sent_ms))));
-            let at_1: Vec<u64> = heard.iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent_ms)| *sent_ms).collect();
+            let received_log = received(seed);
+            assert_eq!(received_log, received(seed));
+            assert!(received_log.len() > 760, "{} of 800", received_log.len());
+            assert!(received_log.iter().all(|(_, now_ms, sent_ms)| (0..=40).contains(&(now_ms - sent_ms))));
+            let at_1: Vec<u64> =
+                received_log.iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent_ms)| *sent_ms).collect();
             overtakes += at_1.windows(2).filter(|pair| pair[0] > pair[1]).count();
         }
         assert!(overtakes > 50, "{overtakes}");
@@ -207,31 +209,33 @@ mod tests {
 
     #[test]
     fn a_cut_is_one_way_and_ends() {
-        let (mut queue, heard) = two_senders(1);
+        let (mut queue, received_log) = two_senders(1);
         queue.cut(0, 1);
         steps(&mut queue, 1..=100);
-        assert!(heard.borrow().iter().all(|(to, ..)| *to == 0) && heard.borrow().len() > 80);
+        assert!(received_log.borrow().iter().all(|(to, ..)| *to == 0) && received_log.borrow().len() > 80);
         queue.heal(0, 1);
         steps(&mut queue, 101..=200);
-        let at_1: Vec<u64> = heard.borrow().iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent)| *sent).collect();
+        let at_1: Vec<u64> =
+            received_log.borrow().iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent)| *sent).collect();
         assert!(at_1.len() > 80 && at_1.iter().all(|&sent_ms| sent_ms > 500), "{at_1:?}");
     }
 
     #[test]
     fn datagrams_to_a_stopped_host_are_lost() {
-        let (mut queue, heard) = two_senders(1);
+        let (mut queue, received_log) = two_senders(1);
         steps(&mut queue, 1..=20);
         queue.crash(1);
-        heard.borrow_mut().clear();
+        received_log.borrow_mut().clear();
         steps(&mut queue, 21..=100);
         assert!(
-            heard.borrow().iter().all(|(to, _, sent_ms)| *to == 0 && *sent_ms <= 100),
+            received_log.borrow().iter().all(|(to, _, sent_ms)| *to == 0 && *sent_ms <= 100),
             "what was under way arrives"
         );
         queue.start(1);
-        heard.borrow_mut().clear();
+        received_log.borrow_mut().clear();
         steps(&mut queue, 101..=110);
-        let at_1: Vec<u64> = heard.borrow().iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent)| *sent).collect();
+        let at_1: Vec<u64> =
+            received_log.borrow().iter().filter(|(to, ..)| *to == 1).map(|(_, _, sent)| *sent).collect();
         assert!(!at_1.is_empty() && at_1.iter().all(|&sent_ms| sent_ms > 400), "{at_1:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! The kinds of faults. Each is counted where it takes effect: a partition that no message runs
-//! into does not count.
+//! The faults: their kinds, and the modules that decide when they happen. Each is counted where it
+//! takes effect: a partition that no message runs into does not count.
 
 pub mod disk_space;
 pub mod network;
@@ -143,7 +143,7 @@ kinds! {
     DiskRolledBack = "disk rolled back",
     /// A member sent a false message.
     PeerLied = "peer lied",
-    /// A stranger claimed to be a member.
+    /// An impostor claimed to be a member.
     StrangerLinked = "stranger linked",
     /// Two nodes connected, at least one of which runs an older version.
     OlderProgram = "older program",

@@ -7,7 +7,7 @@ use drey_core::DiskSpace;
 
 use crate::faults::disk_space::{AMPLE, DiskSpaceSchedule};
 use crate::faults::network::CLIENTS;
-use crate::node::{Behind, Death, Doom};
+use crate::node::{CrashKind, CrashPoint, PlannedCrash};
 use crate::plan::{FaultWeights, Plan};
 use crate::rng::Rng;
 
@@ -24,11 +24,11 @@ pub enum Action {
     /// Opens them again.
     Heal(Vec<(usize, usize)>),
     /// Ends the process of a node.
-    Die(usize, Death),
+    Die(usize, CrashKind),
     /// Cuts the power of all nodes.
     DieAll,
     /// Ends the process of a node between two of its next effects.
-    Doom(usize, Doom),
+    PlannedCrash(usize, PlannedCrash),
     /// Suspends the process of a node for a time in milliseconds.
     Pause(usize, u64),
     /// Makes the disk of a node hang for a time in milliseconds. Then the node loses power.
@@ -156,15 +156,23 @@ impl FaultSchedule {
             0 => self.split(now_ms),
             1 => self.one_way(now_ms, node),
             2 => self.cut(now_ms, vec![(CLIENTS, node), (node, CLIENTS)]),
-            3 => Action::Die(node, Death::Kill),
-            4 => Action::Die(node, Death::PowerCut),
+            3 => Action::Die(node, CrashKind::Kill),
+            4 => Action::Die(node, CrashKind::PowerCut),
             5 => Action::DieAll,
             6 => {
-                let death = if self.rng.chance(700) { Death::PowerCut } else { Death::Kill };
-                let behind = *self.rng.pick(&[Behind::Anything, Behind::Write, Behind::FirstWrite, Behind::Promise]);
-                let effects_max = if behind == Behind::Promise { 40 } else { 400 };
+                let death = if self.rng.chance(700) { CrashKind::PowerCut } else { CrashKind::Kill };
+                let behind = *self.rng.pick(&[
+                    CrashPoint::Anything,
+                    CrashPoint::Write,
+                    CrashPoint::FirstWrite,
+                    CrashPoint::Promise,
+                ]);
+                let effects_max = if behind == CrashPoint::Promise { 40 } else { 400 };
                 let stalls_ms = if self.rng.chance(500) { self.stall_ms() } else { 0 };
-                Action::Doom(node, Doom { effects: self.rng.between(1, effects_max), behind, stalls_ms, death })
+                Action::PlannedCrash(
+                    node,
+                    PlannedCrash { effects: self.rng.between(1, effects_max), behind, stalls_ms, death },
+                )
             }
             7 => Action::Pause(node, self.rng.between(100, 3_000)),
             8 => Action::Stall(node, self.stall_ms()),

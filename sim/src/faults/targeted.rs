@@ -11,7 +11,7 @@ use drey_core::{GroupId, NodeId};
 
 use crate::faults::Fault;
 use crate::faults::schedule::Action;
-use crate::node::Death;
+use crate::node::CrashKind;
 use crate::plan::{Plan, TargetedFaultPlan};
 use crate::rng::Rng;
 
@@ -191,7 +191,7 @@ impl TargetedFaults {
             && now_ms >= at_ms
         {
             self.lost_learner = None;
-            faults.push((Target::Learner(host), vec![Action::Die(host, Death::Kill)]));
+            faults.push((Target::Learner(host), vec![Action::Die(host, CrashKind::Kill)]));
         }
         if self.outage_ms.is_some_and(|outage_ms| now_ms >= outage_ms) {
             self.outage_ms = None;

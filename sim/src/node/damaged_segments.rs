@@ -6,7 +6,7 @@ use super::{CLUSTER, Node};
 
 /// A kind of damage.
 #[derive(Clone, Copy, Debug)]
-enum Mishap {
+enum SegmentDamage {
     Deleted,
     /// The file has no bytes.
     Emptied,
@@ -17,19 +17,24 @@ enum Mishap {
     Misdirected,
 }
 
-impl Mishap {
-    const ALL: [Mishap; 5] =
-        [Mishap::Deleted, Mishap::Emptied, Mishap::HeaderChanged, Mishap::Zeroed, Mishap::Misdirected];
+impl SegmentDamage {
+    const ALL: [SegmentDamage; 5] = [
+        SegmentDamage::Deleted,
+        SegmentDamage::Emptied,
+        SegmentDamage::HeaderChanged,
+        SegmentDamage::Zeroed,
+        SegmentDamage::Misdirected,
+    ];
 
     fn hit(self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let last_block = bytes.len() - BLOCK_BYTES;
         match self {
-            Mishap::Deleted => return None,
-            Mishap::Emptied => bytes.clear(),
+            SegmentDamage::Deleted => return None,
+            SegmentDamage::Emptied => bytes.clear(),
             // This is just behind the magic.
-            Mishap::HeaderChanged => bytes[8] ^= 1,
-            Mishap::Zeroed => bytes[BLOCK_BYTES..].fill(0),
-            Mishap::Misdirected => bytes.copy_within(BLOCK_BYTES..2 * BLOCK_BYTES, last_block),
+            SegmentDamage::HeaderChanged => bytes[8] ^= 1,
+            SegmentDamage::Zeroed => bytes[BLOCK_BYTES..].fill(0),
+            SegmentDamage::Misdirected => bytes.copy_within(BLOCK_BYTES..2 * BLOCK_BYTES, last_block),
         }
         Some(bytes)
     }
@@ -46,26 +51,35 @@ impl Node {
             };
             // Only later writes can show that something is missing. The last segment may have none.
             if whole.segments.iter().filter(is_later).count() >= 2 {
-                Mishap::ALL.into_iter().try_for_each(|mishap| self.check_segment(&whole, segment, mishap))?;
+                SegmentDamage::ALL
+                    .into_iter()
+                    .try_for_each(|damage_kind| self.check_segment(&whole, segment, damage_kind))?;
             }
         }
         Ok(())
     }
 
-    fn check_segment(&self, whole: &RecoveredLog, damaged: SegmentId, mishap: Mishap) -> Result<(), String> {
+    fn check_segment(
+        &self,
+        whole: &RecoveredLog,
+        damaged: SegmentId,
+        damage_kind: SegmentDamage,
+    ) -> Result<(), String> {
         let mut scan = LogScan::new(CLUSTER, self.id());
         let read = whole.segments.iter().try_for_each(|&segment| {
             let bytes = self.disk.read(segment);
-            let bytes = if segment == damaged { mishap.hit(bytes) } else { Some(bytes) };
+            let bytes = if segment == damaged { damage_kind.hit(bytes) } else { Some(bytes) };
             bytes.map_or(Ok(()), |bytes| scan.segment(segment, &bytes))
         });
         let wrong = match read.and_then(|()| scan.finish()) {
             Ok(found) if found.groups != whole.groups => "has another log, and does not notice",
-            Err(damage) if matches!(mishap, Mishap::Deleted) && !damage.what.remedy().contains("restore") => {
+            Err(damage)
+                if matches!(damage_kind, SegmentDamage::Deleted) && !damage.what.remedy().contains("restore") =>
+            {
                 "does not advise to restore the file"
             }
             _ => return Ok(()),
         };
-        Err(format!("{damaged} is {mishap:?}: node {} {wrong}", self.id()))
+        Err(format!("{damaged} is {damage_kind:?}: node {} {wrong}", self.id()))
     }
 }

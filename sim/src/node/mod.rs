@@ -21,7 +21,7 @@ use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
 use drey_core::{ClusterId, DiskSpace, GroupId, Incarnation, NodeId, Tick};
 
-use crate::checkers::expiry::RIGHT_WALLS_DIFFER_MS_MAX;
+use crate::checkers::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use crate::clients::operator::Membership;
 use crate::driver::Net;
 use crate::faults::Fault;
@@ -34,20 +34,24 @@ use crate::rng::Rng;
 use crate::timeline::{Event, EventKind, Topic};
 use crate::world::shared::Shared;
 
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{CrashKind as Death, CrashPoint as Behind, PlannedCrash as Doom};
+
 /// The id of the cluster.
 pub const CLUSTER: ClusterId = ClusterId(0x5eed);
 /// The time of the wall clocks when the world begins, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The largest error of a wall clock that counts as right.
-const SKEW_MS_MAX: u64 = RIGHT_WALLS_DIFFER_MS_MAX / 4;
+const SKEW_MS_MAX: u64 = WALL_CLOCK_SKEW_MS_MAX / 4;
 
 /// About as many effects as a shard has until it has released the log of earlier starts.
 const FIRST_EFFECTS_MAX: u64 = 10;
 
-/// How a process ends. The trace hashes the `Debug` output of this type and the next two, so the
-/// names must stay.
+/// How a process ends. The trace hashes the `Debug` output of this type and the next, so the names
+/// of their variants must stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// The process is killed, and its machine continues.
     Kill,
     /// The machine loses power.
@@ -56,7 +60,7 @@ pub enum Death {
 
 /// After which effect a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Behind {
+pub enum CrashPoint {
     /// Any effect.
     Anything,
     /// A write to the log disk, which is then in progress.
@@ -69,16 +73,29 @@ pub enum Behind {
 }
 
 /// A planned end of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Doom {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct PlannedCrash {
     /// The number of effects that are performed first.
     pub effects: u64,
     /// The effect that must come next.
-    pub behind: Behind,
+    pub behind: CrashPoint,
     /// How long the disk hangs after that.
     pub stalls_ms: u64,
     /// How the process ends.
-    pub death: Death,
+    pub death: CrashKind,
+}
+
+/// Traces hash this text. It keeps the type's former name, so that the digests of two versions can
+/// be compared.
+impl std::fmt::Debug for PlannedCrash {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Doom")
+            .field("effects", &self.effects)
+            .field("behind", &self.behind)
+            .field("stalls_ms", &self.stalls_ms)
+            .field("death", &self.death)
+            .finish()
+    }
 }
 
 /// An old copy of a node's disks.
@@ -116,13 +133,13 @@ pub struct Node {
     /// The process, while there is one.
     pub process: Option<Process>,
     /// The next start is interrupted by a power cut.
-    dies_at_start: bool,
+    crashes_at_start: bool,
     /// Decides whether and when a process ends within its first writes.
     second_crashes_rng: Rng,
     /// The present or the next process ends within its first writes.
-    dies_again: bool,
+    crashes_again: bool,
     /// How the next process ends.
-    pub doom: Option<Doom>,
+    pub doom: Option<PlannedCrash>,
     /// A bit of its log has changed, so it may fail to start.
     pub has_bit_rot: bool,
     /// It failed to start because of that.
@@ -158,9 +175,9 @@ impl Node {
             space: AMPLE,
             storage: plan.storage,
             process: None,
-            dies_at_start: false,
+            crashes_at_start: false,
             second_crashes_rng: Rng::stream(plan.seed, "second crashes", host as u64),
-            dies_again: false,
+            crashes_again: false,
             doom: None,
             has_bit_rot: false,
             is_damaged: false,
@@ -227,7 +244,7 @@ impl Node {
         self.disk = Disk::new(Rng::new(self.rng.next_u64()), self.plan.disks_lie);
         self.store = SharedStore::default();
         self.known = KnownPeers::default();
-        (self.doom, self.dies_at_start, self.dies_again) = (None, false, false);
+        (self.doom, self.crashes_at_start, self.crashes_again) = (None, false, false);
         (self.has_bit_rot, self.is_damaged) = (false, false);
     }
 
@@ -308,8 +325,8 @@ impl Node {
         kept
     }
 
-    /// Lets a stranger connect that knows everything that a member says about itself. Returns false
-    /// if the node accepted its messages or remembers it.
+    /// Lets an impostor connect that knows everything that a member says about itself. Returns
+    /// false if the node accepted its messages or remembers it.
     pub fn rejects_impostors(&mut self, now_ms: u64, peer: NodeId, of_another_cluster: bool) -> bool {
         let Some(process) = &mut self.process else { return true };
         let mut known = self.known.clone();
@@ -329,20 +346,20 @@ impl Node {
 
     /// Ends the process. The next start may have another number of shards, and may be interrupted
     /// itself, or within its first writes.
-    pub fn die(&mut self, death: Death, may_change: bool, shared: &mut Shared) {
-        if self.process.take().is_some_and(|process| self.dies_again && process.is_dead()) {
+    pub fn die(&mut self, death: CrashKind, may_change: bool, shared: &mut Shared) {
+        if self.process.take().is_some_and(|process| self.crashes_again && process.is_dead()) {
             shared.record_fault(self.host, Fault::DiedAgain, format_args!("node {}", self.id()));
         }
         shared.exchange.running.remove(&self.host);
-        if death == Death::Kill {
+        if death == CrashKind::Kill {
             shared.exchange.refusing.insert(self.host);
         }
         match death {
-            Death::Kill => self.disk.kill(&mut shared.faults),
-            Death::PowerCut => self.lose_power(shared),
+            CrashKind::Kill => self.disk.kill(&mut shared.faults),
+            CrashKind::PowerCut => self.lose_power(shared),
         }
         shared.trace.timeline_event(|| {
-            let text = if death == Death::Kill { "is down: killed" } else { "is down: no power" };
+            let text = if death == CrashKind::Kill { "is down: killed" } else { "is down: no power" };
             Some(Event::new(self.host, Topic::Process, text).with_kind(EventKind::Stopped))
         });
         shared.trace.event(format_args!("node {} is down, disk {:016x}", self.id(), self.disk.hash()));
@@ -353,20 +370,20 @@ impl Node {
                 shared.record_fault(self.host, Fault::Resharded, format_args!("node {}: {shards} shards", self.id()));
             }
         }
-        self.dies_at_start = may_change && self.rng.chance(self.plan.die_at_start);
-        self.dies_again = may_change && self.second_crashes_rng.chance(self.plan.die_again);
-        self.doom = self.dies_again.then(|| self.draw_second_crash());
+        self.crashes_at_start = may_change && self.rng.chance(self.plan.die_at_start);
+        self.crashes_again = may_change && self.second_crashes_rng.chance(self.plan.die_again);
+        self.doom = self.crashes_again.then(|| self.draw_second_crash());
     }
 
     /// Draws the end of a process while it copies the log of earlier starts. Its disk may hang
     /// first, so that the writes that are under way complete, but no later ones.
-    fn draw_second_crash(&mut self) -> Doom {
+    fn draw_second_crash(&mut self) -> PlannedCrash {
         let rng = &mut self.second_crashes_rng;
-        Doom {
+        PlannedCrash {
             effects: rng.between(1, FIRST_EFFECTS_MAX * u64::from(self.shards)),
-            behind: *rng.pick(&[Behind::Anything, Behind::Write]),
+            behind: *rng.pick(&[CrashPoint::Anything, CrashPoint::Write]),
             stalls_ms: *rng.pick(&[0, 2 * self.storage.sync_ms_max]),
-            death: *rng.pick(&[Death::Kill, Death::PowerCut]),
+            death: *rng.pick(&[CrashKind::Kill, CrashKind::PowerCut]),
         }
     }
 
@@ -385,7 +402,7 @@ impl Node {
     /// Ends the faults of its disk and store, now and at later starts.
     pub fn stop_faults(&mut self, storage: StoragePlan) {
         self.storage = storage;
-        (self.doom, self.dies_at_start, self.dies_again) = (None, false, false);
+        (self.doom, self.crashes_at_start, self.crashes_again) = (None, false, false);
         if let Some(process) = &mut self.process {
             process.stop_faults(storage);
         }

@@ -76,8 +76,8 @@ impl Node {
 
     /// Only a member can continue alone. Its recovery may be interrupted, and then repeated.
     fn check_lost_quorum(&self, log: &RecoveredLog) -> Result<(), String> {
-        let stranger = SoleMember { node: NodeId(u64::MAX), ..self.survivor() };
-        if stranger.recover(SYSTEM_GROUP, log.groups.get(&SYSTEM_GROUP).cloned(), &mut self.store.copy()).is_ok() {
+        let non_member = SoleMember { node: NodeId(u64::MAX), ..self.survivor() };
+        if non_member.recover(SYSTEM_GROUP, log.groups.get(&SYSTEM_GROUP).cloned(), &mut self.store.copy()).is_ok() {
             return Err("lets a node continue alone that is not a member".to_owned());
         }
         for (&group, group_log) in &log.groups {

@@ -125,13 +125,13 @@ impl Node {
     /// damaged store, so no other error may count as damage.
     fn fail_at_start(&self, failure: &StoreError, error: Option<RecoverError>, shared: &mut Shared) {
         shared.record_fault(self.host, Fault::StoreFailed, format_args!("node {} at its start", self.id()));
-        let law = match (failure, &error) {
+        let invariant = match (failure, &error) {
             (_, None) => "an error of the store fails its job",
             (StoreError::Failed(_), Some(RecoverError::Failed(_)))
             | (StoreError::Damaged(_), Some(RecoverError::Damaged(_))) => return,
             _ => "a store is given up if it is damaged, and only then",
         };
-        shared.record_violation(Violation::new(law, format!("node {}: {failure:?} became {error:?}", self.id())));
+        shared.record_violation(Violation::new(invariant, format!("node {}: {failure:?} became {error:?}", self.id())));
     }
 
     /// Checks that the node would know who votes if it lost its store now. That can be told for the
@@ -168,8 +168,8 @@ impl Node {
             log.seals.iter().map(|seal| (seal.segment, seal.offset)).collect::<Vec<_>>(),
             self.disk.hash()
         ));
-        let dies_before = self.dies_at_start.then(|| self.rng.below(2 * log.seals.len() as u64 + 1));
-        self.dies_at_start = false;
+        let dies_before = self.crashes_at_start.then(|| self.rng.below(2 * log.seals.len() as u64 + 1));
+        self.crashes_at_start = false;
         for (number, seal) in log.seals.iter().enumerate() {
             shared.coverage.seals += 1;
             if dies_before == Some(2 * number as u64) {

@@ -276,7 +276,7 @@ impl Plan {
         }
     }
 
-    /// Comparisons write to the log even in a calm cluster. If no entries were kept for others, the
+    /// Scrubs write to the log even in an idle cluster. If no entries were kept for others, the
     /// log would overtake every snapshot that is sent in the smallest chunks.
     fn let_snapshots_finish(&mut self) {
         if self.scrub.interval_ms > 0 && self.transfer.chunk_bytes <= 2 << 10 {
@@ -285,7 +285,8 @@ impl Plan {
     }
 
     /// In some seeds with membership changes, some members never get a vote. The others can be too
-    /// few to lose one of them, so no disk is lost, and no scenario stops a minority of the members.
+    /// few to lose one of them, so no disk is lost, and no scenario stops a minority of the
+    /// members.
     fn draw_read_replicas(&mut self) {
         if self.spares > 0 && Rng::stream(self.seed, "replicas", 0).chance(120) {
             self.read_replicas = true;

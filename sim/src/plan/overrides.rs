@@ -8,6 +8,11 @@ use clap::{Args, ValueEnum};
 
 use crate::plan::{Plan, TargetedFaultPlan};
 
+// The name of earlier releases.
+#[cfg(feature = "mutations")]
+#[doc(hidden)]
+pub use self::MutationGuard as Mutated;
+
 /// A part of a plan that `--without` removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Feature {
@@ -59,7 +64,7 @@ pub enum Feature {
     OlderPrograms,
     /// Nodes that start at another address.
     Moves,
-    /// Comparisons of replicas.
+    /// Scrubs of replicas.
     Scrubs,
     /// Members that lose their disks.
     LostDisks,
@@ -315,10 +320,10 @@ impl fmt::Display for Overrides {
 
 /// Removes the mutation when it is dropped.
 #[cfg(feature = "mutations")]
-pub struct Mutated;
+pub struct MutationGuard;
 
 #[cfg(feature = "mutations")]
-impl Drop for Mutated {
+impl Drop for MutationGuard {
     fn drop(&mut self) {
         drey_core::mutation::set(None);
     }
@@ -327,11 +332,11 @@ impl Drop for Mutated {
 #[cfg(feature = "mutations")]
 impl Overrides {
     /// Plants the mutation, if there is one, for this thread, until the returned guard is dropped.
-    pub fn mutate(&self) -> Option<Mutated> {
+    pub fn mutate(&self) -> Option<MutationGuard> {
         let number = self.mutation?;
         let mutation = *drey_core::mutation::Mutation::ALL.iter().find(|mutation| mutation.number() == number)?;
         drey_core::mutation::set(Some(mutation));
-        Some(Mutated)
+        Some(MutationGuard)
     }
 }
 

@@ -43,7 +43,7 @@ const QUIET_READS_LATE_MS_MAX: u64 = 10_000;
 /// How long the cluster is idle at the end.
 const QUIET_MS: u64 = 1_000;
 /// The number of segments that a shard may have besides those that it keeps: one is being prepared.
-const SEGMENTS_BESIDE_MAX: usize = 1;
+const EXTRA_SEGMENTS_MAX: usize = 1;
 /// How long replicas may take to become equal.
 const CONVERGENCE_MS_MAX: u64 = 30_000;
 
@@ -56,7 +56,7 @@ pub struct Report {
     pub plan: Plan,
     /// The driver.
     pub driver: DriverKind,
-    /// The first broken law, if any.
+    /// The first broken invariant, if any.
     pub verdict: Result<(), Violation>,
     /// The number of nodes at the start.
     pub nodes: usize,
@@ -290,14 +290,14 @@ fn add_final_object_reads(world: &mut World) {
 }
 
 /// Runs until all tasks of the clients are done.
-pub fn finish_tasks(world: &mut World, law: &'static str, within_ms: u64) -> Result<(), Violation> {
+pub fn finish_tasks(world: &mut World, invariant: &'static str, within_ms: u64) -> Result<(), Violation> {
     let until_ms = world.now_ms() + within_ms;
     world.run_until(|world| world.clients.borrow().is_done() || world.now_ms() >= until_ms)?;
     let clients = world.clients.borrow();
     if clients.is_done() {
         return Ok(());
     }
-    Err(Violation::new(law, format!("not done within {within_ms} ms: {}", clients.describe())))
+    Err(Violation::new(invariant, format!("not done within {within_ms} ms: {}", clients.describe())))
 }
 
 /// Runs until all replicas of each group have applied the same entries and have equal states.
@@ -408,7 +408,7 @@ fn long_log(world: &World, plan: &Plan) -> Option<String> {
         let node = node.borrow();
         let (segments, shards) = (node.segments(), node.shards() as usize);
         let kept = plan.log.segments_kept;
-        let is_long = segments > shards * (kept + SEGMENTS_BESIDE_MAX);
+        let is_long = segments > shards * (kept + EXTRA_SEGMENTS_MAX);
         is_long.then(|| format!("node {}: {segments} segments of {shards} shards, {kept} each to keep", node.id()))
     })
 }

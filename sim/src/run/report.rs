@@ -35,12 +35,12 @@ pub fn line(report: &Report) -> String {
     )
 }
 
-/// Describes a failure: the broken law and what was observed, the last events before it, and the
-/// command that repeats the run. Returns `None` if no law was broken.
+/// Describes a failure: the broken invariant and what was observed, the last events before it, and
+/// the command that repeats the run. Returns `None` if no invariant was broken.
 pub fn failure(report: &Report) -> Option<String> {
     let violation = report.verdict.as_ref().err()?;
     let mut text = String::new();
-    let _ = writeln!(text, "seed {} breaks a law: {}", report.seed, violation.law);
+    let _ = writeln!(text, "seed {} breaks an invariant: {}", report.seed, violation.law);
     write_seen(&mut text, violation);
     let until_ms = violation.at_ms.unwrap_or(report.simulated_ms);
     let filter = Filter { last: LAST_EVENTS, until_ms, group: violation.group, without: HIDDEN_TOPICS };

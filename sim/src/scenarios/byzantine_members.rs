@@ -32,7 +32,7 @@ const BELIEVED_BY_ALL: u64 = 1 << 46;
 /// How long it may take until all replicas have the same history.
 const AGREE_MS_MAX: u64 = 30_000;
 
-/// Members send false terms, indexes, ids, clocks and member lists. Strangers claim a wrong cluster
+/// Members send false terms, indexes, ids, clocks and member lists. Impostors claim a wrong cluster
 /// or disk. Everything must work as before.
 pub(super) fn byzantine_members(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {
     let rng = &mut Rng::stream(plan.seed, "trial", 1);

@@ -14,10 +14,10 @@ use crate::world::World;
 /// How long a transfer of leadership may take.
 const TRANSFERS_MS_MAX: u64 = 3_000;
 /// How long a new leader may continue to ask for wall clocks after the first reply.
-const ASKS_MS: u64 = 150;
+const REQUEST_DEADLINE_MS: u64 = 150;
 /// The time between two reads of a key that is about to expire.
 const READ_EVERY_MS: u64 = 10;
-const LAW: &str = "progress after an outage";
+const INVARIANT: &str = "progress after an outage";
 
 /// The replies to a new leader's requests for wall clocks are delayed. Then all nodes lose power,
 /// so that only wall clocks show how much time has passed. No key may expire early because of that.
@@ -37,18 +37,18 @@ pub(super) fn late_clock_reports(world: &mut World, plan: &Plan, hosts: &[usize]
     if leads(world) {
         let election_ms = plan.timing.election_ms();
         let late_ms = election_ms * 2 / 3;
-        let until_ms = world.now_ms() + 2 * late_ms + ASKS_MS;
+        let until_ms = world.now_ms() + 2 * late_ms + REQUEST_DEADLINE_MS;
         world.slow_down(leader, late_ms, until_ms);
         world.run_until(|world| world.now_ms() > until_ms)?;
 
         let ttl_ms = 6 * election_ms + 2_000;
         let expires_ms = world.now_ms() + ttl_ms;
         world.clients.borrow_mut().add_ttl_put(bucket, ttl_ms);
-        finish_tasks(world, LAW, PROGRESS_MS_MAX)?;
+        finish_tasks(world, INVARIANT, PROGRESS_MS_MAX)?;
         world.stop(hosts);
         world.start(hosts);
         let reads_ms = (expires_ms - late_ms..expires_ms).step_by(READ_EVERY_MS as usize);
         world.clients.borrow_mut().add_ttl_reads(reads_ms);
     }
-    finish_tasks(world, LAW, 2 * PROGRESS_MS_MAX)
+    finish_tasks(world, INVARIANT, 2 * PROGRESS_MS_MAX)
 }

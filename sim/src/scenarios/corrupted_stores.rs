@@ -1,4 +1,4 @@
-//! Scenarios in which a value in a store changes without the engine noticing. The comparison of
+//! Scenarios in which a value in a store changes without the engine noticing. The scrub of
 //! replicas must find the difference, and all replicas must become equal again.
 
 use drey_core::GroupId;
@@ -14,8 +14,8 @@ use crate::rng::Rng;
 use crate::run::finish_tasks;
 use crate::world::World;
 
-/// How long the comparison of a group's replicas may take, including the time until it begins.
-const COMPARISON_MS_MAX: u64 = 30_000;
+/// How long the scrub of a group's replicas may take, including the time until it begins.
+const SCRUB_MS_MAX: u64 = 30_000;
 /// The number of writes while a follower begins to heal, and the time between two of them.
 const WRITES: u64 = 5;
 const WRITE_EVERY_MS: u64 = 20;
@@ -74,7 +74,7 @@ pub(super) fn healing_follower(world: &mut World, plan: &Plan, hosts: &[usize]) 
     world.run_for(committed_ms + rng.below(INTERRUPTED_AFTER_MS_MAX))?;
     match rng.below(4) {
         0 => world.break_link(leader, replica.1),
-        // It forgets that its state is wrong, until the next comparison.
+        // It forgets that its state is wrong, until the next scrub.
         1 => {
             world.kill(follower);
             world.start(&[follower]);
@@ -99,7 +99,7 @@ fn add_writes(world: &mut World, bucket: &BucketName, host: usize) {
 }
 
 fn healing_ms_max(plan: &Plan) -> u64 {
-    2 * plan.scrub.interval_ms + COMPARISON_MS_MAX
+    2 * plan.scrub.interval_ms + SCRUB_MS_MAX
 }
 
 /// Runs until all replicas of these groups are equal.

@@ -22,18 +22,18 @@ pub(super) fn lost_stores(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
     rng.shuffle(&mut hosts);
     // The remaining member must be a voter, because read replicas cannot lead.
     hosts.sort_by_key(|&host| !world.votes(host));
-    let (keeper, losers) = (hosts[0], &hosts[1..]);
+    let (survivor_host, lost_hosts) = (hosts[0], &hosts[1..]);
     let is_behind = rng.chance(500);
     if is_behind {
-        world.isolate(keeper, true);
+        world.isolate(survivor_host, true);
     }
-    add_puts(world, losers.iter().copied());
+    add_puts(world, lost_hosts.iter().copied());
     finish_tasks(world, "progress while a minority is away", PROGRESS_MS_MAX)?;
     world.stop(&hosts);
     if is_behind {
-        world.isolate(keeper, false);
+        world.isolate(survivor_host, false);
     }
-    let has_lost = world.lose_stores(losers, keeper);
+    let has_lost = world.lose_stores(lost_hosts, survivor_host);
     has_lost.map_err(|seen| Violation::new("a log is enough to remain a member", seen))?;
     world.start(&hosts);
     add_puts(world, hosts.iter().copied());

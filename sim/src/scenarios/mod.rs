@@ -1,4 +1,4 @@
-//! Scenarios: a single misfortune in a cluster without other faults. Clients must hardly notice it.
+//! Scenarios: a single failure in a cluster without other faults. Clients must hardly notice it.
 //! Some seeds run one after the faults.
 //!
 //! Most scenarios are in the submodules. These are here:
@@ -78,7 +78,7 @@ pub enum Scenario {
     RolledBackQuorum,
     /// A follower's disk is rolled back, and then the leader that knows of it is lost for a moment.
     RolledBackFollower,
-    /// Members send false messages, and strangers claim to be members.
+    /// Members send false messages, and impostors claim to be members.
     ByzantineMembers,
     /// A quorum loses its disks for good.
     LostQuorum,
@@ -159,9 +159,13 @@ impl Scenario {
         }
         let may_five_vote = plan.spares > 0 && plan.hosts().min(plan.voters_max) >= 5;
         if may_five_vote && is_drawn(8, 250) {
-            let has_program = plan.workloads.routed_every > 0;
-            let is_misled = has_program && is_drawn(9, 600);
-            return Some(if is_misled { Scenario::OutdatedMemberList } else { Scenario::OutdatedCandidate });
+            let has_library_client = plan.workloads.routed_every > 0;
+            let has_stale_member_list = has_library_client && is_drawn(9, 600);
+            return Some(if has_stale_member_list {
+                Scenario::OutdatedMemberList
+            } else {
+                Scenario::OutdatedCandidate
+            });
         }
         if plan.spares > 0 && is_drawn(10, 200) {
             let is_asked = is_drawn(11, 500);

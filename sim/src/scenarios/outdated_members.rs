@@ -17,10 +17,10 @@ const CATCHES_UP_MS_MAX: u64 = 5_000;
 /// How long its disk may take to write that.
 const SYNCS_MS_MAX: u64 = 30;
 /// How long the program can reach only a member that lags.
-const MISLED_MS: u64 = 3_000;
+const STALE_MEMBER_MS: u64 = 3_000;
 
 /// The hosts of the members after the growth.
-struct Grown {
+struct GrownCluster {
     /// The isolated member.
     away: usize,
     /// The other two old members.
@@ -31,7 +31,7 @@ struct Grown {
 
 /// Isolates one of three members, and adds two. Returns `None` if that is not possible in this
 /// cluster.
-fn grow(world: &mut World, plan: &Plan) -> Result<Option<Grown>, Violation> {
+fn grow(world: &mut World, plan: &Plan) -> Result<Option<GrownCluster>, Violation> {
     if !resize(world, 3)? {
         return Ok(None);
     }
@@ -44,14 +44,14 @@ fn grow(world: &mut World, plan: &Plan) -> Result<Option<Grown>, Violation> {
         return Ok(None);
     }
     let new = world.member_hosts().into_iter().filter(|host| *host != away && !old.contains(host)).collect();
-    Ok(Some(Grown { away, old, new }))
+    Ok(Some(GrownCluster { away, old, new }))
 }
 
 /// The member returns, receives both membership changes at once, and loses power before its disk
 /// knows that they are committed. With one of the old members, it would be a majority of the three
 /// that it knows. The other three are a majority of the five.
 pub(super) fn outdated_candidate(world: &mut World, plan: &Plan) -> Result<(), Violation> {
-    let Some(Grown { away, old, new }) = grow(world, plan)? else { return Ok(()) };
+    let Some(GrownCluster { away, old, new }) = grow(world, plan)? else { return Ok(()) };
     let committed = |world: &World, host, group| world.follows(host, group).map(|(_, _, committed)| committed);
     world.isolate(away, false);
     let until_ms = world.now_ms() + CATCHES_UP_MS_MAX;
@@ -79,7 +79,7 @@ pub(super) fn outdated_candidate(world: &mut World, plan: &Plan) -> Result<(), V
 /// The other old members leave. Then a program can reach only the member that lags, which names
 /// members that are gone. The program must not forget the new ones because of that.
 pub(super) fn outdated_member_list(world: &mut World, plan: &Plan) -> Result<(), Violation> {
-    let Some(Grown { away, old, new }) = grow(world, plan)? else { return Ok(()) };
+    let Some(GrownCluster { away, old, new }) = grow(world, plan)? else { return Ok(()) };
     add_reads(world);
     finish_tasks(world, "progress while a minority is away", PROGRESS_MS_MAX)?;
     if world.clients.borrow().learned_only(&new) {
@@ -89,7 +89,7 @@ pub(super) fn outdated_member_list(world: &mut World, plan: &Plan) -> Result<(),
         }
         world.partition(&[CLIENTS], &new, true);
         add_reads(world);
-        let until_ms = world.now_ms() + MISLED_MS;
+        let until_ms = world.now_ms() + STALE_MEMBER_MS;
         world.run_until(|world| world.now_ms() >= until_ms)?;
         world.partition(&[CLIENTS], &new, false);
         world.clients.borrow_mut().add_reachability_reads(&new);

@@ -68,13 +68,13 @@ pub(super) fn removed_candidate(world: &mut World, plan: &Plan) -> Result<(), Vi
     let until_ms = world.now_ms() + TRANSIT_MS;
     let all_know = |world: &World| others.iter().all(|&host| !is_voter(world, group, host, removed));
     world.run_until(|world| all_know(world) || world.now_ms() >= until_ms)?;
-    part_all(world, &others, true);
+    set_partitioned(world, &others, true);
     world.kill(leader);
     world.block_messages(leader, removed, false);
     // By then, each member has campaigned once.
     let until_ms = world.now_ms() + 4 * (others.len() + 2) as u64 * plan.timing.tick_ms;
     world.run_until(|world| world.now_ms() >= until_ms)?;
-    part_all(world, &others, false);
+    set_partitioned(world, &others, false);
     world.start(&[leader]);
     await_membership(world)?;
     add_puts(world, world.member_hosts().into_iter());
@@ -88,8 +88,8 @@ fn is_voter(world: &World, group: GroupId, host: usize, other: usize) -> bool {
 }
 
 /// Separates these hosts from each other, or connects them again.
-fn part_all(world: &mut World, hosts: &[usize], are_parted: bool) {
+fn set_partitioned(world: &mut World, hosts: &[usize], are_partitioned: bool) {
     for (place, &host) in hosts.iter().enumerate() {
-        world.partition(&[host], &hosts[place + 1..], are_parted);
+        world.partition(&[host], &hosts[place + 1..], are_partitioned);
     }
 }

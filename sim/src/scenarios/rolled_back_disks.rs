@@ -23,8 +23,8 @@ const LOSSES_MS: u64 = 2_000;
 const LOST: u32 = 300;
 /// How long it may take until all replicas have the same history.
 const ONE_HISTORY_MS_MAX: u64 = 30_000;
-/// The law that a replica breaks if it keeps another history.
-const LAW: &str = "all take over their leader's history";
+/// The invariant that a replica breaks if it keeps another history.
+const INVARIANT: &str = "all take over their leader's history";
 
 /// A minority is away while the others acknowledge writes. Then all nodes stop, and the disks of
 /// one of the others are replaced with an old copy. With the minority, it forms a quorum that does
@@ -82,7 +82,7 @@ pub(super) fn rolled_back_quorum(world: &mut World, plan: &Plan, hosts: &[usize]
     let agree = |world: &World| all_groups(plan.groups).all(|group| world.agrees(group));
     world.run_until(|world| agree(world) || world.now_ms() >= until_ms)?;
     if !agree(world) {
-        return Err(Violation::new(LAW, format!("not within {ONE_HISTORY_MS_MAX} ms")));
+        return Err(Violation::new(INVARIANT, format!("not within {ONE_HISTORY_MS_MAX} ms")));
     }
     intact.iter().try_for_each(|&host| check_divergent_keys(world, host, lost.clone()))
 }

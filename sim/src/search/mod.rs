@@ -1,5 +1,5 @@
-//! Work with many seeds: runs them on several threads, adds up their results, and reduces a run that
-//! fails.
+//! Work with many seeds: runs them on several threads, adds up their results, and reduces a run
+//! that fails.
 
 pub mod digest;
 #[cfg(feature = "mutations")]

@@ -1,6 +1,6 @@
-//! Reduces a plan that breaks a law: removes one thing after the other, as long as the same law is
-//! still broken. Each removal changes the random choices that follow, so each step is tried with
-//! the random choices of several seeds.
+//! Reduces a plan that breaks an invariant: removes one thing after the other, as long as the same
+//! invariant is still broken. Each removal changes the random choices that follow, so each step is
+//! tried with the random choices of several seeds.
 
 use crate::driver::DriverKind;
 use crate::plan::Plan;
@@ -9,11 +9,11 @@ use crate::run::{Report, run_plan};
 use crate::trace::Text;
 
 /// The number of other seeds whose random choices are tried in each step.
-const OTHER_CHANCES: u64 = 5;
+const ALTERNATIVE_SEEDS: u64 = 5;
 /// The sizes that are tried, in per cent of the present one, the smallest first.
 const PER_CENT: &[u64] = &[10, 50, 75, 90];
 /// The shortest time with faults. All tried times are multiples of it.
-const FAULTS_MS_GRAIN: u64 = 500;
+const FAULTS_STEP_MS: u64 = 500;
 
 /// The result of the reduction.
 pub struct Shrunk {
@@ -23,23 +23,23 @@ pub struct Shrunk {
     pub runs: u64,
 }
 
-/// Searches for the smallest plan that breaks the same law as `whole`, and passes each successful
-/// step to `say`. Returns `None` if `whole` breaks no law.
-pub fn shrink(whole: &Plan, driver: DriverKind, mut say: impl FnMut(&str)) -> Option<Shrunk> {
+/// Searches for the smallest plan that breaks the same invariant as `whole`, and passes each
+/// successful step to `on_step`. Returns `None` if `whole` breaks no invariant.
+pub fn shrink(whole: &Plan, driver: DriverKind, mut on_step: impl FnMut(&str)) -> Option<Shrunk> {
     let report = run_plan(whole, driver, Text::None);
-    let law = report.verdict.as_ref().err()?.law;
-    let mut shrinking = Shrinking { whole, driver, law, report, runs: 1 };
+    let invariant = report.verdict.as_ref().err()?.law;
+    let mut shrinker = Shrinker { whole, driver, invariant, report, runs: 1 };
     loop {
-        let mut helped = false;
+        let mut was_reduced = false;
         for kind in Reduction::ALL {
             // A step is repeated as long as it succeeds.
-            while let Some(step) = shrinking.step(*kind) {
-                say(&step);
-                helped = true;
+            while let Some(step) = shrinker.step(*kind) {
+                on_step(&step);
+                was_reduced = true;
             }
         }
-        if !helped {
-            return Some(Shrunk { report: shrinking.report, runs: shrinking.runs });
+        if !was_reduced {
+            return Some(Shrunk { report: shrinker.report, runs: shrinker.runs });
         }
     }
 }
@@ -73,40 +73,40 @@ impl Reduction {
     ];
 }
 
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     whole: &'a Plan,
     driver: DriverKind,
-    law: &'static str,
+    invariant: &'static str,
     /// The run of the smallest plan that fails.
     report: Report,
     runs: u64,
 }
 
-impl Shrinking<'_> {
-    /// Reduces one thing, if the law is still broken then. Returns a description of the step.
+impl Shrinker<'_> {
+    /// Reduces one thing, if the invariant is still broken then. Returns a description of the step.
     fn step(&mut self, kind: Reduction) -> Option<String> {
         for overrides in self.candidates(kind) {
-            let said = difference(&self.report.plan.overrides, &overrides);
+            let description = difference(&self.report.plan.overrides, &overrides);
             if let Some(report) = self.fails(&overrides) {
                 let at_ms = report.verdict.as_ref().err().and_then(|violation| violation.at_ms);
                 let at = at_ms.map_or(String::new(), |at_ms| format!(", at {:.3} s", at_ms as f64 / 1000.0));
                 self.report = report;
-                return Some(format!("{said}: still fails{at}"));
+                return Some(format!("{description}: still fails{at}"));
             }
         }
         None
     }
 
-    /// Returns a run with these overrides that breaks the law, with the present random choices or
-    /// with those of another seed.
+    /// Returns a run with these overrides that breaks the invariant, with the present random
+    /// choices or with those of another seed.
     fn fails(&mut self, overrides: &Overrides) -> Option<Report> {
-        let others = (1..=OTHER_CHANCES).map(|number| Some(self.whole.plan_seed.wrapping_add(number)));
+        let others = (1..=ALTERNATIVE_SEEDS).map(|number| Some(self.whole.plan_seed.wrapping_add(number)));
         let present = overrides.chance_of;
         for chance_of in [present].into_iter().chain(others.filter(|other| *other != present)) {
             let plan = Overrides { chance_of, ..overrides.clone() }.apply(self.whole);
             let report = run_plan(&plan, self.driver, Text::None);
             self.runs += 1;
-            if report.verdict.as_ref().is_err_and(|violation| violation.law == self.law) {
+            if report.verdict.as_ref().is_err_and(|violation| violation.law == self.invariant) {
                 return Some(report);
             }
         }
@@ -122,9 +122,9 @@ impl Shrinking<'_> {
             Reduction::Features => self.without(),
             Reduction::FaultsMs => {
                 let broken_ms = self.report.verdict.as_ref().err().and_then(|violation| violation.at_ms);
-                let until_broken = broken_ms.map(|at_ms| at_ms.next_multiple_of(FAULTS_MS_GRAIN));
-                let times = fewer(plan.faults_ms, FAULTS_MS_GRAIN).into_iter().chain(until_broken);
-                let times = times.map(|ms| ms.next_multiple_of(FAULTS_MS_GRAIN)).filter(|ms| *ms < plan.faults_ms);
+                let until_broken = broken_ms.map(|at_ms| at_ms.next_multiple_of(FAULTS_STEP_MS));
+                let times = fewer(plan.faults_ms, FAULTS_STEP_MS).into_iter().chain(until_broken);
+                let times = times.map(|ms| ms.next_multiple_of(FAULTS_STEP_MS)).filter(|ms| *ms < plan.faults_ms);
                 times.map(|ms| Overrides { faults_ms: Some(ms), ..overrides.clone() }).collect()
             }
             Reduction::Spares => sizes(plan.spares, 0, |spares| Overrides { spares, ..overrides.clone() }),
@@ -176,8 +176,8 @@ fn with(without: &[Feature], more: &[Feature]) -> Vec<Feature> {
 
 /// Returns whether two plans are equal apart from their overrides.
 fn is_same(one: &Plan, other: &Plan) -> bool {
-    let said = |plan: &Plan| format!("{:?}", Plan { overrides: Overrides::default(), ..plan.clone() });
-    said(one) == said(other)
+    let description = |plan: &Plan| format!("{:?}", Plan { overrides: Overrides::default(), ..plan.clone() });
+    description(one) == description(other)
 }
 
 /// Returns smaller numbers, down to `least`.
@@ -203,11 +203,11 @@ fn difference(one: &Overrides, other: &Overrides) -> String {
     };
     let had = words(one);
     let without: Vec<_> = other.without.iter().filter(new).map(Feature::to_string).collect();
-    let mut said: Vec<_> = words(other).into_iter().filter(|word| !had.contains(word)).collect();
+    let mut description: Vec<_> = words(other).into_iter().filter(|word| !had.contains(word)).collect();
     if !without.is_empty() {
-        said.insert(0, format!("without {}", without.join(", ")));
+        description.insert(0, format!("without {}", without.join(", ")));
     }
-    said.join(", ")
+    description.join(", ")
 }
 
 /// Describes how a plan differs from the whole one, for people.

@@ -40,10 +40,10 @@ pub fn measure(driver: DriverKind, seeds: usize) -> Throughput {
     for plan in plans {
         let clients = ClientPlan { clients: CLIENTS, ..plan.clients };
         let plan = Plan { targeted_faults: TargetedFaultPlan::default(), full_disks_every_ms: 0, clients, ..plan };
-        let (started, core_before) = (Instant::now(), core_time());
+        let (started, core_before) = (Instant::now(), cpu_time());
         let report = run_plan(&plan, driver, Text::None);
         sum.elapsed += started.elapsed();
-        sum.core_time += core_time().saturating_sub(core_before);
+        sum.core_time += cpu_time().saturating_sub(core_before);
         sum.seeds += 1;
         sum.failed += usize::from(report.verdict.is_err());
         sum.simulated_ms += report.simulated_ms;
@@ -52,7 +52,7 @@ pub fn measure(driver: DriverKind, seeds: usize) -> Throughput {
     sum
 }
 
-fn core_time() -> Duration {
+fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use crate::driver::DriverKind;
 use crate::faults::{Fault, Faults};
 use crate::run::Report;
 use crate::trace::coverage::Coverage;
 
 /// From this number of seeds on, everything should have happened that can.
-const SEEDS_TELL: u64 = 200;
+const SEEDS_TO_REPORT_MISSING: u64 = 200;
 /// From this number of seeds on, it must have happened.
-const SEEDS_PROVE: u64 = 500;
+const SEEDS_TO_FAIL_ON_MISSING: u64 = 500;
 
 /// What happened in no more seeds than this is rare, and one of them is printed.
 const RARE_SEEDS_MAX: u64 = 5;
@@ -44,6 +45,8 @@ pub struct Totals {
     pub failed: u64,
     /// The number of runs that passed but did too little to count.
     pub idle: u64,
+    /// The number of runs on turmoil. The others ran on the queue.
+    on_turmoil: u64,
     simulated_ms: u64,
     completed: u64,
     elections: u64,
@@ -61,6 +64,7 @@ impl Totals {
     /// Adds a run.
     pub fn add(&mut self, report: &Report) {
         self.seeds += 1;
+        self.on_turmoil += u64::from(report.driver == DriverKind::Turmoil);
         self.failed += u64::from(report.verdict.is_err());
         self.idle += u64::from(report.verdict.is_ok() && !report.counts());
         self.simulated_ms += report.simulated_ms;
@@ -108,7 +112,7 @@ impl Totals {
 
     /// Returns what never happened although it should have, once there were enough seeds.
     pub fn missing(&self) -> Vec<(&'static str, &'static str)> {
-        if self.seeds < SEEDS_TELL {
+        if self.seeds < SEEDS_TO_REPORT_MISSING {
             return Vec::new();
         }
         let mut missing = self.absent();
@@ -119,7 +123,7 @@ impl Totals {
     /// Returns whether something never happened in so many seeds that the simulator must have
     /// stopped testing it.
     pub fn misses_kinds(&self) -> bool {
-        self.seeds >= SEEDS_PROVE && !self.missing().is_empty()
+        self.seeds >= SEEDS_TO_FAIL_ON_MISSING && !self.missing().is_empty()
     }
 }
 
@@ -145,6 +149,7 @@ impl Totals {
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Coverage { turns, starts, snapshots, truncations, refused_messages, seals, .. } = self.coverage;
+        writeln!(f, "seeds by driver: {} on queue, {} on turmoil", self.seeds - self.on_turmoil, self.on_turmoil)?;
         writeln!(
             f,
             "{:.0} simulated seconds, {} completed operations, {} elections, {} states compared, slowest recovery {} ms (seed {}), \
@@ -191,7 +196,6 @@ impl fmt::Display for Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::DriverKind;
     use crate::run::run;
     use crate::trace::Text;
 
@@ -201,7 +205,7 @@ mod tests {
         let mut totals = Totals::default();
         totals.add(&report);
         assert!(totals.missing().is_empty() && !totals.misses_kinds(), "one seed tells nothing");
-        totals.seeds = SEEDS_TELL;
+        totals.seeds = SEEDS_TO_REPORT_MISSING;
         let missing = totals.missing();
         assert!(!missing.is_empty() && !totals.misses_kinds());
         let seen = Fault::ALL.iter().find(|fault| report.faults.count(**fault) > 0).expect("something went wrong");
@@ -210,7 +214,7 @@ mod tests {
         assert!(missing.contains(&("fault", unseen.name())));
         assert!(!missing.contains(&("raft message", "Append")));
         assert!(totals.to_string().contains(&format!("never occurred: fault {}", unseen.name())));
-        totals.seeds = SEEDS_PROVE;
+        totals.seeds = SEEDS_TO_FAIL_ON_MISSING;
         assert!(totals.misses_kinds());
     }
 

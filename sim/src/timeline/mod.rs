@@ -42,7 +42,7 @@ pub enum Topic {
     Process,
     /// A fault.
     Fault,
-    /// A broken law.
+    /// A broken invariant.
     Broken,
 }
 
@@ -81,7 +81,7 @@ impl Topic {
             Topic::Link => "links",
             Topic::Process => "processes",
             Topic::Fault => "faults",
-            Topic::Broken => "broken laws",
+            Topic::Broken => "violations",
         }
     }
 }

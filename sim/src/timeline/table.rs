@@ -18,8 +18,8 @@ pub fn table(timeline: &Timeline, hosts: usize) -> String {
     let mut text = row("", shown.iter().map(|&host| title(timeline, host)), width);
     let mut rest = &timeline.events[..];
     while let Some(first) = rest.first() {
-        let at_once = rest.iter().take_while(|event| event.at_ms == first.at_ms).count();
-        let (now, later) = rest.split_at(at_once);
+        let simultaneous = rest.iter().take_while(|event| event.at_ms == first.at_ms).count();
+        let (now, later) = rest.split_at(simultaneous);
         rest = later;
         write_tick(&mut text, timeline, now, &shown, width);
     }

@@ -1,5 +1,5 @@
-//! Records what happens in a run, in order, as a running hash. Two runs of a seed are compared by
-//! their hashes.
+//! Records what happens in a run, in order, as a running hash, and counts it ([`coverage`]). Two
+//! runs of a seed are compared by their hashes.
 //!
 //! The text of the events costs far more than the run itself. So a run keeps only the hash, and a
 //! mark of it now and then. To read the text, run the seed again with another [`Text`].
@@ -68,9 +68,9 @@ impl Trace {
 
     /// Records an event, and hashes its text. For events with a short text.
     pub fn event(&mut self, event: fmt::Arguments<'_>) {
-        let mut folding = Folding::new(fold(self.hash, self.events));
-        folding.write_fmt(event).expect("a hash takes all text");
-        self.hash = folding.end();
+        let mut hasher = TextHasher::new(fold(self.hash, self.events));
+        hasher.write_fmt(event).expect("a hash takes all text");
+        self.hash = hasher.end();
         self.note(event);
     }
 
@@ -83,7 +83,7 @@ impl Trace {
 
     /// Adds a value to the hash without recording an event.
     pub fn hash_only(&mut self, fingerprint: &impl Hash) {
-        let mut values = Values(fold(self.hash, self.events));
+        let mut values = ValueHasher(fold(self.hash, self.events));
         fingerprint.hash(&mut values);
         self.hash = values.finish();
     }
@@ -169,15 +169,15 @@ fn fold(hash: u64, word: u64) -> u64 {
 
 /// Hashes formatted text in chunks, because most pieces from the formatter are only a few bytes
 /// long.
-struct Folding {
+struct TextHasher {
     hash: u64,
     buffer: [u8; 256],
     filled: usize,
 }
 
-impl Folding {
-    fn new(hash: u64) -> Folding {
-        Folding { hash, buffer: [0; 256], filled: 0 }
+impl TextHasher {
+    fn new(hash: u64) -> TextHasher {
+        TextHasher { hash, buffer: [0; 256], filled: 0 }
     }
 
     fn empty(&mut self) {
@@ -192,9 +192,9 @@ impl Folding {
 }
 
 /// Hashes values one by one, without formatting them.
-struct Values(u64);
+struct ValueHasher(u64);
 
-impl Hasher for Values {
+impl Hasher for ValueHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 = fold(self.0, xxh3_64(bytes));
     }
@@ -220,7 +220,7 @@ impl Hasher for Values {
     }
 }
 
-impl fmt::Write for Folding {
+impl fmt::Write for TextHasher {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for piece in text.as_bytes().chunks(self.buffer.len()) {
             if self.filled + piece.len() > self.buffer.len() {

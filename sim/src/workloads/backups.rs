@@ -18,13 +18,13 @@ use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp,
 use drey_core::placement::group_of;
 use drey_core::{GroupId, Version};
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::checkers::expiry::LATE_AFTER_FAULTS_MS_MAX;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-const LAW: &str = "a restored bucket is the archived one";
+const INVARIANT: &str = "a restored bucket is the archived one";
 const KEYS: usize = 24;
 /// One in this many keys has a TTL.
 const TIMED_EVERY: usize = 3;
@@ -77,7 +77,7 @@ struct Archive {
     read_ms: u64,
     /// How long the keys were in transit from the old bucket and to the new one. Their TTLs may not
     /// have counted meanwhile.
-    on_its_way_ms: u64,
+    in_transit_ms: u64,
     /// When the restoring writes were created.
     restored_ms: u64,
     /// The version of the write that created the restored bucket.
@@ -130,7 +130,7 @@ impl Backups {
     fn archive(&self, entries: &[Entry], context: &Context<'_>, called_ms: u64) -> Result<Archive, Violation> {
         let number = |entry: &Entry| entry.value.clone();
         if entries.iter().any(|entry| number(entry) != number(&entries[0])) {
-            return Err(Violation::new(LAW, format!("these entries are of more than one moment: {entries:?}")));
+            return Err(Violation::new(INVARIANT, format!("these entries are of more than one moment: {entries:?}")));
         }
         let (mut writer, start) = Writer::start(&Source::default());
         let bucket = ArchivedBucket {
@@ -146,14 +146,14 @@ impl Backups {
             bytes,
             version: entries.iter().map(|entry| entry.version).max().unwrap_or_default(),
             read_ms: context.ms,
-            on_its_way_ms: context.ms - called_ms,
+            in_transit_ms: context.ms - called_ms,
             restored_ms: 0,
             created_version: Version(0),
         })
     }
 
     fn compare(&self, archive: &Archive, found: &[Entry], now_ms: u64) -> Result<(), Violation> {
-        let differs = |seen: String| Err(Violation::new(LAW, seen));
+        let differs = |seen: String| Err(Violation::new(INVARIANT, seen));
         let archived: BTreeMap<Bytes, Entry> =
             read(archive)?.into_iter().map(|entry| (entry.key.clone(), entry)).collect();
         let lasting = archived.values().filter(|entry| entry.ttl_ms.is_none()).count();
@@ -169,7 +169,7 @@ impl Backups {
                 return differs(format!("{entry:?} has a version that may have followed {before:?}"));
             }
             let expires_ms = |entry: &Entry, at_ms: u64| entry.ttl_ms.map(|ttl_ms| at_ms + ttl_ms);
-            let latest_ms = expires_ms(before, archive.read_ms + archive.on_its_way_ms + LATE_AFTER_FAULTS_MS_MAX);
+            let latest_ms = expires_ms(before, archive.read_ms + archive.in_transit_ms + LATE_AFTER_FAULTS_MS_MAX);
             if self.is_timed && expires_ms(entry, now_ms) > latest_ms {
                 return differs(format!(
                     "at {now_ms} ms, {entry:?} lives for longer than {before:?} of {} ms",
@@ -213,7 +213,7 @@ impl Workload for Backups {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let Some(client) = client.checked_sub(1) else {
@@ -239,13 +239,13 @@ impl Workload for Backups {
             (Step::Create(mut archive), Answer::Reply(Reply::Created { bucket, .. })) => {
                 (archive.restored_ms, archive.created_version) = (context.ms, bucket.created_version);
                 let batches = restoring_batches(read(&archive)?, context.ms - archive.read_ms, false);
-                let batches = batches.map_err(|error| Violation::new(LAW, error.to_string()))?;
+                let batches = batches.map_err(|error| Violation::new(INVARIANT, error.to_string()))?;
                 Step::Write(archive, batches.into_iter().map(|batch| batch.ops).rev().collect())
             }
             (Step::Write(mut archive, mut batches), Answer::Reply(Reply::Batch { .. })) => {
                 batches.pop();
                 if batches.is_empty() {
-                    archive.on_its_way_ms += context.ms - archive.restored_ms;
+                    archive.in_transit_ms += context.ms - archive.restored_ms;
                     Step::Rename(archive)
                 } else {
                     Step::Write(archive, batches)
@@ -272,7 +272,7 @@ pub fn restored(client: usize) -> BucketName {
 
 /// Returns the entries of an archive.
 fn read(archive: &Archive) -> Result<Vec<Entry>, Violation> {
-    let unreadable = |error: drey_core::archive::ArchiveError| Violation::new(LAW, error.to_string());
+    let unreadable = |error: drey_core::archive::ArchiveError| Violation::new(INVARIANT, error.to_string());
     let mut reader = Reader::new(&archive.bytes[..]).map_err(unreadable)?;
     let mut found = Vec::new();
     while let Some(record) = reader.next().map_err(unreadable)? {

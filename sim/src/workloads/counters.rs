@@ -8,7 +8,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Condition, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -48,12 +48,12 @@ pub struct Count {
 
 /// How a client increments a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Method {
     Increment,
     PutIfVersion,
     Txn,
     /// It only reads.
-    Look,
+    ReadOnly,
 }
 
 /// The state of a client.
@@ -62,20 +62,20 @@ enum State {
     Idle,
     /// It reads the counter.
     Reading {
-        way: Way,
+        method: Method,
         counter: usize,
         called: u64,
     },
     /// It knows the sum, and will add to it.
     Found {
-        way: Way,
+        method: Method,
         counter: usize,
         sum: u64,
         version: u64,
     },
     /// It increments the counter. `sum` is the one that it has read before.
     Adding {
-        way: Way,
+        method: Method,
         counter: usize,
         by: u64,
         sum: Option<u64>,
@@ -124,24 +124,24 @@ impl Counters {
         Operation::Write(Command { bucket, id: None, write: write(key) })
     }
 
-    fn add(&self, way: Way, counter: usize, by: u64, found: Option<(u64, u64)>) -> Operation {
+    fn add(&self, method: Method, counter: usize, by: u64, found: Option<(u64, u64)>) -> Operation {
         let (sum, version) = found.unwrap_or_default();
         let condition = Condition::VersionIs(drey_core::Version(version));
         let increment = |key| BatchOp::Increment { key, by: by as i64 };
-        self.write(counter, |key| match way {
-            Way::PutIfVersion => Write::Put {
+        self.write(counter, |key| match method {
+            Method::PutIfVersion => Write::Put {
                 key,
                 value: (sum + by).to_string().into(),
                 ttl_ms: None,
                 condition: Some(condition.clone()),
                 return_previous: false,
             },
-            Way::Txn => Write::Txn {
+            Method::Txn => Write::Txn {
                 compare: vec![(key.clone(), condition.clone())],
                 success: vec![increment(key)],
                 failure: Vec::new(),
             },
-            Way::Increment | Way::Look => Write::Batch { ops: vec![increment(key)] },
+            Method::Increment | Method::ReadOnly => Write::Batch { ops: vec![increment(key)] },
         })
     }
 }
@@ -149,19 +149,25 @@ impl Counters {
 impl Workload for Counters {
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request> {
         let called = context.event;
-        if let State::Found { way, counter, sum, version } = self.states[client] {
+        if let State::Found { method, counter, sum, version } = self.states[client] {
             let by = self.rng.between(1, BY_MAX);
-            self.states[client] = State::Adding { way, counter, by, sum: Some(sum), called };
-            return Some(Request::any(self.add(way, counter, by, Some((sum, version)))));
+            self.states[client] = State::Adding { method, counter, by, sum: Some(sum), called };
+            return Some(Request::any(self.add(method, counter, by, Some((sum, version)))));
         }
         let counter = self.rng.below(COUNTERS as u64) as usize;
-        let way = *self.rng.pick(&[Way::Increment, Way::Increment, Way::PutIfVersion, Way::Txn, Way::Look]);
-        if way == Way::Increment {
+        let method = *self.rng.pick(&[
+            Method::Increment,
+            Method::Increment,
+            Method::PutIfVersion,
+            Method::Txn,
+            Method::ReadOnly,
+        ]);
+        if method == Method::Increment {
             let by = self.rng.between(1, BY_MAX);
-            self.states[client] = State::Adding { way, counter, by, sum: None, called };
-            return Some(Request::any(self.add(way, counter, by, None)));
+            self.states[client] = State::Adding { method, counter, by, sum: None, called };
+            return Some(Request::any(self.add(method, counter, by, None)));
         }
-        self.states[client] = State::Reading { way, counter, called };
+        self.states[client] = State::Reading { method, counter, called };
         Some(Request::any(self.get(counter)))
     }
 
@@ -169,24 +175,24 @@ impl Workload for Counters {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let state = std::mem::replace(&mut self.states[client], State::Idle);
         let answer = answer.before_buckets();
         let (counter, by, called, counted) = match (state, answer) {
             (State::Reading { .. }, Answer::Refused | Answer::Unknown) => return Ok(()),
-            (State::Reading { way, counter, called }, Answer::Reply(Reply::Entry(entry))) => {
+            (State::Reading { method, counter, called }, Answer::Reply(Reply::Entry(entry))) => {
                 let Some((sum, version)) = sum_of(entry.as_ref()) else { return Err(unexpected_reply(state, answer)) };
-                if way != Way::Look {
-                    self.states[client] = State::Found { way, counter, sum, version };
+                if method != Method::ReadOnly {
+                    self.states[client] = State::Found { method, counter, sum, version };
                 }
                 (counter, 0, called, Counted::Read(sum))
             }
             (State::Adding { counter, by, called, .. }, Answer::Refused) => (counter, by, called, Counted::Nothing),
             (State::Adding { counter, by, called, .. }, Answer::Unknown) => (counter, by, called, Counted::Unknown),
-            (State::Adding { way, counter, by, sum, called }, Answer::Reply(reply)) => {
-                match added(way, by, sum, reply) {
+            (State::Adding { method, counter, by, sum, called }, Answer::Reply(reply)) => {
+                match added(method, by, sum, reply) {
                     Some(counted) => (counter, by, called, counted),
                     None => return Err(unexpected_reply(state, answer)),
                 }
@@ -225,17 +231,17 @@ fn sum_of(entry: Option<&Entry>) -> Option<(u64, u64)> {
     Some((std::str::from_utf8(&entry.value).ok()?.parse().ok()?, entry.version.0))
 }
 
-fn added(way: Way, by: u64, sum: Option<u64>, reply: &Reply) -> Option<Counted> {
+fn added(method: Method, by: u64, sum: Option<u64>, reply: &Reply) -> Option<Counted> {
     let made = |results: &[OpResult]| match results {
         [OpResult { affected: 1, entry: Some(entry), .. }] => Some(Counted::Made(sum_of(Some(entry))?.0)),
         _ => None,
     };
-    match (way, reply) {
-        (Way::Increment, Reply::Batch { results, .. }) => made(results),
-        (Way::PutIfVersion, Reply::Put { applied: true, .. }) => Some(Counted::Made(sum? + by)),
-        (Way::PutIfVersion, Reply::Put { applied: false, .. }) => Some(Counted::Nothing),
-        (Way::Txn, Reply::Txn { succeeded: true, results, .. }) => made(results),
-        (Way::Txn, Reply::Txn { succeeded: false, .. }) => Some(Counted::Nothing),
+    match (method, reply) {
+        (Method::Increment, Reply::Batch { results, .. }) => made(results),
+        (Method::PutIfVersion, Reply::Put { applied: true, .. }) => Some(Counted::Made(sum? + by)),
+        (Method::PutIfVersion, Reply::Put { applied: false, .. }) => Some(Counted::Nothing),
+        (Method::Txn, Reply::Txn { succeeded: true, results, .. }) => made(results),
+        (Method::Txn, Reply::Txn { succeeded: false, .. }) => Some(Counted::Nothing),
         _ => None,
     }
 }

@@ -7,7 +7,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -100,7 +100,13 @@ impl Workload for DroppedBuckets {
         Some(Request::any(Operation::Write(Command { bucket, id: None, write })))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let asked = self.clients[client].asked.take();
         // The creation may have failed, and then there is no bucket to fill.
         match (asked, answer.before_buckets()) {

@@ -4,14 +4,14 @@
 use drey_core::operation::{Command, Operation, Reply};
 use drey_core::system::{Identity, Members, SystemWrite};
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// The law that somebody can administer the cluster.
-const LAW: &str = "somebody can administer the cluster";
-/// The law about single identities.
+/// The invariant that somebody can administer the cluster.
+const INVARIANT: &str = "somebody can administer the cluster";
+/// The invariant about single identities.
 const REGISTERED: &str = "an identity exists from its creation until it is revoked";
 const NAMES: &[&str] = &["ada", "ben", "cleo"];
 /// A client sends a request in one of this many turns, on average.
@@ -57,7 +57,13 @@ impl Workload for Identities {
         Some(Request::any(Operation::Write(Command::system(write))))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let Some((identity, is_created)) = self.asked[client].take() else {
             return Err(unexpected_reply("nothing", answer));
         };
@@ -71,18 +77,18 @@ impl Workload for Identities {
                     let seen = format!("{identity:?}, created: {is_created}, is {found:?}");
                     return Err(Violation::new(REGISTERED, seen));
                 }
-                judge(members)
+                check_administrator(members)
             }
             answer => Err(unexpected_reply(identity, answer)),
         }
     }
 }
 
-fn judge(members: &Members) -> Result<(), Violation> {
+fn check_administrator(members: &Members) -> Result<(), Violation> {
     let identities = members.identities();
     let is_lasting = |one: &Identity| one.is_admin && one.token.is_some() && one.expires_ms.is_none();
     if identities.is_empty() || identities.iter().any(is_lasting) {
         return Ok(());
     }
-    Err(Violation::new(LAW, format!("{:?}", identities.iter().collect::<Vec<_>>())))
+    Err(Violation::new(INVARIANT, format!("{:?}", identities.iter().collect::<Vec<_>>())))
 }

@@ -10,21 +10,25 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, ReadMode, ReadOp, Write, WriteId};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// The law that this workload checks.
-pub const LAW: &str = "what cannot be done is refused, and says why";
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::INVARIANT as LAW;
+
+/// The invariant that this workload checks.
+pub const INVARIANT: &str = "what cannot be done is refused, and says why";
 /// A value that no other client writes.
-const JUNK: &[u8] = b"not to be seen";
+const REJECTED_VALUE: &[u8] = b"not to be seen";
 /// A client sends a request in one of this many turns, on average. The requests are large.
 const EVERY: u64 = 60;
 
 /// What is wrong with a request. Reports of failures contain the `Debug` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
+enum Defect {
     ValueTooLarge,
     LargerThanTheLog,
     NoTimeToLive,
@@ -42,22 +46,22 @@ enum Wrong {
     BoundedBucket,
 }
 
-const ALL: &[(Wrong, &str)] = &[
-    (Wrong::ValueTooLarge, "invalid_argument"),
-    (Wrong::LargerThanTheLog, "invalid_argument"),
-    (Wrong::NoTimeToLive, "invalid_argument"),
-    (Wrong::TooManySteps, "invalid_argument"),
-    (Wrong::TooManyKeys, "invalid_argument"),
-    (Wrong::BadId, "invalid_argument"),
-    (Wrong::NoSession, "session_expired"),
-    (Wrong::NoNumber, "invalid_argument"),
-    (Wrong::NoNumberInTxn, "invalid_argument"),
-    (Wrong::NoBucket, "bucket_not_found"),
-    (Wrong::NoBucketToRead, "bucket_not_found"),
-    (Wrong::NoView, "compacted"),
-    (Wrong::DropsDefault, "invalid_argument"),
-    (Wrong::MakesDefault, "bucket_exists"),
-    (Wrong::BoundedBucket, "invalid_argument"),
+const ALL: &[(Defect, &str)] = &[
+    (Defect::ValueTooLarge, "invalid_argument"),
+    (Defect::LargerThanTheLog, "invalid_argument"),
+    (Defect::NoTimeToLive, "invalid_argument"),
+    (Defect::TooManySteps, "invalid_argument"),
+    (Defect::TooManyKeys, "invalid_argument"),
+    (Defect::BadId, "invalid_argument"),
+    (Defect::NoSession, "session_expired"),
+    (Defect::NoNumber, "invalid_argument"),
+    (Defect::NoNumberInTxn, "invalid_argument"),
+    (Defect::NoBucket, "bucket_not_found"),
+    (Defect::NoBucketToRead, "bucket_not_found"),
+    (Defect::NoView, "compacted"),
+    (Defect::DropsDefault, "invalid_argument"),
+    (Defect::MakesDefault, "bucket_exists"),
+    (Defect::BoundedBucket, "invalid_argument"),
 ];
 
 /// The workload.
@@ -65,7 +69,7 @@ pub struct InvalidRequests {
     rng: Rng,
     groups: u32,
     segment_bytes: u64,
-    asked: Vec<Option<(Wrong, &'static str)>>,
+    asked: Vec<Option<(Defect, &'static str)>>,
     /// The number of requests that were refused with the right error.
     pub told: usize,
 }
@@ -89,13 +93,13 @@ impl InvalidRequests {
     }
 
     /// Returns a request with this mistake for a key of other clients.
-    fn operation(&self, wrong: Wrong, bucket: BucketName, key: Key) -> Operation {
-        let junk = Bytes::from_static(JUNK);
+    fn operation(&self, wrong: Defect, bucket: BucketName, key: Key) -> Operation {
+        let rejected_value = Bytes::from_static(REJECTED_VALUE);
         let put = |key, value, ttl_ms| Write::Put { key, value, ttl_ms, condition: None, return_previous: false };
         let sum = |key: Key| {
-            let put = BatchOp::Put { key: key.clone(), value: Bytes::from_static(JUNK), ttl_ms: None };
+            let put = BatchOp::Put { key: key.clone(), value: Bytes::from_static(REJECTED_VALUE), ttl_ms: None };
             // These are two changes of one key. They must be undone in reverse order.
-            let append = BatchOp::Append { key: key.clone(), value: Bytes::from_static(JUNK) };
+            let append = BatchOp::Append { key: key.clone(), value: Bytes::from_static(REJECTED_VALUE) };
             vec![put, append, BatchOp::Increment { key, by: 1 }]
         };
         let create = |max_bytes, if_not_exists| Write::CreateBucket {
@@ -107,42 +111,44 @@ impl InvalidRequests {
         let mut id = None;
         let mut in_bucket = bucket.clone();
         let write = match wrong {
-            Wrong::ValueTooLarge => put(key, Bytes::from(vec![7; VALUE_BYTES_MAX + 1]), None),
-            Wrong::LargerThanTheLog => put(key, Bytes::from(vec![7; self.segment_bytes as usize]), None),
-            Wrong::NoTimeToLive => put(key, junk, Some(0)),
-            Wrong::TooManySteps => Write::Batch { ops: vec![BatchOp::Delete { key }; BATCH_OPS_MAX + 1] },
-            Wrong::TooManyKeys => {
+            Defect::ValueTooLarge => put(key, Bytes::from(vec![7; VALUE_BYTES_MAX + 1]), None),
+            Defect::LargerThanTheLog => put(key, Bytes::from(vec![7; self.segment_bytes as usize]), None),
+            Defect::NoTimeToLive => put(key, rejected_value, Some(0)),
+            Defect::TooManySteps => Write::Batch { ops: vec![BatchOp::Delete { key }; BATCH_OPS_MAX + 1] },
+            Defect::TooManyKeys => {
                 let keys = vec![key; GET_MANY_KEYS_MAX + 1];
                 return self.read(bucket.clone(), ReadOp::GetMany { bucket, keys });
             }
-            Wrong::BadId => {
+            Defect::BadId => {
                 id = Some(WriteId { session: 1, sequence: 1, first_unacked: 2 });
-                put(key, junk, None)
+                put(key, rejected_value, None)
             }
-            Wrong::NoSession => {
+            Defect::NoSession => {
                 id = Some(WriteId::in_session(u64::MAX, 1, 1));
-                put(key, junk, None)
+                put(key, rejected_value, None)
             }
-            Wrong::NoNumber => Write::Batch { ops: sum(key) },
-            Wrong::NoNumberInTxn => Write::Txn { compare: Vec::new(), success: sum(key), failure: Vec::new() },
-            Wrong::NoBucket => {
+            Defect::NoNumber => Write::Batch { ops: sum(key) },
+            Defect::NoNumberInTxn => Write::Txn { compare: Vec::new(), success: sum(key), failure: Vec::new() },
+            Defect::NoBucket => {
                 in_bucket = missing_bucket();
-                put(key, junk, None)
+                put(key, rejected_value, None)
             }
-            Wrong::NoBucketToRead => return self.read(missing_bucket(), ReadOp::Get { bucket: missing_bucket(), key }),
-            Wrong::NoView => {
+            Defect::NoBucketToRead => {
+                return self.read(missing_bucket(), ReadOp::Get { bucket: missing_bucket(), key });
+            }
+            Defect::NoView => {
                 let op = ReadOp::ScanNext { view: ViewId::here(u64::MAX) };
                 return Operation::Read(group_of(&bucket, self.groups), ReadMode::Local, op);
             }
-            Wrong::DropsDefault => {
+            Defect::DropsDefault => {
                 in_bucket = BucketName::DEFAULT;
                 Write::DropBucket { created_version: None }
             }
-            Wrong::MakesDefault => {
+            Defect::MakesDefault => {
                 in_bucket = BucketName::DEFAULT;
                 create(None, false)
             }
-            Wrong::BoundedBucket => {
+            Defect::BoundedBucket => {
                 in_bucket = missing_bucket();
                 create(Some(0), true)
             }
@@ -162,7 +168,13 @@ impl Workload for InvalidRequests {
         Some(Request::any(self.operation(wrong, object.bucket.clone(), object.keys[0].clone())))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let Some((wrong, code)) = self.asked[client].take() else { return Err(unexpected_reply("nothing", answer)) };
         match answer {
             Answer::Error(error) if error.code() == code => self.told += 1,
@@ -170,7 +182,7 @@ impl Workload for InvalidRequests {
             Answer::Error(drey_core::Error::BucketNotFound(_)) => {}
             // An unknown session gets the same error as an expired one, which counts as a refusal.
             Answer::Refused | Answer::Unknown => {}
-            _ => return Err(Violation::new(LAW, format!("{wrong:?} was answered with {answer:?}"))),
+            _ => return Err(Violation::new(INVARIANT, format!("{wrong:?} was answered with {answer:?}"))),
         }
         Ok(())
     }

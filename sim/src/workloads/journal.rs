@@ -8,7 +8,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::{Violation, journals};
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -107,7 +107,7 @@ impl Workload for Journal {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let answer = answer.before_buckets();

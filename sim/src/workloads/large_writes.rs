@@ -8,17 +8,17 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// The law that this workload checks.
-const LAW: &str = "large values are as they were written";
+/// The invariant that this workload checks.
+const INVARIANT: &str = "large values are as they were written";
 /// The longest pause of a client. Large writes take long to simulate.
 const PAUSE_MS_MAX: u64 = 4_000;
 /// The space for keys and names in a batch.
-const ROOM_BYTES: usize = 200;
+const OVERHEAD_BYTES: usize = 200;
 
 /// The workload.
 pub struct LargeWrites {
@@ -35,7 +35,7 @@ struct Client {
     /// The last acknowledged write; 0: none.
     last: u64,
     /// Writes with unknown outcomes, which may still take effect.
-    unsure: Vec<u64>,
+    unknown_writes: Vec<u64>,
     asked: Option<Step>,
     /// The client pauses until this time.
     idle_until_ms: u64,
@@ -58,7 +58,7 @@ impl LargeWrites {
             keys: [key(client, 0), key(client, 1)],
             written: 0,
             last: 0,
-            unsure: Vec::new(),
+            unknown_writes: Vec::new(),
             asked: None,
             idle_until_ms: 0,
         };
@@ -68,7 +68,7 @@ impl LargeWrites {
 
 /// Returns two values that fill a batch, or nearly do.
 fn values(write: u64, short_by: usize) -> [Bytes; 2] {
-    let second = BATCH_BYTES_MAX - VALUE_BYTES_MAX - ROOM_BYTES - short_by;
+    let second = BATCH_BYTES_MAX - VALUE_BYTES_MAX - OVERHEAD_BYTES - short_by;
     [VALUE_BYTES_MAX - short_by, second].map(|bytes| write.to_le_bytes().repeat(bytes / 8).into())
 }
 
@@ -102,12 +102,18 @@ impl Workload for LargeWrites {
         Some(Request::any(Operation::Write(Command { bucket, id: None, write: Write::Batch { ops } })))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let own = &mut self.clients[client];
         match (own.asked.take(), answer.before_buckets()) {
             (Some(_), Answer::Refused) | (Some(Step::Read), Answer::Unknown) => Ok(()),
             (Some(Step::Write(write)), Answer::Unknown) => {
-                own.unsure.push(write);
+                own.unknown_writes.push(write);
                 Ok(())
             }
             (Some(Step::Write(write)), Answer::Reply(Reply::Batch { .. })) => {
@@ -116,11 +122,11 @@ impl Workload for LargeWrites {
             }
             (Some(Step::Read), Answer::Reply(Reply::Entry(entry))) => {
                 let found = entry.as_ref().map_or(Some(0), |entry| write_of(&entry.value));
-                if found.is_some_and(|found| found == own.last || own.unsure.contains(&found)) {
+                if found.is_some_and(|found| found == own.last || own.unknown_writes.contains(&found)) {
                     return Ok(());
                 }
-                let seen = format!("of write {found:?}, not of {} or one of {:?}", own.last, own.unsure);
-                Err(Violation::new(LAW, seen))
+                let seen = format!("of write {found:?}, not of {} or one of {:?}", own.last, own.unknown_writes);
+                Err(Violation::new(INVARIANT, seen))
             }
             (asked, answer) => Err(unexpected_reply(asked, answer)),
         }

@@ -4,7 +4,7 @@
 use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, GroupId, NodeId};
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -48,7 +48,13 @@ impl Workload for LeadershipTransfers {
         Some(Request::any(Operation::Transfer(group, to)))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let Some(asked) = self.asked[client].take() else { return Err(unexpected_reply("nothing", answer)) };
         match answer {
             Answer::Reply(Reply::Done) | Answer::Error(Error::NotFound(_)) | Answer::Refused | Answer::Unknown => {

@@ -6,13 +6,17 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, BucketInfo, Command, Condition, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// The law that this workload checks.
-pub const LAW: &str = "a bucket stays near its bound";
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::INVARIANT as LAW;
+
+/// The invariant that this workload checks.
+pub const INVARIANT: &str = "a bucket stays near its bound";
 /// The bucket's limit.
 const MAX_BYTES: u64 = 16 << 10;
 /// How far the bucket may exceed its limit: writes may have been in progress when it became full,
@@ -28,15 +32,15 @@ const EVERY: u64 = 3;
 pub struct LimitedBucket {
     rng: Rng,
     groups: u32,
-    asked: Vec<Option<What>>,
+    asked: Vec<Option<RequestKind>>,
     /// The only kind of write in some seeds. If the limit does not stop it, no delete hides that.
-    only: Option<What>,
+    only: Option<RequestKind>,
     /// Whether the bucket was created.
-    is_made: bool,
+    is_created: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum What {
+enum RequestKind {
     Create,
     Put,
     /// A put in one of the branches of a transaction. True: in the one for success.
@@ -53,40 +57,49 @@ impl LimitedBucket {
     /// Creates the workload.
     pub fn new(plan: &Plan) -> LimitedBucket {
         let mut rng = Rng::stream(plan.seed, "hoard", 0);
-        let only = *rng.pick(&[None, None, None, Some(What::Put), Some(What::Txn(true)), Some(What::Txn(false))]);
+        let only = *rng.pick(&[
+            None,
+            None,
+            None,
+            Some(RequestKind::Put),
+            Some(RequestKind::Txn(true)),
+            Some(RequestKind::Txn(false)),
+        ]);
         let asked = vec![None; plan.workloads.limited_buckets];
-        LimitedBucket { rng, groups: plan.groups, asked, only, is_made: false }
+        LimitedBucket { rng, groups: plan.groups, asked, only, is_created: false }
     }
 
-    fn operation(&mut self, what: What) -> Operation {
+    fn operation(&mut self, what: RequestKind) -> Operation {
         let key = |rng: &mut Rng| Key::new(format!("thing-{}", rng.below(KEYS))).expect("a good key");
         let write = match what {
-            What::Create => Write::CreateBucket {
+            RequestKind::Create => Write::CreateBucket {
                 default_ttl_ms: None,
                 max_bytes: Some(MAX_BYTES),
                 if_not_exists: true,
                 created_ms: 1,
             },
-            What::Put => {
+            RequestKind::Put => {
                 let value = Bytes::from(vec![b'h'; self.rng.between(1, VALUE_BYTES_MAX) as usize]);
                 Write::Put { key: key(&mut self.rng), value, ttl_ms: None, condition: None, return_previous: false }
             }
-            What::Txn(succeeds) => {
+            RequestKind::Txn(succeeds) => {
                 let value = Bytes::from(vec![b'h'; self.rng.between(1, VALUE_BYTES_MAX) as usize]);
                 let puts = vec![BatchOp::Put { key: key(&mut self.rng), value, ttl_ms: None }];
                 let never = Key::new("never").expect("a good key");
                 let (success, failure) = if succeeds { (puts, Vec::new()) } else { (Vec::new(), puts) };
                 Write::Txn { compare: vec![(never, Condition::Exists(!succeeds))], success, failure }
             }
-            What::Delete => Write::Delete { key: key(&mut self.rng), condition: None, return_previous: false },
-            What::DeleteSome => {
+            RequestKind::Delete => Write::Delete { key: key(&mut self.rng), condition: None, return_previous: false },
+            RequestKind::DeleteSome => {
                 let start = key(&mut self.rng).as_bytes().clone();
                 let range = KeyRange::new(Some(start.clone()), Some([&start[..], b"5"].concat().into()));
                 let range = range.expect("in order");
                 Write::Batch { ops: vec![BatchOp::DeleteRange { range, return_keys: false }] }
             }
-            What::Clear => Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false },
-            What::Describe => return self.describe(),
+            RequestKind::Clear => {
+                Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false }
+            }
+            RequestKind::Describe => return self.describe(),
         };
         Operation::Write(Command { bucket: bucket(), id: None, write })
     }
@@ -103,40 +116,48 @@ impl Workload for LimitedBucket {
             return None;
         }
         let what = match self.rng.below(100) {
-            0..=1 => What::Create,
+            0..=1 => RequestKind::Create,
             2..=93 if self.only.is_some() => self.only?,
-            2..=39 => What::Put,
-            40..=54 => What::Txn(true),
-            55..=69 => What::Txn(false),
-            70..=87 => What::Delete,
-            88..=92 => What::DeleteSome,
-            93 => What::Clear,
-            _ => What::Describe,
+            2..=39 => RequestKind::Put,
+            40..=54 => RequestKind::Txn(true),
+            55..=69 => RequestKind::Txn(false),
+            70..=87 => RequestKind::Delete,
+            88..=92 => RequestKind::DeleteSome,
+            93 => RequestKind::Clear,
+            _ => RequestKind::Describe,
         };
         self.asked[client] = Some(what);
         Some(Request::any(self.operation(what)))
     }
 
-    fn answered(&mut self, client: usize, answer: Answer<'_>, _: Place, _: &Context<'_>) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        client: usize,
+        answer: Answer<'_>,
+        _: ReplyOrigin,
+        _: &Context<'_>,
+    ) -> Result<(), Violation> {
         let Some(what) = self.asked[client].take() else { return Err(unexpected_reply("nothing", answer)) };
         match (what, answer.before_buckets()) {
             (_, Answer::Refused | Answer::Unknown) => Ok(()),
-            (What::Describe, Answer::Reply(Reply::Buckets(found))) => found.iter().try_for_each(judge),
-            (What::Create, Answer::Reply(Reply::Created { .. })) => {
-                self.is_made = true;
+            (RequestKind::Describe, Answer::Reply(Reply::Buckets(found))) => found.iter().try_for_each(check_size),
+            (RequestKind::Create, Answer::Reply(Reply::Created { .. })) => {
+                self.is_created = true;
                 Ok(())
             }
-            (What::Put, Answer::Reply(Reply::Put { applied: true, .. })) => Ok(()),
-            (What::Txn(expected), Answer::Reply(Reply::Txn { succeeded, .. })) if expected == *succeeded => Ok(()),
-            (What::Delete, Answer::Reply(Reply::Delete { applied: true, .. }))
-            | (What::DeleteSome, Answer::Reply(Reply::Batch { .. }))
-            | (What::Clear, Answer::Reply(Reply::DeleteRange { more: false, .. })) => Ok(()),
+            (RequestKind::Put, Answer::Reply(Reply::Put { applied: true, .. })) => Ok(()),
+            (RequestKind::Txn(expected), Answer::Reply(Reply::Txn { succeeded, .. })) if expected == *succeeded => {
+                Ok(())
+            }
+            (RequestKind::Delete, Answer::Reply(Reply::Delete { applied: true, .. }))
+            | (RequestKind::DeleteSome, Answer::Reply(Reply::Batch { .. }))
+            | (RequestKind::Clear, Answer::Reply(Reply::DeleteRange { more: false, .. })) => Ok(()),
             (what, answer) => Err(unexpected_reply(what, answer)),
         }
     }
 
     fn final_reads(&self) -> usize {
-        usize::from(self.is_made)
+        usize::from(self.is_created)
     }
 
     fn final_read(&self, _: usize) -> Operation {
@@ -145,7 +166,7 @@ impl Workload for LimitedBucket {
 
     fn final_read_answered(&mut self, _: usize, reply: &Reply) -> Result<(), Violation> {
         match reply {
-            Reply::Buckets(found) => found.iter().try_for_each(judge),
+            Reply::Buckets(found) => found.iter().try_for_each(check_size),
             other => Err(unexpected_reply("describe", Answer::Reply(other))),
         }
     }
@@ -155,12 +176,12 @@ impl Workload for LimitedBucket {
     }
 }
 
-fn judge(found: &BucketInfo) -> Result<(), Violation> {
+fn check_size(found: &BucketInfo) -> Result<(), Violation> {
     if found.bytes_estimate <= MAX_BYTES + BEYOND_MAX_BYTES {
         return Ok(());
     }
     let seen = format!("{} keys have {} bytes of {MAX_BYTES}", found.keys_estimate, found.bytes_estimate);
-    Err(Violation::new(LAW, seen))
+    Err(Violation::new(INVARIANT, seen))
 }
 
 /// Returns the name of the bucket, which only this workload uses.

@@ -14,7 +14,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Condition, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::{Violation, locks};
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -48,7 +48,7 @@ enum State {
         token: u64,
     },
     /// It does not know whether it holds the lock.
-    Doubting {
+    Uncertain {
         lock: usize,
         token: u64,
     },
@@ -84,7 +84,7 @@ enum State {
         lock: usize,
         version: u64,
     },
-    Sweeping,
+    ReleasingFound,
 }
 
 /// The workload.
@@ -180,12 +180,12 @@ impl Locks {
                 if self.rng.chance(300) { State::Looking { lock, token: None } } else { State::Idle }
             }
             (State::Taking { .. }, Answer::Refused) => State::Idle,
-            (State::Taking { lock, token }, Answer::Unknown) => State::Doubting { lock, token },
+            (State::Taking { lock, token }, Answer::Unknown) => State::Uncertain { lock, token },
             (State::Looking { lock, token }, Answer::Reply(Reply::Entry(entry))) => {
                 self.found(client, (lock, token), token_of(entry.as_ref())?, context)
             }
             (State::Looking { lock, token }, Answer::Refused | Answer::Unknown) => match token {
-                Some(token) => State::Doubting { lock, token },
+                Some(token) => State::Uncertain { lock, token },
                 None => State::Idle,
             },
             (State::Checking { lock, version, hold, until_ms }, _) => State::Holding { lock, version, hold, until_ms },
@@ -195,7 +195,9 @@ impl Locks {
                 State::Idle
             }
             (State::Returning { lock, version, hold }, Answer::Refused) => State::Keeping { lock, version, hold },
-            (State::Sweeping, Answer::Reply(Reply::Delete { .. }) | Answer::Refused | Answer::Unknown) => State::Idle,
+            (State::ReleasingFound, Answer::Reply(Reply::Delete { .. }) | Answer::Refused | Answer::Unknown) => {
+                State::Idle
+            }
             _ => return None,
         })
     }
@@ -226,8 +228,8 @@ impl Locks {
 impl Workload for Locks {
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request> {
         let (state, operation) = match self.states[client] {
-            State::Doubting { lock, token } => (State::Looking { lock, token: Some(token) }, self.get(lock)),
-            State::Found { lock, version } => (State::Sweeping, self.release(lock, version)),
+            State::Uncertain { lock, token } => (State::Looking { lock, token: Some(token) }, self.get(lock)),
+            State::Found { lock, version } => (State::ReleasingFound, self.release(lock, version)),
             State::Looking { lock, token: None } => (State::Looking { lock, token: None }, self.get(lock)),
             State::Holding { lock, version, hold, until_ms } if context.ms >= until_ms => {
                 self.holds[hold].until = context.event;
@@ -253,7 +255,7 @@ impl Workload for Locks {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let answer = answer.before_buckets();

@@ -1,7 +1,7 @@
-//! Workloads with their own clients and their own laws. Each request depends on earlier replies, as
-//! in real programs. They run in some seeds, in addition to the random operations of
-//! [`crate::workloads::keyspace`]. They check long histories of a few keys, which are too long for the search
-//! for a linearizable order.
+//! Workloads with their own clients and their own invariants. Each request depends on earlier
+//! replies, as in real programs. They run in some seeds, in addition to the random operations of
+//! [`crate::workloads::keyspace`]. They check long histories of a few keys, which are too long for
+//! the search for a linearizable order.
 
 pub mod backups;
 pub mod counters;
@@ -26,6 +26,10 @@ use crate::checkers::Violation;
 use crate::clients::sessions::was_not_proposed;
 use crate::plan::Plan;
 use crate::workloads::keyspace::Keyspace;
+
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::ReplyOrigin as Place;
 
 /// The state of the world when a client sends a request or receives a reply.
 pub struct Context<'a> {
@@ -88,7 +92,7 @@ impl<'a> Answer<'a> {
 
 /// Where a reply came from. Reports of failures contain the `Debug` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ReplyOrigin {
     /// The host that received the request, if it was only one.
     pub host: usize,
     /// Its node.
@@ -106,12 +110,12 @@ pub trait Workload {
     /// Returns the next request of a client, if there is one now.
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request>;
 
-    /// Takes the result of a client's request. Returns an error if it breaks a law.
+    /// Takes the result of a client's request. Returns an error if it breaks an invariant.
     fn answered(
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        place: Place,
+        place: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation>;
 

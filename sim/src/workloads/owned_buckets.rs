@@ -13,13 +13,13 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
-use crate::checkers::expiry::{BACK, EARLY, LATE, LATE_AFTER_FAULTS_MS_MAX, RIGHT_WALLS_DIFFER_MS_MAX};
+use crate::checkers::expiry::{BACK, EARLY, LATE, LATE_AFTER_FAULTS_MS_MAX, WALL_CLOCK_SKEW_MS_MAX};
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// The law that this workload checks.
+/// The invariant that this workload checks.
 const OWNED: &str = "an owner finds what it wrote";
 /// The number of keys in a bucket.
 const KEYS: usize = 5;
@@ -46,22 +46,22 @@ struct Owner {
     /// The number of names so far.
     names: usize,
     /// The existing keys by name.
-    known: BTreeMap<usize, Known>,
+    known: BTreeMap<usize, KeyState>,
     asked: Option<(Step, u64)>,
 }
 
 /// The state of a key. Reports of failures contain the `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Known {
+struct KeyState {
     value: String,
     version: u64,
     /// When it expires. `None`: never.
-    life: Option<Life>,
+    lifetime: Option<Lifetime>,
 }
 
 /// The TTL of a key. It cannot expire before `from_ms`, and must have expired by `until_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Life {
+struct Lifetime {
     ttl_ms: u64,
     from_ms: u64,
     until_ms: u64,
@@ -149,7 +149,7 @@ impl OwnedBuckets {
     }
 }
 
-fn draw_change(known: Option<&Known>, rng: &mut Rng) -> Change {
+fn draw_change(known: Option<&KeyState>, rng: &mut Rng) -> Change {
     let mut ttl_ms = |of: u32| rng.chance(of).then(|| rng.between(TTL_MS.0, TTL_MS.1));
     let (put_ms, expire_ms) = (ttl_ms(800), ttl_ms(850));
     let is_long = known.is_some_and(|known| known.value.len() > DIGITS_MAX);
@@ -253,27 +253,28 @@ impl Owner {
     /// Compares what a read found with the expected state of the key.
     fn found(&mut self, key: usize, found: Option<&Entry>, (called_ms, now_ms): (u64, u64)) -> Result<(), Violation> {
         let known = self.known.get(&key);
-        let broken = |law| Err(Violation::new(law, format!("{}/{key}: {found:?} of {known:?}", self.bucket)));
+        let broken =
+            |invariant| Err(Violation::new(invariant, format!("{}/{key}: {found:?} of {known:?}", self.bucket)));
         match (known, found) {
             (None, None) => Ok(()),
             (None, Some(_)) => broken(BACK),
-            (Some(Known { life, .. }), None) => {
-                if life.is_none_or(|life| now_ms + RIGHT_WALLS_DIFFER_MS_MAX < life.from_ms) {
+            (Some(KeyState { lifetime, .. }), None) => {
+                if lifetime.is_none_or(|lifetime| now_ms + WALL_CLOCK_SKEW_MS_MAX < lifetime.from_ms) {
                     return broken(EARLY);
                 }
                 self.known.remove(&key);
                 Ok(())
             }
-            (Some(Known { value, version, life }), Some(entry)) => {
-                let left_fits = match (life, entry.ttl_ms) {
-                    (Some(life), Some(left_ms)) => left_ms <= life.ttl_ms,
+            (Some(KeyState { value, version, lifetime }), Some(entry)) => {
+                let left_fits = match (lifetime, entry.ttl_ms) {
+                    (Some(lifetime), Some(left_ms)) => left_ms <= lifetime.ttl_ms,
                     (None, None) => true,
                     _ => false,
                 };
                 if entry.value != value.as_bytes() || entry.version.0 != *version || !left_fits {
                     return broken(OWNED);
                 }
-                match life.is_some_and(|life| called_ms > life.until_ms + LATE_AFTER_FAULTS_MS_MAX) {
+                match lifetime.is_some_and(|lifetime| called_ms > lifetime.until_ms + LATE_AFTER_FAULTS_MS_MAX) {
                     true => broken(LATE),
                     false => Ok(()),
                 }
@@ -307,10 +308,10 @@ impl Owner {
             return Ok(());
         }
         let keeps = matches!(change, Change::Increment(_) | Change::Append(_) | Change::Replace(_));
-        let kept = self.known.remove(&key).filter(|_| keeps).map(|known| known.life);
+        let kept = self.known.remove(&key).filter(|_| keeps).map(|known| known.lifetime);
         if let Some((value, ttl_ms)) = due {
-            let life = kept.unwrap_or_else(|| Life::of(ttl_ms, (called_ms, now_ms)));
-            self.known.insert(key, Known { value, version, life });
+            let lifetime = kept.unwrap_or_else(|| Lifetime::of(ttl_ms, (called_ms, now_ms)));
+            self.known.insert(key, KeyState { value, version, lifetime });
         }
         Ok(())
     }
@@ -324,10 +325,10 @@ impl Owner {
     }
 }
 
-impl Life {
+impl Lifetime {
     /// Returns the lifetime of a key that was written between these times.
-    fn of(ttl_ms: Option<u64>, (called_ms, now_ms): (u64, u64)) -> Option<Life> {
-        ttl_ms.map(|ttl_ms| Life { ttl_ms, from_ms: called_ms + ttl_ms, until_ms: now_ms + ttl_ms })
+    fn of(ttl_ms: Option<u64>, (called_ms, now_ms): (u64, u64)) -> Option<Lifetime> {
+        ttl_ms.map(|ttl_ms| Lifetime { ttl_ms, from_ms: called_ms + ttl_ms, until_ms: now_ms + ttl_ms })
     }
 }
 
@@ -343,7 +344,7 @@ impl Workload for OwnedBuckets {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let owner = &mut self.owners[client];
@@ -361,8 +362,8 @@ impl Workload for OwnedBuckets {
             }
             (Step::Clear, Answer::Reply(Reply::DeleteRange { more: false, .. })) => owner.known.clear(),
             (Step::Put(key, value), Answer::Reply(Reply::Put { applied: true, version, .. })) => {
-                let life = Life::of(owner.made.flatten(), times);
-                owner.known.insert(*key, Known { value: value.clone(), version: version.0, life });
+                let lifetime = Lifetime::of(owner.made.flatten(), times);
+                owner.known.insert(*key, KeyState { value: value.clone(), version: version.0, lifetime });
             }
             (Step::Change(key, change), Answer::Reply(Reply::Batch { version, results })) => {
                 owner.changed((*key, change), (version.0, results), times)?;
@@ -387,19 +388,19 @@ mod tests {
 
     /// It knows of one key, which was written between 0 and 100 ms for a second.
     fn owner() -> Owner {
-        let life = Life::of(Some(1_000), (0, 100));
+        let lifetime = Lifetime::of(Some(1_000), (0, 100));
         let mut owner = Owner::new(0);
-        owner.known.insert(1, Known { value: "7".into(), version: 3, life });
+        owner.known.insert(1, KeyState { value: "7".into(), version: 3, lifetime });
         owner
     }
 
-    fn law(result: Result<(), Violation>) -> Option<&'static str> {
+    fn invariant(result: Result<(), Violation>) -> Option<&'static str> {
         result.err().map(|violation| violation.law)
     }
 
     #[test]
     fn reads_are_checked_against_writes() {
-        let found = |entry: Option<Entry>, at_ms| law(owner().found(1, entry.as_ref(), (at_ms, at_ms + 10)));
+        let found = |entry: Option<Entry>, at_ms| invariant(owner().found(1, entry.as_ref(), (at_ms, at_ms + 10)));
         assert_eq!(found(Some(entry("7", 3, Some(300))), 700), None);
         assert_eq!(found(Some(entry("8", 3, Some(300))), 700), Some(OWNED));
         assert_eq!(found(Some(entry("7", 4, Some(300))), 700), Some(OWNED));
@@ -409,8 +410,8 @@ mod tests {
         assert_eq!(found(None, 1_000), None);
         assert_eq!(found(Some(entry("7", 3, Some(1))), 1_101 + LATE_AFTER_FAULTS_MS_MAX), Some(LATE));
         let mut owner = owner();
-        assert_eq!(law(owner.found(1, None, (1_000, 1_010))), None);
-        assert_eq!(law(owner.found(1, Some(&entry("7", 3, Some(1))), (1_020, 1_030))), Some(BACK));
+        assert_eq!(invariant(owner.found(1, None, (1_000, 1_010))), None);
+        assert_eq!(invariant(owner.found(1, Some(&entry("7", 3, Some(1))), (1_020, 1_030))), Some(BACK));
     }
 
     #[test]
@@ -419,7 +420,7 @@ mod tests {
             let look = |entry: Option<Entry>| OpResult { affected: 0, entry, keys: Vec::new() };
             let done = OpResult { affected: 1, ..OpResult::default() };
             let results = [look(Some(entry("7", 3, Some(300)))), done, look(after)];
-            law(owner().changed((1, &change), (9, &results), (700, 710)))
+            invariant(owner().changed((1, &change), (9, &results), (700, 710)))
         };
         assert_eq!(changed(Change::Increment(5), Some(entry("12", 9, Some(300)))), None);
         assert_eq!(changed(Change::Increment(5), Some(entry("12", 9, None))), Some(OWNED));

@@ -17,7 +17,7 @@ use drey_core::operation::{BatchOp, Command, Operation, Page, ReadMode, ReadOp, 
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, NodeId, ViewId};
 
-use super::{Answer, Context, Place, Request, Workload, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::history::{
     ABSENT, Call, Found, History, ObjectId, Operation as Recorded, Outcome, Slot, Step, ValueId,
 };
@@ -39,7 +39,7 @@ const PAUSE_MS: u64 = VIEW_IDLE_MS_MAX + 1_000;
 
 /// The options of a scan.
 #[derive(Clone, Copy, Debug, Default)]
-struct How {
+struct ScanOptions {
     reverse: bool,
     keys_only: bool,
     /// The most rows; 0: all.
@@ -57,8 +57,8 @@ enum State {
     /// It scans the table. `page` has the result so far.
     Scanning {
         recorded: usize,
-        how: How,
-        page: Option<Scanned>,
+        options: ScanOptions,
+        page: Option<ScanProgress>,
     },
     /// It ends a scan.
     Ending(usize, ViewId, u64),
@@ -68,7 +68,7 @@ enum State {
 
 /// The received pages of a scan.
 #[derive(Clone, Debug)]
-struct Scanned {
+struct ScanProgress {
     host: usize,
     /// The host's `disturbed` count when the first page arrived.
     disturbed: u64,
@@ -161,19 +161,19 @@ impl Table {
         Operation::Write(Command { bucket: self.bucket.clone(), id: None, write })
     }
 
-    fn draw_scan(&mut self) -> How {
+    fn draw_scan(&mut self) -> ScanOptions {
         let limit = if self.rng.chance(250) { self.rng.between(1, ROWS as u64) } else { 0 };
         // A reverse scan with a limit would omit the first rows.
-        How { reverse: limit == 0 && self.rng.chance(500), keys_only: self.rng.chance(250), limit }
+        ScanOptions { reverse: limit == 0 && self.rng.chance(500), keys_only: self.rng.chance(250), limit }
     }
 
-    fn scan(&self, how: How) -> ReadOp {
-        let How { reverse, keys_only, limit } = how;
+    fn scan(&self, options: ScanOptions) -> ReadOp {
+        let ScanOptions { reverse, keys_only, limit } = options;
         let range = KeyRange::prefix(Bytes::from_static(b"row-")).expect("a short prefix");
         ReadOp::Scan { bucket: self.bucket.clone(), range, limit, reverse, keys_only }
     }
 
-    fn ask_view(&self, host: usize, op: ReadOp) -> Request {
+    fn view_request(&self, host: usize, op: ReadOp) -> Request {
         Request { operation: Operation::Read(self.group, ReadMode::Local, op), host: Some(host) }
     }
 
@@ -221,12 +221,12 @@ impl Table {
     /// Takes a page. Returns the client's next state, or `None` if the page is wrong.
     fn page(
         &mut self,
-        (recorded, how, before): (usize, How, Option<Scanned>),
+        (recorded, options, before): (usize, ScanOptions, Option<ScanProgress>),
         page: &Page,
-        place: Place,
+        place: ReplyOrigin,
         context: &Context<'_>,
     ) -> Option<State> {
-        let mut scanned = before.unwrap_or_else(|| Scanned {
+        let mut scanned = before.unwrap_or_else(|| ScanProgress {
             host: place.host,
             disturbed: place.disturbed,
             disturbed_before: place.disturbed_before,
@@ -240,21 +240,24 @@ impl Table {
         });
         for entry in &page.entries {
             let row = row_of(&entry.key)?;
-            let in_order = scanned.last.is_none_or(|last| if how.reverse { row < last } else { row > last });
-            let value = match how.keys_only {
+            let in_order = scanned.last.is_none_or(|last| if options.reverse { row < last } else { row > last });
+            let value = match options.keys_only {
                 true if entry.value.is_empty() => ABSENT,
                 true => return None,
                 false => ValueId::from_le_bytes(*entry.value.as_array()?),
             };
-            if !in_order || (!how.keys_only && !(1..=self.values).contains(&value)) {
+            if !in_order || (!options.keys_only && !(1..=self.values).contains(&value)) {
                 return None;
             }
             scanned.found[row] = Some((value, entry.version.0));
             scanned.last = Some(row);
             scanned.rows += 1;
         }
-        let is_cut = page.more && page.next.is_none() && scanned.rows == how.limit;
-        if scanned.version != page.version.0 || page.more != is_cut || (how.limit > 0 && scanned.rows > how.limit) {
+        let is_cut = page.more && page.next.is_none() && scanned.rows == options.limit;
+        if scanned.version != page.version.0
+            || page.more != is_cut
+            || (options.limit > 0 && scanned.rows > options.limit)
+        {
             return None;
         }
         if is_cut {
@@ -267,27 +270,28 @@ impl Table {
             if is_first && !self.views.insert((view.at.unwrap_or(place.node), view.number)) {
                 return None;
             }
-            return Some(State::Scanning { recorded, how, page: Some(scanned) });
+            return Some(State::Scanning { recorded, options, page: Some(scanned) });
         }
         self.scans += 1;
-        let Scanned { found, version, returned, .. } = scanned;
+        let ScanProgress { found, version, returned, .. } = scanned;
         self.settle(recorded, Outcome::Scanned { found, version }, returned);
         Some(State::Idle)
     }
 }
 
-impl Scanned {
+impl ScanProgress {
     /// Returns whether the view may be closed for this reason: its process may have ended or may be
     /// unreachable, the node's data was replaced, or the client has made a long pause.
-    fn may_be_gone(&self, place: Place, why: &str) -> bool {
+    fn may_be_gone(&self, place: ReplyOrigin, why: &str) -> bool {
         self.disturbed_before != place.disturbed || self.resumes_ms.is_some() || why.contains("replaced its data")
     }
 }
 
 impl Workload for Table {
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request> {
-        if let State::Scanning { page: Some(Scanned { host, view: Some(view), disturbed, resumes_ms, .. }), .. } =
-            &mut self.states[client]
+        if let State::Scanning {
+            page: Some(ScanProgress { host, view: Some(view), disturbed, resumes_ms, .. }), ..
+        } = &mut self.states[client]
         {
             let (host, view, disturbed) = (*host, *view, *disturbed);
             if resumes_ms.is_none() && self.rng.chance(20) {
@@ -298,12 +302,12 @@ impl Workload for Table {
             }
             if self.rng.chance(150) {
                 self.states[client] = State::Ending(host, view, disturbed);
-                return Some(self.ask_view(host, ReadOp::ScanEnd { view }));
+                return Some(self.view_request(host, ReadOp::ScanEnd { view }));
             }
-            return Some(self.ask_view(host, ReadOp::ScanNext { view }));
+            return Some(self.view_request(host, ReadOp::ScanNext { view }));
         }
         if let State::Ended(host, view) = self.states[client] {
-            return Some(self.ask_view(host, ReadOp::ScanNext { view }));
+            return Some(self.view_request(host, ReadOp::ScanNext { view }));
         }
         if self.filled.contains(&false) || self.rng.chance(600) {
             let steps = self.draw_steps();
@@ -313,20 +317,20 @@ impl Workload for Table {
             self.states[client] = State::Writing { recorded, rows };
             return Some(Request::any(operation));
         }
-        let how = self.draw_scan();
+        let options = self.draw_scan();
         let recorded = self.record(client, Call::Scan, context);
-        if how.keys_only {
+        if options.keys_only {
             self.keys_only.insert(recorded);
         }
-        self.states[client] = State::Scanning { recorded, how, page: None };
-        Some(Request::any(Operation::Read(self.group, ReadMode::Linearizable, self.scan(how))))
+        self.states[client] = State::Scanning { recorded, options, page: None };
+        Some(Request::any(Operation::Read(self.group, ReadMode::Linearizable, self.scan(options))))
     }
 
     fn answered(
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        place: Place,
+        place: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let answer = answer.before_buckets();
@@ -336,15 +340,15 @@ impl Workload for Table {
                 Some(()) => Ok(()),
                 None => unexpected("a write"),
             },
-            State::Scanning { recorded, how, page } => match answer {
+            State::Scanning { recorded, options, page } => match answer {
                 // Connections end with the process, so the client does not receive the rest.
                 _ if !place.same_process && page.is_some() => Ok(()),
-                Answer::Reply(Reply::Page(next)) => match self.page((recorded, how, page), next, place, context) {
+                Answer::Reply(Reply::Page(next)) => match self.page((recorded, options, page), next, place, context) {
                     Some(state) => {
                         self.states[client] = state;
                         Ok(())
                     }
-                    None => Err(Violation::new(scans::LAW, format!("this cannot be the next page: {next:?}"))),
+                    None => Err(Violation::new(scans::INVARIANT, format!("this cannot be the next page: {next:?}"))),
                 },
                 Answer::Error(Error::Compacted(why)) if page.is_some_and(|page| !page.may_be_gone(place, why)) => {
                     unexpected("a scan that nothing has disturbed")

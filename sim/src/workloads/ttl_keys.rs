@@ -83,14 +83,14 @@ pub struct TimedCall {
     /// The result.
     pub seen: Seen,
     /// Whether it is repeated until there is a reply.
-    insists: bool,
+    is_retried: bool,
 }
 
 #[cfg(test)]
 impl TimedCall {
     /// Creates a call for tests.
     pub fn made((ask, seen): (KeyOperation, Seen), called_ms: u64, returned_ms: u64) -> TimedCall {
-        TimedCall { key: 0, ask, called_ms, returned_ms, seen, insists: false }
+        TimedCall { key: 0, ask, called_ms, returned_ms, seen, is_retried: false }
     }
 }
 
@@ -157,9 +157,9 @@ impl TtlKeys {
         self.call(self.keys.len() - 1, KeyOperation::Put { ttl_ms, batch }, probe, now_ms)
     }
 
-    fn call(&mut self, key: usize, ask: KeyOperation, insists: bool, now_ms: u64) -> TimedId {
+    fn call(&mut self, key: usize, ask: KeyOperation, is_retried: bool, now_ms: u64) -> TimedId {
         let seen = Seen::Unknown;
-        self.calls.push(TimedCall { key, ask, called_ms: now_ms, returned_ms: u64::MAX, seen, insists });
+        self.calls.push(TimedCall { key, ask, called_ms: now_ms, returned_ms: u64::MAX, seen, is_retried });
         TimedId(self.calls.len() - 1)
     }
 
@@ -233,7 +233,7 @@ impl TtlKeys {
     fn next(&mut self, call: &TimedCall, now_ms: u64) -> Vec<(u64, TimedId)> {
         let known = matches!(call.seen, Seen::There { .. } | Seen::Gone);
         match call.ask {
-            _ if !call.insists => Vec::new(),
+            _ if !call.is_retried => Vec::new(),
             KeyOperation::Put { ttl_ms, .. } if known => {
                 let at = [ttl_ms / 2, ttl_ms + LATE_MS_MAX + 10].map(|behind_ms| now_ms + behind_ms);
                 at.map(|at_ms| (at_ms, self.call(call.key, KeyOperation::Read, true, at_ms))).into()

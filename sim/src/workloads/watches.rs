@@ -13,14 +13,18 @@ use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, Oper
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::{Answer, Context, Place, Request, Workload, backups, owned_buckets, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, backups, owned_buckets, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::workloads::keyspace::Keyspace;
 
-/// The law that this workload checks.
-pub const LAW: &str = "a watch returns every change once, in order";
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::INVARIANT as LAW;
+
+/// The invariant that this workload checks.
+pub const INVARIANT: &str = "a watch returns every change once, in order";
 
 /// The workload.
 pub struct Watches {
@@ -109,7 +113,10 @@ impl Watches {
             let version = (watcher.bucket.clone(), of_version[0].version);
             let before = self.reported.entry(version).or_insert_with(|| reported.clone());
             if *before != reported {
-                return Err(Violation::new(LAW, format!("{before:?} became {reported:?} in {:?}", watcher.bucket)));
+                return Err(Violation::new(
+                    INVARIANT,
+                    format!("{before:?} became {reported:?} in {:?}", watcher.bucket),
+                ));
             }
         }
         Ok(())
@@ -123,7 +130,7 @@ impl Watcher {
 
     /// Takes the next changes.
     fn apply(&mut self, from: Version, found: &Changes) -> Result<(), Violation> {
-        let violation = |seen: String| Err(Violation::new(LAW, seen));
+        let violation = |seen: String| Err(Violation::new(INVARIANT, seen));
         let mut last = from;
         for change in &found.changes {
             if change.version < last || change.version >= found.next {
@@ -162,7 +169,7 @@ impl Watcher {
             return Ok(());
         }
         let seen = format!("a scan of {:?} at {} shows {scanned:?}, and a watch {copied:?}", self.bucket, page.version);
-        Err(Violation::new(LAW, seen))
+        Err(Violation::new(INVARIANT, seen))
     }
 }
 
@@ -198,7 +205,7 @@ impl Workload for Watches {
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: Place,
+        _: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation> {
         let watcher = &mut self.watchers[client];
@@ -216,7 +223,7 @@ impl Workload for Watches {
                 watcher.scanned = Some(page.clone());
                 if page.version.0 + 1 < next.0 {
                     let seen = format!("a watch was at {next} before a scan had {}", page.version);
-                    return Err(Violation::new(LAW, seen));
+                    return Err(Violation::new(INVARIANT, seen));
                 }
                 watcher.compare_if_due(next)
             }

@@ -11,7 +11,7 @@ use drey_core::{GroupId, NodeId};
 
 use super::World;
 use crate::checkers::Violation;
-use crate::clients::operator::{Doing, MEMBERS_WANTED_MIN};
+use crate::clients::operator::{MEMBERS_WANTED_MIN, OperatorState};
 use crate::faults::targeted::ReplicaView;
 use crate::node::Node;
 
@@ -57,7 +57,7 @@ impl World {
 
     /// Returns whether no membership change is in progress.
     pub fn is_operator_idle(&self) -> bool {
-        matches!(self.operator.doing, Doing::Nothing(_))
+        matches!(self.operator.doing, OperatorState::Nothing(_))
     }
 
     /// Returns the members that may vote, according to the node that knows the most membership
@@ -73,8 +73,8 @@ impl World {
         shared.exchange.members.values().max_by_key(|members| members.changes()).cloned()
     }
 
-    /// Returns whether a new member may be a read replica for good: there are enough voters, and all
-    /// members support it.
+    /// Returns whether a new member may be a read replica for good: there are enough voters, and
+    /// all members support it.
     pub(super) fn can_spare_vote(&self) -> bool {
         self.voters().len() >= MEMBERS_WANTED_MIN
             && self.latest_members().is_some_and(|members| members.format() >= FORMAT_WITH_READ_REPLICAS)

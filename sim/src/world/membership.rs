@@ -10,17 +10,19 @@ use drey_core::{GroupId, Incarnation, NodeId};
 use super::{Power, World};
 use crate::checkers::Violation;
 use crate::clients::Task;
-use crate::clients::operator::{Aftermath, Change, Doing, MEMBERS_WANTED_MIN, Membership, address_of, hosts_of};
+use crate::clients::operator::{
+    Change, DiskLossOutcome, MEMBERS_WANTED_MIN, Membership, OperatorState, address_of, hosts_of,
+};
 use crate::faults::Fault;
 use crate::faults::schedule::Action;
-use crate::node::Death;
+use crate::node::CrashKind;
 use crate::timeline::{Event, Topic};
 
 /// After this time, all other members have noticed that a member is gone, even one that was
 /// suspended meanwhile.
 const NOTICED_MS: u64 = 6_500;
 /// The deadline of requests that should be refused.
-const ASKS_MS: u64 = 1_500;
+const REQUEST_DEADLINE_MS: u64 = 1_500;
 
 impl World {
     /// Begins the operator's next change, or continues the current one.
@@ -30,21 +32,21 @@ impl World {
         }
         self.check_places();
         match self.operator.doing {
-            Doing::Nothing(until_ms) => match self.removed_without_reply() {
+            OperatorState::Nothing(until_ms) => match self.removed_without_reply() {
                 Some((host, id)) => {
                     // The refusal was for a later attempt.
                     self.clients.borrow_mut().removal_refused = false;
-                    self.operator.doing = Doing::Leaving(host, id);
+                    self.operator.doing = OperatorState::Leaving(host, id);
                 }
                 None if self.has_faults.get() && self.operator.early_loss.is_some() => self.lose_disk_early(now_ms),
                 None if self.has_faults.get() && now_ms >= until_ms => self.begin_change(now_ms),
                 None if self.has_faults.get() || self.is_settled() || self.clients.borrow().will_read_members() => {}
                 None => self.clients.borrow_mut().add_task(Task::Members),
             },
-            Doing::Joining(host, incarnation) => self.continue_join(now_ms, host, incarnation),
-            Doing::Forsaking(id) => self.continue_abandonment(now_ms, id),
-            Doing::Leaving(host, id) => self.continue_leave(now_ms, host, id),
-            Doing::Checking(host, _) => self.continue_check(now_ms, host),
+            OperatorState::Joining(host, incarnation) => self.continue_join(now_ms, host, incarnation),
+            OperatorState::Forsaking(id) => self.continue_abandonment(now_ms, id),
+            OperatorState::Leaving(host, id) => self.continue_leave(now_ms, host, id),
+            OperatorState::Checking(host, _) => self.continue_check(now_ms, host),
         }
     }
 
@@ -90,7 +92,7 @@ impl World {
             Change::Leave(host) => {
                 self.begin_leave(host);
                 if let Some(length_ms) = self.operator.leaver_isolation_ms(self.plan.timing.election_ms()) {
-                    self.isolate_leaver(host, now_ms + length_ms);
+                    self.isolate_leaving_member(host, now_ms + length_ms);
                 }
             }
             Change::LoseDisk(host) => self.lose_disk(now_ms, host),
@@ -121,17 +123,17 @@ impl World {
             self.clients.borrow_mut().add_task(Task::System(place(host, incarnation, None, never_votes)));
         }
         self.clients.borrow_mut().add_task(join(host, incarnation, never_votes));
-        self.operator.doing = Doing::Joining(host, incarnation);
+        self.operator.doing = OperatorState::Joining(host, incarnation);
     }
 
     /// Begins to remove a member.
     pub fn begin_leave(&mut self, host: usize) {
         let id = self.nodes[host - 1].borrow().id();
-        self.ask_to_leave(host, id);
+        self.request_removal(host, id);
     }
 
     /// Isolates a member that was just told to leave.
-    fn isolate_leaver(&mut self, host: usize, until_ms: u64) {
+    fn isolate_leaving_member(&mut self, host: usize, until_ms: u64) {
         self.shared.borrow_mut().record_fault(host, Fault::LeaverCutOff, format_args!("until {until_ms} ms"));
         let paths = self.paths_of(host);
         self.apply(Action::Cut(paths.clone()));
@@ -141,7 +143,7 @@ impl World {
     /// Cuts the power of a node, and changes a bit of its log.
     pub fn damage_log(&mut self, host: usize, number: u64) {
         if self.power[host - 1] == Power::On {
-            self.take_down(host, Death::PowerCut);
+            self.take_down(host, CrashKind::PowerCut);
         }
         let lost = self.nodes[host - 1].borrow_mut().flip_log_bit(number);
         self.check(host, lost);
@@ -150,7 +152,7 @@ impl World {
     /// Cuts the power of a node, and changes a bit near the end of what its log has of a group.
     pub fn damage_log_end(&mut self, host: usize, group: GroupId, number: u64) {
         if self.power[host - 1] == Power::On {
-            self.take_down(host, Death::PowerCut);
+            self.take_down(host, CrashKind::PowerCut);
         }
         let lost = self.nodes[host - 1].borrow_mut().flip_last_log_bit(group, number);
         self.check(host, lost);
@@ -181,19 +183,19 @@ impl World {
         if lost {
             let node = self.nodes[host - 1].borrow();
             self.shared.borrow_mut().record_fault(host, Fault::BitLost, format_args!("node {}", node.id()));
-            self.operator.doing = Doing::Checking(host, node.id());
+            self.operator.doing = OperatorState::Checking(host, node.id());
         }
     }
 
-    fn ask_to_leave(&mut self, host: usize, id: NodeId) {
-        self.ask_to_leave_at(0, host, id);
+    fn request_removal(&mut self, host: usize, id: NodeId) {
+        self.request_removal_at(0, host, id);
     }
 
-    fn ask_to_leave_at(&mut self, at_ms: u64, host: usize, id: NodeId) {
+    fn request_removal_at(&mut self, at_ms: u64, host: usize, id: NodeId) {
         self.operator.asked_to_leave.insert(id);
         self.clients.borrow_mut().removal_refused = false;
         self.clients.borrow_mut().add_task_at(at_ms, Task::System(SystemWrite::Leave { member: id }));
-        self.operator.doing = Doing::Leaving(host, id);
+        self.operator.doing = OperatorState::Leaving(host, id);
     }
 
     /// Takes the disk of a member, and begins to remove it. The operator may make mistakes
@@ -212,18 +214,20 @@ impl World {
             // old member was removed.
             let write = place(host, membership.incarnation, Some(Incarnation(membership.incarnation.0 + 1)), false);
             let operation = Operation::Write(Command::system(write));
-            self.clients.borrow_mut().add_task(Task::Stray(operation, ASKS_MS));
+            self.clients.borrow_mut().add_task(Task::Stray(operation, REQUEST_DEADLINE_MS));
         }
         let (aftermath, other) = self.operator.aftermath(&self.member_hosts());
         match aftermath {
             // Only founders return this way. A node that joined would ask for a place.
-            Aftermath::ComesBack if !membership.joined && membership.peers.len() > 1 && self.all_know(&membership) => {
+            DiskLossOutcome::ComesBack
+                if !membership.joined && membership.peers.len() > 1 && self.all_know(&membership) =>
+            {
                 self.shared.borrow_mut().record_fault(host, Fault::WipedCameBack, format_args!("node {id}"));
                 self.nodes[host - 1].borrow_mut().restart_wiped(membership);
                 self.power[host - 1] = Power::Off(now_ms + self.fault_schedule.down_ms());
-                self.ask_to_leave(host, id);
+                self.request_removal(host, id);
             }
-            Aftermath::WrongOneFirst => {
+            DiskLossOutcome::WrongOneFirst => {
                 let other_id = self.nodes[other - 1].borrow().id();
                 self.shared.borrow_mut().record_fault(
                     other,
@@ -237,11 +241,11 @@ impl World {
                     let second = self.nodes[second - 1].borrow().id();
                     self.operator.asked_to_leave.insert(second);
                     let leave = Operation::Write(Command::system(SystemWrite::Leave { member: second }));
-                    self.clients.borrow_mut().add_task_at(now_ms + NOTICED_MS, Task::Stray(leave, ASKS_MS));
+                    self.clients.borrow_mut().add_task_at(now_ms + NOTICED_MS, Task::Stray(leave, REQUEST_DEADLINE_MS));
                 }
-                self.ask_to_leave_at(now_ms + NOTICED_MS, other, other_id);
+                self.request_removal_at(now_ms + NOTICED_MS, other, other_id);
             }
-            Aftermath::Removed | Aftermath::ComesBack => self.ask_to_leave(host, id),
+            DiskLossOutcome::Removed | DiskLossOutcome::ComesBack => self.request_removal(host, id),
         }
     }
 
@@ -273,7 +277,7 @@ impl World {
     /// waiting.
     fn finish_leave(&mut self, now_ms: u64) {
         match self.operator.lost.take() {
-            Some((host, id)) => self.ask_to_leave(host, id),
+            Some((host, id)) => self.request_removal(host, id),
             None => self.operator.rest(now_ms),
         }
     }
@@ -303,7 +307,7 @@ impl World {
         };
         if self.has_faults.get() && self.operator.is_abandoned() {
             self.shared.borrow_mut().record_fault(host, Fault::NeverCame, format_args!("node {}", membership.id));
-            self.operator.doing = Doing::Forsaking(membership.id);
+            self.operator.doing = OperatorState::Forsaking(membership.id);
             return;
         }
         self.shared.borrow_mut().record_fault(
@@ -372,7 +376,7 @@ impl World {
     /// Ends a node's process and deletes everything that it had.
     pub(super) fn retire(&mut self, host: usize, power: Power) {
         if self.power[host - 1] == Power::On {
-            self.take_down(host, Death::PowerCut);
+            self.take_down(host, CrashKind::PowerCut);
         }
         self.nodes[host - 1].borrow_mut().wipe();
         self.power[host - 1] = power;

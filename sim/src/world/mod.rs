@@ -22,7 +22,7 @@ use crate::faults::disk_space::AMPLE;
 use crate::faults::network::{Cut, Network};
 use crate::faults::schedule::{Action, FaultSchedule};
 use crate::faults::targeted::TargetedFaults;
-use crate::node::{Death, Node};
+use crate::node::{CrashKind, Node};
 use crate::plan::{NetworkPlan, Plan, StoragePlan};
 use crate::rng::Rng;
 use crate::timeline::{Event, EventKind, Topic, describe};
@@ -102,7 +102,7 @@ impl World {
         self.shared.borrow().now_ms
     }
 
-    /// Runs until `done` returns true. Returns an error when a law is broken.
+    /// Runs until `done` returns true. Returns an error when an invariant is broken.
     pub fn run_until(&mut self, mut done: impl FnMut(&mut World) -> bool) -> Result<(), Violation> {
         while !done(self) {
             self.step()?;
@@ -110,7 +110,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs for some time. Returns an error when a law is broken.
+    /// Runs for some time. Returns an error when an invariant is broken.
     pub fn run_for(&mut self, length_ms: u64) -> Result<(), Violation> {
         let until_ms = self.now_ms() + length_ms;
         self.run_until(|world| world.now_ms() >= until_ms)
@@ -148,7 +148,7 @@ impl World {
             // A wrong clock of the only voter would be a majority.
             self.correct_wall_clocks();
         }
-        self.handle_deaths(now_ms);
+        self.handle_crashes(now_ms);
         match self.shared.borrow().violation() {
             Some(violation) => Err(violation.clone()),
             None => Ok(()),
@@ -164,7 +164,7 @@ impl World {
         };
         match action {
             Action::Die(host, death) => Action::Die(at_member(host), death),
-            Action::Doom(host, doom) => Action::Doom(at_member(host), doom),
+            Action::PlannedCrash(host, doom) => Action::PlannedCrash(at_member(host), doom),
             Action::Pause(host, length_ms) => Action::Pause(at_member(host), length_ms),
             Action::Stall(host, length_ms) => Action::Stall(at_member(host), length_ms),
             action => action,
@@ -179,7 +179,7 @@ impl World {
             Action::Heal(paths) => self.heal_paths(paths),
             Action::Die(node, death) => {
                 if self.power[node - 1] == Power::On {
-                    let fault = if death == Death::Kill { Fault::Killed } else { Fault::PowerCut };
+                    let fault = if death == CrashKind::Kill { Fault::Killed } else { Fault::PowerCut };
                     self.shared.borrow_mut().record_fault(node, fault, format_args!("node {node}"));
                     self.take_down(node, death);
                 }
@@ -188,11 +188,11 @@ impl World {
                 self.shared.borrow_mut().record_fault(None, Fault::PowerCutOfAll, format_args!(""));
                 for node in 1..=self.plan.hosts() {
                     if self.power[node - 1] == Power::On {
-                        self.take_down(node, Death::PowerCut);
+                        self.take_down(node, CrashKind::PowerCut);
                     }
                 }
             }
-            Action::Doom(node, doom) => {
+            Action::PlannedCrash(node, doom) => {
                 let mut node = self.nodes[node - 1].borrow_mut();
                 match &mut node.process {
                     Some(process) => process.doom = Some(doom),
@@ -225,7 +225,7 @@ impl World {
             Action::Stall(number, length_ms) => {
                 let until_ms = self.now_ms() + length_ms;
                 if let Some(process) = &mut self.nodes[number - 1].borrow_mut().process {
-                    process.stall(until_ms, Death::PowerCut);
+                    process.stall(until_ms, CrashKind::PowerCut);
                 }
             }
             Action::Fill(hosts, space) => hosts.into_iter().for_each(|host| self.set_disk_space(host, space)),
@@ -370,7 +370,7 @@ impl World {
         others.flat_map(|other| [(host, other), (other, host)]).collect()
     }
 
-    fn take_down(&mut self, node: usize, death: Death) {
+    fn take_down(&mut self, node: usize, death: CrashKind) {
         let now_ms = self.now_ms();
         self.driver.crash(node);
         let may_change = self.has_faults.get();
@@ -389,7 +389,7 @@ impl World {
     }
 
     /// Takes down the nodes whose processes ended by themselves, in a turn or while they started.
-    fn handle_deaths(&mut self, now_ms: u64) {
+    fn handle_crashes(&mut self, now_ms: u64) {
         for number in 0..self.plan.hosts() {
             if self.power[number] != Power::On || self.nodes[number].borrow().is_up() {
                 continue;
@@ -422,7 +422,7 @@ impl World {
             }
             if stay_down.contains(&node) {
                 if self.power[node - 1] == Power::On {
-                    self.take_down(node, Death::PowerCut);
+                    self.take_down(node, CrashKind::PowerCut);
                 }
                 self.power[node - 1] = Power::Off(u64::MAX);
             } else if self.power[node - 1] != Power::On {

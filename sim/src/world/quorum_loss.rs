@@ -22,11 +22,11 @@ impl World {
         Ok(())
     }
 
-    /// Deletes the stores of the members on these hosts. A member keeps its store if `keeper` could
-    /// not follow its log. All nodes are stopped.
-    pub fn lose_stores(&mut self, losers: &[usize], keeper: usize) -> Result<(), String> {
-        let kept = self.nodes[keeper - 1].borrow().logs()?;
-        for &host in losers {
+    /// Deletes the stores of the members on these hosts. A member keeps its store if
+    /// `survivor_host` could not follow its log. All nodes are stopped.
+    pub fn lose_stores(&mut self, lost_hosts: &[usize], survivor_host: usize) -> Result<(), String> {
+        let kept = self.nodes[survivor_host - 1].borrow().logs()?;
+        for &host in lost_hosts {
             let mut node = self.nodes[host - 1].borrow_mut();
             let is_followed =
                 node.logs()?.iter().all(|(group, log)| kept.get(group).is_some_and(|kept| can_follow(kept, log)));

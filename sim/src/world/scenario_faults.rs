@@ -11,7 +11,7 @@ use crate::faults::Fault;
 use crate::faults::schedule::Action;
 use crate::faults::targeted::paths_between;
 use crate::node::process::Process;
-use crate::node::{Backup, Death};
+use crate::node::{Backup, CrashKind};
 
 impl World {
     /// Separates two groups of hosts from each other, or connects them again. `CLIENTS` is a host
@@ -54,7 +54,7 @@ impl World {
     /// Kills the process of a node. It does not restart before [`World::start`].
     pub fn kill(&mut self, host: usize) {
         if self.power[host - 1] == Power::On {
-            self.take_down(host, Death::Kill);
+            self.take_down(host, CrashKind::Kill);
         }
         self.power[host - 1] = Power::Off(u64::MAX);
     }
@@ -69,7 +69,7 @@ impl World {
     pub fn stop(&mut self, hosts: &[usize]) {
         for &host in hosts {
             if self.power[host - 1] == Power::On {
-                self.take_down(host, Death::PowerCut);
+                self.take_down(host, CrashKind::PowerCut);
             }
             self.power[host - 1] = Power::Off(u64::MAX);
         }
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    /// Lets strangers claim to be the node on `host`. Returns whether `victim` rejects them and
+    /// Lets impostors claim to be the node on `host`. Returns whether `victim` rejects them and
     /// remembers nothing about them.
     pub fn rejects_impostors(&mut self, host: usize, victim: usize) -> bool {
         let (now_ms, claimed) = (self.now_ms(), self.nodes[host - 1].borrow().id());

@@ -1,5 +1,5 @@
-//! State that all hosts of a world share: time, network, trace, and the first broken law. It also
-//! checks the laws about what several nodes report.
+//! State that all hosts of a world share: time, network, trace, and the first broken invariant. It
+//! also checks the invariants about what several nodes report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -185,7 +185,8 @@ impl Shared {
         self.trace.timeline_event(|| Some(Event::new(host, Topic::Fault, format!("{}: {what}", fault.name()))));
     }
 
-    /// Records a broken law. Only the first one counts, because later ones may follow from it.
+    /// Records a broken invariant. Only the first one counts, because later ones may follow from
+    /// it.
     pub fn record_violation(&mut self, violation: Violation) {
         self.trace.event(format_args!("BROKEN {violation}"));
         self.trace.timeline_event(|| Some(Event::new(None, Topic::Broken, violation.to_string())));
@@ -199,7 +200,7 @@ impl Shared {
         }
     }
 
-    /// Returns the first broken law.
+    /// Returns the first broken invariant.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }

@@ -21,8 +21,8 @@ fn our_checker_accepts(operations: &[&Operation]) -> bool {
 fn the_search_agrees_with_an_exhaustive_one() {
     let (mut broken, mut fine) = (0, 0);
     for seed in 0..3000 {
-        let made = random_history(seed);
-        let operations: Vec<&Operation> = made.history.operations.iter().collect();
+        let builder = random_history(seed);
+        let operations: Vec<&Operation> = builder.history.operations.iter().collect();
         let expected = all_orders(&operations, &mut vec![false; operations.len()], model::State::first(false));
         assert_eq!(our_checker_accepts(&operations), expected, "seed {seed}: {operations:#?}");
         if expected { fine += 1 } else { broken += 1 }
@@ -30,23 +30,23 @@ fn the_search_agrees_with_an_exhaustive_one() {
     assert!(broken > 300 && fine > 300, "{broken} broken, {fine} fine");
 }
 
-fn random_history(seed: u64) -> Made {
+fn random_history(seed: u64) -> HistoryBuilder {
     let mut rng = Rng::new(seed);
-    let mut made = Made::new();
+    let mut builder = HistoryBuilder::new();
     let mut called = 0;
     for number in 1..=7u32 {
         called += rng.between(0, 2);
         let at = (called, called + rng.between(0, 5));
         let written = rng.between(1, u64::from(number)) as u32;
-        made = match rng.below(6) {
-            0 => made.get(at, None),
-            1 | 2 => made.get(at, Some((written, u64::from(written)))),
-            3 => made.put_unknown(at, number),
-            4 => made.delete(at, rng.chance(500), 0),
-            _ => made.put(at, number, u64::from(number)),
+        builder = match rng.below(6) {
+            0 => builder.get(at, None),
+            1 | 2 => builder.get(at, Some((written, u64::from(written)))),
+            3 => builder.put_unknown(at, number),
+            4 => builder.delete(at, rng.chance(500), 0),
+            _ => builder.put(at, number, u64::from(number)),
         };
     }
-    made
+    builder
 }
 
 /// Tries every order that respects the times.
@@ -75,7 +75,7 @@ fn all_orders(operations: &[&Operation], placed: &mut Vec<bool>, state: model::S
 
 /// An operation on a register: a read, a write, or a compare-and-swap.
 #[derive(Clone, Copy, Debug)]
-enum Did {
+enum RegisterOp {
     Read(Option<ValueId>),
     Write(ValueId),
     Swap { expected: ValueId, value: ValueId, swapped: bool },
@@ -84,7 +84,7 @@ enum Did {
 /// An operation in progress.
 #[derive(Clone, Copy, Debug)]
 struct InProgress {
-    did: Did,
+    register_op: RegisterOp,
     called: u64,
     happened: bool,
 }
@@ -92,7 +92,7 @@ struct InProgress {
 /// A finished operation. `returned` is `None` if its outcome is unknown.
 #[derive(Clone, Copy, Debug)]
 struct Finished {
-    did: Did,
+    register_op: RegisterOp,
     called: u64,
     returned: Option<u64>,
 }
@@ -108,48 +108,54 @@ fn use_register(rng: &mut Rng) -> Vec<Finished> {
         let value = |rng: &mut Rng| rng.between(1, 4) as ValueId;
         in_progress[process] = match in_progress[process] {
             None => {
-                let did = match rng.below(5) {
-                    0 | 1 => Did::Read(None),
-                    2 => Did::Write(value(rng)),
-                    _ => Did::Swap { expected: value(rng), value: value(rng), swapped: false },
+                let register_op = match rng.below(5) {
+                    0 | 1 => RegisterOp::Read(None),
+                    2 => RegisterOp::Write(value(rng)),
+                    _ => RegisterOp::Swap { expected: value(rng), value: value(rng), swapped: false },
                 };
-                Some(InProgress { did, called: now, happened: false })
+                Some(InProgress { register_op, called: now, happened: false })
             }
             // The process gives up. The operation may already have happened. If not, it never will.
-            Some(InProgress { did, called, .. }) if !matches!(did, Did::Read(_)) && rng.chance(80) => {
-                finished.push(Finished { did, called, returned: None });
+            Some(InProgress { register_op, called, .. })
+                if !matches!(register_op, RegisterOp::Read(_)) && rng.chance(80) =>
+            {
+                finished.push(Finished { register_op, called, returned: None });
                 None
             }
-            Some(InProgress { did, called, happened: false }) => {
-                Some(InProgress { did: happen(did, &mut register), called, happened: true })
+            Some(InProgress { register_op, called, happened: false }) => {
+                Some(InProgress { register_op: apply_to_register(register_op, &mut register), called, happened: true })
             }
-            Some(InProgress { did, called, happened: true }) => {
-                finished.push(Finished { did, called, returned: Some(now) });
+            Some(InProgress { register_op, called, happened: true }) => {
+                finished.push(Finished { register_op, called, returned: Some(now) });
                 None
             }
         };
     }
     for left in in_progress {
-        let left = left.filter(|left| !matches!(left.did, Did::Read(_)));
-        finished.extend(left.map(|InProgress { did, called, .. }| Finished { did, called, returned: None }));
+        let left = left.filter(|left| !matches!(left.register_op, RegisterOp::Read(_)));
+        finished.extend(left.map(|InProgress { register_op, called, .. }| Finished {
+            register_op,
+            called,
+            returned: None,
+        }));
     }
     finished.sort_unstable_by_key(|finished| finished.called);
     finished
 }
 
-fn happen(did: Did, register: &mut Option<ValueId>) -> Did {
-    match did {
-        Did::Read(_) => Did::Read(*register),
-        Did::Write(value) => {
+fn apply_to_register(register_op: RegisterOp, register: &mut Option<ValueId>) -> RegisterOp {
+    match register_op {
+        RegisterOp::Read(_) => RegisterOp::Read(*register),
+        RegisterOp::Write(value) => {
             *register = Some(value);
-            did
+            register_op
         }
-        Did::Swap { expected, value, .. } => {
+        RegisterOp::Swap { expected, value, .. } => {
             let swapped = *register == Some(expected);
             if swapped {
                 *register = Some(value);
             }
-            Did::Swap { expected, value, swapped }
+            RegisterOp::Swap { expected, value, swapped }
         }
     }
 }
@@ -161,22 +167,22 @@ fn change_reply(finished: &mut [Finished], rng: &mut Rng) {
         return;
     }
     let changed = &mut finished[*rng.pick(&answered)];
-    changed.did = match changed.did {
-        Did::Read(_) => Did::Read(Some(rng.between(1, 4) as ValueId)),
-        Did::Write(_) => Did::Write(rng.between(1, 4) as ValueId),
-        Did::Swap { expected, value, swapped } => Did::Swap { expected, value, swapped: !swapped },
+    changed.register_op = match changed.register_op {
+        RegisterOp::Read(_) => RegisterOp::Read(Some(rng.between(1, 4) as ValueId)),
+        RegisterOp::Write(_) => RegisterOp::Write(rng.between(1, 4) as ValueId),
+        RegisterOp::Swap { expected, value, swapped } => RegisterOp::Swap { expected, value, swapped: !swapped },
     };
 }
 
-fn our_history(finished: &[Finished]) -> Made {
-    finished.iter().fold(Made::new(), |made, Finished { did, called, returned }| {
-        let (call, outcome) = match *did {
-            Did::Read(value) => (Call::Read(vec![0]), Outcome::Read(vec![value.map(|value| (value, 1))])),
-            Did::Write(value) => {
+fn our_history(finished: &[Finished]) -> HistoryBuilder {
+    finished.iter().fold(HistoryBuilder::new(), |builder, Finished { register_op, called, returned }| {
+        let (call, outcome) = match *register_op {
+            RegisterOp::Read(value) => (Call::Read(vec![0]), Outcome::Read(vec![value.map(|value| (value, 1))])),
+            RegisterOp::Write(value) => {
                 let outcome = Outcome::Put { applied: true, version: 1, previous: None };
                 (Call::Put { slot: 0, value, guard: None }, outcome)
             }
-            Did::Swap { expected, value, swapped } => {
+            RegisterOp::Swap { expected, value, swapped } => {
                 let (compare, success) = (vec![(0, Guard::ValueIs(expected))], vec![Step::Put(0, value)]);
                 let results = if swapped { vec![(1, None)] } else { Vec::new() };
                 let outcome = Outcome::Txn { succeeded: swapped, version: 1, results };
@@ -184,7 +190,7 @@ fn our_history(finished: &[Finished]) -> Made {
             }
         };
         let outcome = if returned.is_some() { outcome } else { Outcome::Unknown };
-        made.operation((*called, returned.unwrap_or(1_000)), call, outcome)
+        builder.operation((*called, returned.unwrap_or(1_000)), call, outcome)
     })
 }
 
@@ -192,15 +198,15 @@ fn our_history(finished: &[Finished]) -> Made {
 /// end, where they have no influence any more. Each operation has its own process.
 fn their_history(finished: &[Finished]) -> TheirHistory<EtcdOperation> {
     let mut actions = Vec::new();
-    for (process, Finished { did, called, returned }) in finished.iter().enumerate() {
-        let operation = |status| match *did {
-            Did::Read(value) => EtcdOperation::Read(status, value),
-            Did::Write(value) => EtcdOperation::Write(status, value),
-            Did::Swap { expected, value, .. } => EtcdOperation::CompareAndSwap(status, (expected, value)),
+    for (process, Finished { register_op, called, returned }) in finished.iter().enumerate() {
+        let operation = |status| match *register_op {
+            RegisterOp::Read(value) => EtcdOperation::Read(status, value),
+            RegisterOp::Write(value) => EtcdOperation::Write(status, value),
+            RegisterOp::Swap { expected, value, .. } => EtcdOperation::CompareAndSwap(status, (expected, value)),
         };
-        let status = match (returned, did) {
+        let status = match (returned, register_op) {
             (None, _) => EtcdStatus::Unknown,
-            (_, Did::Swap { swapped: false, .. }) => EtcdStatus::Fail,
+            (_, RegisterOp::Swap { swapped: false, .. }) => EtcdStatus::Fail,
             _ => EtcdStatus::Okay,
         };
         actions.push((*called, (process, Action::Call(operation(EtcdStatus::Invoke)))));
@@ -223,8 +229,8 @@ fn the_search_agrees_with_another_library() {
         if is_changed {
             change_reply(&mut finished, rng);
         }
-        let made = our_history(&finished);
-        let operations: Vec<&Operation> = made.history.operations.iter().collect();
+        let builder = our_history(&finished);
+        let operations: Vec<&Operation> = builder.history.operations.iter().collect();
         let expected = WGLChecker::<EtcdSpecification>::is_linearizable(their_history(&finished));
         assert!(expected || is_changed, "seed {seed}: the register does what it should: {finished:#?}");
         assert_eq!(our_checker_accepts(&operations), expected, "seed {seed}: {finished:#?}");

@@ -2,14 +2,14 @@
 
 use super::*;
 
-impl Made {
-    fn with_own_bucket() -> Made {
-        let mut made = Made::new();
-        made.history.own_buckets = vec![true];
-        made
+impl HistoryBuilder {
+    fn with_own_bucket() -> HistoryBuilder {
+        let mut builder = HistoryBuilder::new();
+        builder.history.own_buckets = vec![true];
+        builder
     }
 
-    fn txn(self, at: (u64, u64), compare: &[(usize, Guard)], succeeded: bool, version: u64) -> Made {
+    fn txn(self, at: (u64, u64), compare: &[(usize, Guard)], succeeded: bool, version: u64) -> HistoryBuilder {
         let steps = [vec![Step::Put(0, 20), Step::Delete(1)], vec![Step::Put(2, 30), Step::Get(0)]];
         let [success, failure] = steps;
         let results = if succeeded { vec![(1, None), (1, None)] } else { vec![(1, None), (0, Some((10, 1)))] };
@@ -17,37 +17,37 @@ impl Made {
         self.operation(at, call, Outcome::Txn { succeeded, version, results })
     }
 
-    fn txn_unknown(self, at: (u64, u64), compare: &[(usize, Guard)]) -> Made {
+    fn txn_unknown(self, at: (u64, u64), compare: &[(usize, Guard)]) -> HistoryBuilder {
         let (success, failure) = (vec![Step::Put(0, 20), Step::Delete(1)], vec![Step::Put(2, 30)]);
         self.operation(at, Call::Txn { compare: compare.to_vec(), success, failure }, Outcome::Unknown)
     }
 
-    fn all(self, at: (u64, u64), found: [Found; 3]) -> Made {
+    fn all(self, at: (u64, u64), found: [Found; 3]) -> HistoryBuilder {
         self.operation(at, Call::Read(vec![0, 1, 2]), Outcome::Read(found.to_vec()))
     }
 
-    fn create(self, at: (u64, u64), value: u32, version: u64) -> Made {
+    fn create(self, at: (u64, u64), value: u32, version: u64) -> HistoryBuilder {
         let call = Call::Create { value, if_not_exists: false };
         self.operation(at, call, Outcome::Created { bucket: (value, version), created: true })
     }
 
-    fn drop_bucket(self, at: (u64, u64), version: Option<u64>, existed: bool) -> Made {
+    fn drop_bucket(self, at: (u64, u64), version: Option<u64>, existed: bool) -> HistoryBuilder {
         self.operation(at, Call::Drop { version }, Outcome::Dropped { existed })
     }
 
-    fn no_bucket(self, at: (u64, u64), call: Call) -> Made {
+    fn no_bucket(self, at: (u64, u64), call: Call) -> HistoryBuilder {
         self.operation(at, call, Outcome::NoBucket)
     }
 
-    fn breaks(&self, law: &str) {
+    fn breaks(&self, invariant: &str) {
         let violation = check_history(&self.history).expect_err("the history is broken");
-        assert_eq!(violation.law, law, "{violation}");
+        assert_eq!(violation.law, invariant, "{violation}");
     }
 }
 
 /// Returns a history in which keys 0 and 1 have the values 10 and 11 with version 1.
-fn two_keys() -> Made {
-    batch((1, 2), Made::new(), vec![Step::Put(0, 10), Step::Put(1, 11)], 1, vec![(1, None), (1, None)])
+fn two_keys() -> HistoryBuilder {
+    batch((1, 2), HistoryBuilder::new(), vec![Step::Put(0, 10), Step::Put(1, 11)], 1, vec![(1, None), (1, None)])
 }
 
 const HOLDS: &[(usize, Guard)] = &[(0, Guard::VersionIs(1)), (1, Guard::ValueIs(11)), (2, Guard::Exists(false))];
@@ -66,8 +66,8 @@ fn a_transaction_performs_one_of_two_branches() {
     two_keys().delete_slot((3, 4), 1, 2).txn((5, 6), &[(0, Guard::VersionIs(1))], true, 3).breaks_linearizability();
 }
 
-impl Made {
-    fn delete_slot(self, at: (u64, u64), slot: usize, version: u64) -> Made {
+impl HistoryBuilder {
+    fn delete_slot(self, at: (u64, u64), slot: usize, version: u64) -> HistoryBuilder {
         let call = Call::Delete { slot, guard: None };
         self.operation(at, call, Outcome::Delete { applied: true, existed: true, version, previous: None })
     }
@@ -86,7 +86,7 @@ fn an_unknown_transaction_performs_one_branch_or_none() {
     // If another value of the key has this version, it cannot be that of a value whose version is
     // unknown.
     let unseen = || two_keys().put_unknown((3, 4), 40).txn_unknown((5, 6), HOLDS);
-    let blind = |made: Made| made.put_if((7, 8), 41, Some(Guard::ValueIs(40)), true, 9);
+    let blind = |builder: HistoryBuilder| builder.put_if((7, 8), 41, Some(Guard::ValueIs(40)), true, 9);
     blind(unseen()).all((9, 10), [Some((41, 9)), Some((11, 1)), Some((30, 5))]).passes_linearizability();
 }
 
@@ -103,46 +103,49 @@ fn put_0() -> Call {
 
 #[test]
 fn dropping_a_bucket_drops_its_keys() {
-    let made = || Made::with_own_bucket().no_bucket((1, 2), put_0()).create((3, 4), 5, 1).put((5, 6), 10, 2);
-    let dropped = || made().get((7, 8), Some((10, 2))).drop_bucket((9, 10), None, true);
+    let builder =
+        || HistoryBuilder::with_own_bucket().no_bucket((1, 2), put_0()).create((3, 4), 5, 1).put((5, 6), 10, 2);
+    let dropped = || builder().get((7, 8), Some((10, 2))).drop_bucket((9, 10), None, true);
     dropped().no_bucket((11, 12), Call::Read(vec![0])).passes();
     dropped().create((11, 12), 6, 4).get((13, 14), None).passes();
     dropped().create((11, 12), 6, 4).put((13, 14), 11, 5).get((15, 16), Some((11, 5))).passes();
-    made().no_bucket((7, 8), Call::Read(vec![0])).breaks("acknowledged implies durable");
-    made().get((7, 8), None).breaks("acknowledged implies durable");
+    builder().no_bucket((7, 8), Call::Read(vec![0])).breaks("acknowledged implies durable");
+    builder().get((7, 8), None).breaks("acknowledged implies durable");
     dropped().get((11, 12), Some((10, 2))).breaks_linearizability();
     dropped().create((11, 12), 6, 4).get((13, 14), Some((10, 2))).breaks_linearizability();
     dropped().create((11, 12), 6, 4).no_bucket((13, 14), put_0()).breaks_linearizability();
     dropped().create((11, 12), 6, 2).get((13, 14), None).breaks("versions never fall");
-    Made::with_own_bucket().put((1, 2), 10, 1).breaks_linearizability();
-    Made::new().no_bucket((1, 2), Call::Read(vec![0])).breaks_linearizability();
+    HistoryBuilder::with_own_bucket().put((1, 2), 10, 1).breaks_linearizability();
+    HistoryBuilder::new().no_bucket((1, 2), Call::Read(vec![0])).breaks_linearizability();
 }
 
 #[test]
 fn a_bucket_is_created_and_dropped_once() {
-    let made = || Made::with_own_bucket().create((1, 2), 5, 1);
-    let again = |made: Made, bucket| {
+    let builder = || HistoryBuilder::with_own_bucket().create((1, 2), 5, 1);
+    let again = |builder: HistoryBuilder, bucket| {
         let call = Call::Create { value: 6, if_not_exists: true };
-        made.operation((3, 4), call, Outcome::Created { bucket, created: false })
+        builder.operation((3, 4), call, Outcome::Created { bucket, created: false })
     };
-    let exists =
-        |made: Made| made.operation((3, 4), Call::Create { value: 6, if_not_exists: false }, Outcome::BucketExists);
-    let described =
-        |made: Made, bucket, keys| made.operation((3, 4), Call::Describe, Outcome::Described { bucket, keys });
-    again(made(), (5, 1)).passes();
-    again(made(), (7, 2)).breaks_linearizability();
-    again(made(), (5, 2)).breaks(ONE_VERSION);
-    exists(made()).passes();
-    exists(Made::with_own_bucket()).breaks_linearizability();
-    made().create((3, 4), 6, 2).breaks_linearizability();
-    described(made(), (5, 1), 0).passes();
-    described(made(), (5, 1), 1).breaks_linearizability();
-    made().drop_bucket((3, 4), Some(1), true).passes();
-    made().drop_bucket((3, 4), Some(7), false).passes();
-    made().drop_bucket((3, 4), Some(1), false).breaks_linearizability();
-    made().drop_bucket((3, 4), None, true).drop_bucket((5, 6), None, true).breaks_linearizability();
-    let maybe = |made: Made| made.operation((3, 4), Call::Drop { version: None }, Outcome::Unknown);
-    maybe(made()).no_bucket((5, 6), Call::Describe).passes();
-    described(maybe(made()), (5, 1), 0).passes();
-    maybe(made()).no_bucket((5, 6), Call::Describe).drop_bucket((7, 8), None, true).breaks_linearizability();
+    let exists = |builder: HistoryBuilder| {
+        builder.operation((3, 4), Call::Create { value: 6, if_not_exists: false }, Outcome::BucketExists)
+    };
+    let described = |builder: HistoryBuilder, bucket, keys| {
+        builder.operation((3, 4), Call::Describe, Outcome::Described { bucket, keys })
+    };
+    again(builder(), (5, 1)).passes();
+    again(builder(), (7, 2)).breaks_linearizability();
+    again(builder(), (5, 2)).breaks(ONE_VERSION);
+    exists(builder()).passes();
+    exists(HistoryBuilder::with_own_bucket()).breaks_linearizability();
+    builder().create((3, 4), 6, 2).breaks_linearizability();
+    described(builder(), (5, 1), 0).passes();
+    described(builder(), (5, 1), 1).breaks_linearizability();
+    builder().drop_bucket((3, 4), Some(1), true).passes();
+    builder().drop_bucket((3, 4), Some(7), false).passes();
+    builder().drop_bucket((3, 4), Some(1), false).breaks_linearizability();
+    builder().drop_bucket((3, 4), None, true).drop_bucket((5, 6), None, true).breaks_linearizability();
+    let maybe = |builder: HistoryBuilder| builder.operation((3, 4), Call::Drop { version: None }, Outcome::Unknown);
+    maybe(builder()).no_bucket((5, 6), Call::Describe).passes();
+    described(maybe(builder()), (5, 1), 0).passes();
+    maybe(builder()).no_bucket((5, 6), Call::Describe).drop_bucket((7, 8), None, true).breaks_linearizability();
 }

@@ -9,7 +9,7 @@
 //! A node may have moved to another address. Its peers then send to the old one, where nothing
 //! listens, until one side finds the other.
 
-mod heard;
+mod handshake_cache;
 mod peer;
 mod refusals;
 
@@ -29,7 +29,7 @@ use drey_core::{ClusterId, Incarnation, NodeId};
 
 use crate::clients::operator::{address_of, host_of_address, hosts_of};
 use crate::timeline::MessageId;
-use heard::HeardHellos;
+use handshake_cache::HandshakeCache;
 use peer::Peer;
 
 /// The longest time without a datagram.
@@ -87,7 +87,7 @@ pub struct Links {
     /// The members, once the state of the system group has named them.
     members: Option<Arc<Members>>,
     peers: BTreeMap<NodeId, Peer>,
-    heard: HeardHellos,
+    handshakes: HandshakeCache,
     /// The addresses of the other nodes when this process started, as the operator configured them.
     configured_addresses: Vec<String>,
     /// The number of peers that this process has ever had.
@@ -133,7 +133,7 @@ impl Links {
             start,
             members: None,
             peers: BTreeMap::new(),
-            heard: HeardHellos::default(),
+            handshakes: HandshakeCache::default(),
             configured_addresses,
             added: 0,
             lost: Vec::new(),
@@ -278,7 +278,7 @@ impl Links {
         while !rest.is_empty() {
             let fixed = rest.first_chunk::<FIXED_BYTES>().ok_or("a handshake is cut short")?;
             let length = Hello::length(fixed).map_err(|error| error.to_string())?;
-            let hello = self.heard.decode(&rest[..length.min(rest.len())]).map_err(|error| error.to_string())?;
+            let hello = self.handshakes.decode(&rest[..length.min(rest.len())]).map_err(|error| error.to_string())?;
             rest.advance(length);
             let peer_status = self.peer_status(hello.from);
             let is_newer = hello.members > self.own.members && peer_status == PeerStatus::Unknown;
@@ -322,7 +322,7 @@ impl Links {
         Ok((from.ok_or("an empty datagram")?, received))
     }
 
-    /// Returns the datagram of a stranger that knows the name and the disk of a member. Only one
+    /// Returns the datagram of an impostor that knows the name and the disk of a member. Only one
     /// thing is wrong: the cluster or the disk. The datagram also contains a frame.
     pub fn forged_datagram(&self, peer: NodeId, of_another_cluster: bool, known: &KnownPeers) -> Option<Bytes> {
         let incarnation = *known.incarnations.get(&peer)?;

@@ -13,11 +13,11 @@ const OUTSIDER: Origin = Origin { dialed: false, authenticated: false };
 const FOUNDER: PeerStatus = PeerStatus::Member(None);
 
 /// The result of a check. An error says what the node did wrong.
-type Checked = Result<(), String>;
+type CheckResult = Result<(), String>;
 
 impl Links {
     /// Checks that this node refuses each wrong handshake of a peer, and remembers nothing of it.
-    pub fn check_refusals(&self, peer: NodeId, known: &KnownPeers) -> Checked {
+    pub fn check_refusals(&self, peer: NodeId, known: &KnownPeers) -> CheckResult {
         let Some(&incarnation) = known.incarnations.get(&peer) else { return Ok(()) };
         // Only in a later epoch can a peer be from an earlier one.
         let own = Hello { to: peer, epoch: self.own.epoch + 1, ..self.own.clone() };
@@ -60,7 +60,7 @@ impl Links {
 
 /// Two founding members without a secret dial each other for the first time. Each refuses the
 /// other until it has learned at the other's address who lives there.
-fn first_meeting(own: &Hello, peer: &Hello) -> Checked {
+fn first_meeting(own: &Hello, peer: &Hello) -> CheckResult {
     let mut known = KnownPeers::default();
     let is_accepted = |known: &KnownPeers, hello: &Hello| {
         let mut copy = known.clone();
@@ -76,7 +76,7 @@ fn first_meeting(own: &Hello, peer: &Hello) -> Checked {
 }
 
 /// The peer refuses a node that has dialed it. The node must get the refusal as it was sent.
-fn refuse(peer: &Hello, own: &Hello, duration: RefusalDuration, known: &mut KnownPeers) -> Checked {
+fn refuse(peer: &Hello, own: &Hello, duration: RefusalDuration, known: &mut KnownPeers) -> CheckResult {
     let refusal = Refusal { reason: "not now".to_owned(), duration };
     let answer = Hello::decode(&peer.refuse(own, refusal.clone()).encode());
     match answer.and_then(|answer| known.judge(own, FOUNDER, &answer, DIALED)) {

@@ -17,7 +17,7 @@ use crate::faults::Fault;
 use crate::node::disk::Disk;
 use crate::node::links::Links;
 use crate::node::process::{Completion, PREPARE_RETRY_MS, Pending};
-use crate::node::{Behind, Death, Doom};
+use crate::node::{CrashKind, CrashPoint, PlannedCrash};
 use crate::plan::StoragePlan;
 use crate::rng::Rng;
 use crate::timeline::{Event as TimelineEvent, EventKind, describe};
@@ -25,13 +25,17 @@ use crate::trace::coverage::work_of;
 use crate::trace::fingerprint::OutputFingerprint;
 use crate::world::shared::Shared;
 
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::EffectRunner as Performer;
+
 /// The most effects that are performed after a write of terms and votes before the process ends.
 const EFFECTS_AFTER_PROMISE_MAX: u64 = 6;
 /// The shortest delay of a slow disk or store.
 const SLOW_MS_MIN: u64 = 100;
 
 /// Performs the effects of one turn of a shard.
-pub struct Performer<'a> {
+pub struct EffectRunner<'a> {
     /// The host.
     pub host: usize,
     /// The node.
@@ -63,11 +67,11 @@ pub struct Performer<'a> {
     /// When the shard was last told that a log write is synced.
     pub synced_ms: u64,
     /// How the process will end, if that is planned.
-    pub doom: &'a mut Option<Doom>,
+    pub doom: &'a mut Option<PlannedCrash>,
     /// When the process ends after its disk has hung, and how.
-    pub stall: &'a mut Option<(u64, Death)>,
+    pub stall: &'a mut Option<(u64, CrashKind)>,
     /// How the process ended.
-    pub died: &'a mut Option<Death>,
+    pub died: &'a mut Option<CrashKind>,
     /// The time and the kind of the process's latest work.
     pub last_work: &'a mut (u64, &'static str),
     /// Replies to clients.
@@ -82,7 +86,7 @@ pub struct Performer<'a> {
     pub carried: &'a mut usize,
 }
 
-impl Effects for Performer<'_> {
+impl Effects for EffectRunner<'_> {
     fn perform(&mut self, output: Output) {
         if self.died.is_some() || self.dies_before(&output) {
             self.shared.trace.hash_only(&OutputFingerprint(&output));
@@ -199,7 +203,7 @@ impl Effects for Performer<'_> {
     }
 }
 
-impl Performer<'_> {
+impl EffectRunner<'_> {
     /// Returns whether the process ends instead of performing this effect. If it is to end after
     /// this one, that is arranged.
     fn dies_before(&mut self, output: &Output) -> bool {
@@ -209,12 +213,12 @@ impl Performer<'_> {
             return false;
         }
         let awaited = match doom.behind {
-            Behind::Anything => None,
-            Behind::Write => Some(matches!(output, Output::WriteLog(..) | Output::PrepareSegment(_))),
-            Behind::FirstWrite => {
+            CrashPoint::Anything => None,
+            CrashPoint::Write => Some(matches!(output, Output::WriteLog(..) | Output::PrepareSegment(_))),
+            CrashPoint::FirstWrite => {
                 Some(matches!(output, Output::WriteLog(_, write) if write.offset == BLOCK_BYTES as u64))
             }
-            Behind::Promise => Some(matches!(output, Output::WriteLog(_, write) if write.is_promise())),
+            CrashPoint::Promise => Some(matches!(output, Output::WriteLog(_, write) if write.is_promise())),
         };
         if let Some(is_it) = awaited {
             if is_it && doom.stalls_ms > 0 {
@@ -226,8 +230,8 @@ impl Performer<'_> {
                 // The process ends before the next effect. After a write of terms and votes it is
                 // one of the next, because messages are sent after such a write.
                 doom.effects =
-                    if doom.behind == Behind::Promise { self.rng.below(EFFECTS_AFTER_PROMISE_MAX) } else { 0 };
-                doom.behind = Behind::Anything;
+                    if doom.behind == CrashPoint::Promise { self.rng.below(EFFECTS_AFTER_PROMISE_MAX) } else { 0 };
+                doom.behind = CrashPoint::Anything;
             }
             return false;
         }
@@ -296,7 +300,7 @@ impl Performer<'_> {
             Event::DivergentDataKept(group, _) => self.shared.divergence.mark_replaced(group, self.node),
             Event::FullResync(group) => {
                 self.shared.healing.insert((group, self.node));
-                // It acts on a comparison at any earlier index, whose report was checked.
+                // It acts on a scrub at any earlier index, whose report was checked.
                 self.shared.replicas_differ(group, 0, &[self.node], true);
             }
             Event::ReplicasDiffer { group, index, replicas, majority } => {

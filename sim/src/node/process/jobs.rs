@@ -24,7 +24,7 @@ impl Process {
         let worker = &mut self.shards[number].worker;
         let (done, failure) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
             true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || worker.run(job)),
-            false => (self.run_at_once_if_possible(number, job, shared), None),
+            false => (self.run_inline_if_possible(number, job, shared), None),
         };
         if failure.is_some() {
             self.disk_failed = true;
@@ -39,7 +39,7 @@ impl Process {
     }
 
     /// Runs a job as a shard would try to. The delay of the job is the same in both cases.
-    fn run_at_once_if_possible(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
+    fn run_inline_if_possible(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
         let worker = &mut self.shards[number].worker;
         let (done, has_read) = noting_reads(|| worker.run_at_once(job));
         if has_read {

@@ -81,7 +81,7 @@ impl Process {
         let _ = self.shards[shard].inbox.request(id, request);
     }
 
-    /// Receives a datagram of a stranger that claims to be a peer. Returns whether the node
+    /// Receives a datagram of an impostor that claims to be a peer. Returns whether the node
     /// accepted it.
     pub fn accepts_impostor(
         &mut self,

@@ -29,16 +29,16 @@ use crate::faults::disk_space::{AMPLE, is_full};
 use crate::faults::network::CLIENTS;
 use crate::node::disk::Disk;
 use crate::node::links::Links;
-use crate::node::process::effects::Performer;
+use crate::node::process::effects::EffectRunner;
 use crate::node::store::SharedStore;
-use crate::node::{Clock, Death, Doom};
+use crate::node::{Clock, CrashKind, PlannedCrash};
 use crate::plan::{Plan, StoragePlan};
 use crate::rng::Rng;
 use crate::timeline::describe;
 use crate::trace::fingerprint::InputFingerprint;
 use crate::world::TICK_MS;
 use crate::world::shared::Shared;
-use status::StatusAsked;
+use status::StatusRequest;
 
 pub use pending::{Completion, Pending};
 
@@ -89,18 +89,18 @@ pub struct Process {
     /// Requests of clients that are not answered, with their deadlines.
     unanswered: BTreeMap<RequestId, u64>,
     /// Requests that all shards answer together.
-    statuses: Vec<StatusAsked>,
+    statuses: Vec<StatusRequest>,
     /// The number of requests that it has made for itself.
     submitted: u64,
     replies: Vec<u8>,
     earlier_epochs: Vec<SegmentId>,
     carried: usize,
     /// How it will end.
-    pub doom: Option<Doom>,
+    pub doom: Option<PlannedCrash>,
     /// When its disk has hung for long enough, and how it ends then.
-    stall: Option<(u64, Death)>,
+    stall: Option<(u64, CrashKind)>,
     /// How it ended.
-    pub died: Option<Death>,
+    pub died: Option<CrashKind>,
     /// A sync of its log or a call of its store failed.
     disk_failed: bool,
     /// No log write is synced before this time.
@@ -208,7 +208,7 @@ impl Process {
     }
 
     /// Makes its disk hang from now on. Then the process ends.
-    pub fn stall(&mut self, until_ms: u64, death: Death) {
+    pub fn stall(&mut self, until_ms: u64, death: CrashKind) {
         self.disk_hangs_until_ms = until_ms;
         self.stall = Some((until_ms, death));
     }
@@ -229,7 +229,7 @@ impl Process {
         }
         if shared.format_is_raised && self.config.format < FORMAT {
             // The operator replaces it with the current version.
-            self.died = Some(Death::Kill);
+            self.died = Some(CrashKind::Kill);
             return;
         }
         if let Some((at_ms, death)) = self.stall
@@ -386,7 +386,7 @@ impl Process {
             any = true;
             shared.coverage.turns += 1;
             let Running { shard, inbox, jobs, busy_until_ms, synced_ms, .. } = running;
-            let mut performer = Performer {
+            let mut runner = EffectRunner {
                 host: self.host,
                 node: self.node,
                 number,
@@ -412,8 +412,8 @@ impl Process {
                 submitted: Vec::new(),
                 carried: &mut self.carried,
             };
-            turn(shard, now, inbox, &mut self.outputs, &mut performer);
-            let Performer { answers, new_members, removed_peers, submitted, .. } = performer;
+            turn(shard, now, inbox, &mut self.outputs, &mut runner);
+            let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }
@@ -445,7 +445,7 @@ impl Process {
             if self.disk_failed {
                 // The content of the disk is unknown now. The process ends, and the next one reads
                 // what there is.
-                self.died = Some(Death::Kill);
+                self.died = Some(CrashKind::Kill);
                 return self.check_failed_shard(number, shared);
             }
             let seen = format!("node {} shard {number}: {why}", self.node);

@@ -7,7 +7,7 @@ use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
 use crate::world::shared::Shared;
 
 /// A request that all shards answer together.
-pub(super) struct StatusAsked {
+pub(super) struct StatusRequest {
     id: RequestId,
     /// The ids of the requests to the shards that have not answered yet.
     parts: Vec<RequestId>,
@@ -18,7 +18,7 @@ impl Process {
     /// Sends a request to all shards.
     pub(super) fn ask_all(&mut self, id: RequestId, operation: &Operation, shared: &mut Shared) {
         let deadline_ms = self.clock.read(shared.now_ms).mono_ms + SUBMIT_TIMEOUT_MS;
-        let mut asked = StatusAsked { id, parts: Vec::new(), status: ShardStatus::default() };
+        let mut asked = StatusRequest { id, parts: Vec::new(), status: ShardStatus::default() };
         for number in 0..self.shards.len() {
             self.submitted += 1;
             let part = RequestId(SUBMITTED + self.submitted);
@@ -43,12 +43,12 @@ impl Process {
             Ok(Reply::Status(status)) => asked.status.groups.extend(status.groups.iter().cloned()),
             Ok(_) => return,
             Err(error) => {
-                let StatusAsked { id, .. } = self.statuses.remove(at);
+                let StatusRequest { id, .. } = self.statuses.remove(at);
                 return self.answer(id, Err(error.clone()), shared);
             }
         }
         if asked.parts.is_empty() {
-            let StatusAsked { id, mut status, .. } = self.statuses.remove(at);
+            let StatusRequest { id, mut status, .. } = self.statuses.remove(at);
             status.groups.sort_unstable_by_key(|group| group.group);
             self.answer(id, Ok(Reply::Status(status)), shared);
         }

@@ -20,10 +20,10 @@ use crate::rng::Rng;
 use object::{Object, Values};
 
 /// How long keys are in use.
-const ERA_MS: u64 = 5_000;
+const KEY_ROTATION_MS: u64 = 5_000;
 /// The numbers of objects with one key and with two keys among five objects. With transactions, the
 /// last one has three keys.
-const SINGLES: usize = 3;
+const SINGLE_KEY_OBJECTS: usize = 3;
 const PAIRS: usize = 2;
 /// The number of clients for each five objects. With more, there would be too many orders to
 /// search.
@@ -96,19 +96,19 @@ impl Keyspace {
 
     /// Draws the next operation of a client.
     pub fn draw(&mut self, now_ms: u64, rng: &mut Rng) -> (ObjectId, Call) {
-        let era = (now_ms / ERA_MS) as usize;
-        let (shared, each) = (self.shared_each_era(), self.objects_each_era());
-        while self.objects.len() < (era + 1) * each {
+        let rotation = (now_ms / KEY_ROTATION_MS) as usize;
+        let (shared, each) = (self.shared_per_rotation(), self.objects_per_rotation());
+        while self.objects.len() < (rotation + 1) * each {
             self.add_next(each);
         }
-        let era = if era > 0 && rng.chance(100) { rng.below(era as u64) as usize } else { era };
-        let object = ObjectId(era * each + rng.below(shared as u64) as usize);
+        let rotation = if rotation > 0 && rng.chance(100) { rng.below(rotation as u64) as usize } else { rotation };
+        let object = ObjectId(rotation * each + rng.below(shared as u64) as usize);
         let slots = self.objects[object.0].keys.len();
         let call = self.draw_call(object, slots, rng);
         // Additional draws use another random stream, so that all other draws stay the same.
         let mut extra_rng = self.extra_rng.clone();
-        let own =
-            (each > shared).then(|| ObjectId(era * each + shared + extra_rng.below((each - shared) as u64) as usize));
+        let own = (each > shared)
+            .then(|| ObjectId(rotation * each + shared + extra_rng.below((each - shared) as u64) as usize));
         let drawn = self.draw_special(object, call, own, &mut extra_rng);
         self.extra_rng = extra_rng;
         drawn
@@ -119,15 +119,15 @@ impl Keyspace {
     fn add_next(&mut self, each: usize) {
         let number = self.objects.len();
         let at = number % each;
-        let own_bucket = at >= self.shared_each_era();
+        let own_bucket = at >= self.shared_per_rotation();
         let bucket = match own_bucket {
             true => BucketName::new(format!("own-{number}")).expect("a good name"),
             false => self.buckets[(number + number / each) % self.buckets.len()].clone(),
         };
-        let keys = match at % (SINGLES + PAIRS) {
+        let keys = match at % (SINGLE_KEY_OBJECTS + PAIRS) {
             _ if own_bucket => 2,
-            at if at < SINGLES => 1,
-            at if at == SINGLES + PAIRS - 1 && self.workloads.txns > 0 => 3,
+            at if at < SINGLE_KEY_OBJECTS => 1,
+            at if at == SINGLE_KEY_OBJECTS + PAIRS - 1 && self.workloads.txns > 0 => 3,
             _ => 2,
         };
         let names: Vec<String> = (0..keys).map(|slot| format!("key-{number}-{slot}")).collect();
@@ -136,13 +136,13 @@ impl Keyspace {
     }
 
     /// Returns the number of objects in permanent buckets.
-    fn shared_each_era(&self) -> usize {
+    fn shared_per_rotation(&self) -> usize {
         objects_in_use(self.clients).min(self.objects_max)
     }
 
-    fn objects_each_era(&self) -> usize {
-        let shared = self.shared_each_era();
-        shared + if self.workloads.drops > 0 { shared / (SINGLES + PAIRS) } else { 0 }
+    fn objects_per_rotation(&self) -> usize {
+        let shared = self.shared_per_rotation();
+        shared + if self.workloads.drops > 0 { shared / (SINGLE_KEY_OBJECTS + PAIRS) } else { 0 }
     }
 
     /// In some seeds, replaces the operation with a special one.
@@ -296,7 +296,7 @@ impl Keyspace {
 
 /// Returns the number of objects in permanent buckets that this many clients use at a time.
 pub fn objects_in_use(clients: usize) -> usize {
-    (clients / CLIENTS_PER_FIVE).max(1) * (SINGLES + PAIRS)
+    (clients / CLIENTS_PER_FIVE).max(1) * (SINGLE_KEY_OBJECTS + PAIRS)
 }
 
 /// Returns reads of the first slots.

@@ -11,6 +11,10 @@ use drey_core::{Error, GroupId, Version};
 use crate::checkers::history::{Call, Found, Guard, Outcome, Slot, Step, ValueId};
 use crate::rng::Rng;
 
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::Interpretation as Meaning;
+
 /// Some keys of one bucket.
 #[derive(Clone, Debug)]
 pub struct Object {
@@ -25,7 +29,7 @@ pub struct Object {
 }
 
 /// The meaning of a reply, or why it cannot be a reply to this call.
-pub type Meaning<T> = Result<T, String>;
+pub type Interpretation<T> = Result<T, String>;
 
 /// The length of values, and which were written.
 #[derive(Clone, Copy, Debug)]
@@ -122,7 +126,7 @@ impl Object {
 
     /// Converts a reply to a result. Returns an error if the reply does not fit the call, or
     /// contains a value that was never written.
-    pub fn outcome(&self, call: &Call, answer: Result<Reply, Error>, values: Values) -> Meaning<Outcome> {
+    pub fn outcome(&self, call: &Call, answer: Result<Reply, Error>, values: Values) -> Interpretation<Outcome> {
         let reply = match answer {
             Ok(reply) => reply,
             Err(Error::BucketNotFound(_)) if self.own_bucket => return Ok(Outcome::NoBucket),
@@ -175,7 +179,7 @@ impl Object {
     }
 
     /// Returns the slots whose keys were deleted.
-    fn cleared(&self, deleted: Option<u64>, keys: &[Bytes]) -> Meaning<Option<Vec<Slot>>> {
+    fn cleared(&self, deleted: Option<u64>, keys: &[Bytes]) -> Interpretation<Option<Vec<Slot>>> {
         let slots = |(slot, key): (Slot, &Key)| keys.contains(key.as_bytes()).then_some(slot);
         let slots: Vec<Slot> = self.keys.iter().enumerate().filter_map(slots).collect();
         match deleted {
@@ -187,7 +191,7 @@ impl Object {
 
     /// Finds the object's bucket in a list of the buckets whose names begin with its name. It must
     /// be the first one.
-    fn listed(&self, buckets: &[BucketInfo], values: Values) -> Meaning<Outcome> {
+    fn listed(&self, buckets: &[BucketInfo], values: Values) -> Interpretation<Outcome> {
         let fits = buckets.iter().all(|bucket| bucket.name.as_str().starts_with(self.bucket.as_str()));
         if !fits || !buckets.is_sorted_by(|one, next| one.name < next.name) {
             return Err(format!("buckets like {} were asked for, {buckets:?} came", self.bucket));
@@ -198,7 +202,7 @@ impl Object {
         }
     }
 
-    fn results(&self, steps: &[Step], results: Vec<OpResult>, values: Values) -> Meaning<Vec<(u64, Found)>> {
+    fn results(&self, steps: &[Step], results: Vec<OpResult>, values: Values) -> Interpretation<Vec<(u64, Found)>> {
         let result = |(step, result): (&Step, OpResult)| match step {
             Step::Get(slot) => Ok((result.affected, self.found(*slot, result.entry, values)?)),
             Step::Put(..) | Step::Delete(_) => Ok((result.affected, None)),
@@ -206,7 +210,7 @@ impl Object {
         steps.iter().zip(results).map(result).collect()
     }
 
-    fn found_by_scan(&self, fits: bool, mut entries: Vec<Entry>, values: Values) -> Meaning<Vec<Found>> {
+    fn found_by_scan(&self, fits: bool, mut entries: Vec<Entry>, values: Values) -> Interpretation<Vec<Found>> {
         let mut take = |slot: Slot| {
             let at = entries.iter().position(|entry| entry.key == self.keys[slot].as_bytes());
             self.found(slot, at.map(|at| entries.remove(at)), values)
@@ -218,7 +222,7 @@ impl Object {
         Err(format!("a scan of {:?} found {entries:?} beside them, or in no order, or did not end", self.keys))
     }
 
-    fn found(&self, slot: Slot, entry: Option<Entry>, values: Values) -> Meaning<Found> {
+    fn found(&self, slot: Slot, entry: Option<Entry>, values: Values) -> Interpretation<Found> {
         let key = &self.keys[slot];
         let Some(entry) = entry else { return Ok(None) };
         if entry.key != key.as_bytes() {
@@ -229,7 +233,7 @@ impl Object {
         Ok(Some((value, entry.version.0)))
     }
 
-    fn bucket(&self, bucket: &BucketInfo, values: Values) -> Meaning<(ValueId, u64)> {
+    fn bucket(&self, bucket: &BucketInfo, values: Values) -> Interpretation<(ValueId, u64)> {
         let made_by = ValueId::try_from(bucket.created_ms).ok().filter(|value| values.has(*value));
         match made_by {
             Some(value) if (&bucket.name, bucket.group) == (&self.bucket, self.group) => {

@@ -15,8 +15,8 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// The law that drills check.
-const LAW: &str = "limits hold as they are documented";
+/// The invariant that drills check.
+const INVARIANT: &str = "limits hold as they are documented";
 /// The deadline of all requests.
 const DEADLINE_MS: u64 = 15_000;
 /// How often a request is sent while its group has no leader, and the pause between two attempts.
@@ -25,7 +25,7 @@ const RETRY_MS: u64 = 200;
 
 /// Why a drill ends early.
 pub(super) enum Stop {
-    /// A law is broken.
+    /// An invariant is broken.
     Broken(Violation),
     /// The right replies are not known, for example because the leader changed during a write.
     Interrupted,
@@ -41,7 +41,7 @@ impl From<Violation> for Stop {
 pub(super) type Answer = Result<Reply, Error>;
 
 /// The client.
-pub(super) struct Driller<'a> {
+pub(super) struct DrillClient<'a> {
     pub world: &'a mut World,
     pub plan: &'a Plan,
     pub rng: Rng,
@@ -51,12 +51,12 @@ pub(super) struct Driller<'a> {
     pub bucket: BucketName,
 }
 
-impl<'a> Driller<'a> {
-    pub fn new(world: &'a mut World, plan: &'a Plan) -> Driller<'a> {
+impl<'a> DrillClient<'a> {
+    pub fn new(world: &'a mut World, plan: &'a Plan) -> DrillClient<'a> {
         let mut rng = Rng::stream(plan.seed, "drills", 1);
         let host = *rng.pick(&world.member_hosts());
         let bucket = bucket_name(format!("drill-{}", rng.below(100)));
-        Driller { world, plan, rng, host, bucket }
+        DrillClient { world, plan, rng, host, bucket }
     }
 
     /// Returns the group of the bucket.
@@ -107,14 +107,14 @@ impl<'a> Driller<'a> {
     }
 
     /// Sends requests at once, and waits for their replies.
-    pub fn ask_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<Vec<Answer>, Stop> {
+    pub fn request_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<Vec<Answer>, Stop> {
         let ids = self.send(operations);
         let answers = self.receive(&ids)?;
         if answers.iter().any(is_leaderless) { Err(Stop::Interrupted) } else { Ok(answers) }
     }
 
     /// Sends a request until its group has a leader, and returns the reply.
-    pub fn ask(&mut self, operation: Operation) -> Result<Answer, Stop> {
+    pub fn request(&mut self, operation: Operation) -> Result<Answer, Stop> {
         for _ in 0..ATTEMPTS_MAX {
             let ids = self.send([operation.clone()]);
             match self.receive(&ids)?.pop() {
@@ -127,12 +127,12 @@ impl<'a> Driller<'a> {
 
     /// Returns the reply to a request that must succeed.
     pub fn succeeds(&mut self, operation: Operation) -> Result<Reply, Stop> {
-        self.ask(operation)?.map_err(|error| broken("a request succeeds", error))
+        self.request(operation)?.map_err(|error| broken("a request succeeds", error))
     }
 
     /// Sends a request that must fail with this code. `claim` says why.
     pub fn fails(&mut self, claim: &str, operation: Operation, code: &str) -> Result<(), Stop> {
-        let answer = self.ask(operation)?;
+        let answer = self.request(operation)?;
         ensure(claim, has_code(&answer, code), answer)
     }
 
@@ -214,7 +214,7 @@ impl<'a> Driller<'a> {
     }
 }
 
-/// Breaks the law unless a claim holds.
+/// Breaks the invariant unless a claim holds.
 pub(super) fn ensure(claim: &str, holds: bool, seen: impl Debug) -> Result<(), Stop> {
     if holds { Ok(()) } else { Err(broken(claim, seen)) }
 }
@@ -222,12 +222,12 @@ pub(super) fn ensure(claim: &str, holds: bool, seen: impl Debug) -> Result<(), S
 /// Returns the violation for a claim that does not hold.
 pub(super) fn broken(claim: &str, seen: impl Debug) -> Stop {
     let seen: String = format!("{seen:?}").chars().take(500).collect();
-    violated(LAW, format!("not true that {claim}: {seen}"))
+    violated(INVARIANT, format!("not true that {claim}: {seen}"))
 }
 
-/// Returns the violation of a law that is not about limits.
-pub(super) fn violated(law: &'static str, seen: String) -> Stop {
-    Stop::Broken(Violation::new(law, seen))
+/// Returns the violation of an invariant that is not about limits.
+pub(super) fn violated(invariant: &'static str, seen: String) -> Stop {
+    Stop::Broken(Violation::new(invariant, seen))
 }
 
 /// Checks that no request has failed.

@@ -4,15 +4,15 @@ use drey_core::config::LiveSettings;
 use drey_core::operation::Operation;
 use drey_core::placement::all_groups;
 
-use super::driller::{ATTEMPTS_MAX, Driller, Stop, ensure};
+use super::client::{ATTEMPTS_MAX, DrillClient, Stop, ensure};
 use crate::world::World;
 
 /// How long a drill waits for anything.
 pub(super) const WAITS_MS_MAX: u64 = 30_000;
-/// How long the transfer of a leadership takes, and the time between two comparisons of all states.
+/// How long the transfer of a leadership takes, and the time between two scrubs of all states.
 const STEP_MS: u64 = 100;
 
-impl Driller<'_> {
+impl DrillClient<'_> {
     /// Runs until something holds that must happen soon.
     pub fn wait_until(&mut self, claim: &str, holds: impl Fn(&World) -> bool) -> Result<(), Stop> {
         let until_ms = self.world.now_ms() + WAITS_MS_MAX;
@@ -58,7 +58,7 @@ impl Driller<'_> {
         self.world.member_hosts().into_iter().flat_map(of_host).collect()
     }
 
-    /// Sets the rate of snapshots and the interval of comparisons on all running nodes.
+    /// Sets the rate of snapshots and the interval of scrubs on all running nodes.
     pub fn change_settings(&mut self, snapshot_bytes_per_second: u64, scrub_interval_ms: u64) {
         let join_timeout_ms = self.plan.timing.join_timeout_ms;
         self.world.change_settings(LiveSettings { snapshot_bytes_per_second, scrub_interval_ms, join_timeout_ms });

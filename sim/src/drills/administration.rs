@@ -5,15 +5,15 @@ use drey_core::limits::{BUCKET_NAME_BYTES_MAX, GRANTS_MAX, IDENTITIES_BYTES_MAX}
 use drey_core::operation::{Command, Operation, Reply};
 use drey_core::system::{Grant, Identity, Permission, SystemWrite};
 
+use super::client::{DrillClient, Stop, broken, ensure, has_code, put};
 use super::damage::await_passes;
-use super::driller::{Driller, Stop, broken, ensure, has_code, put};
 use crate::faults::disk_space::{AMPLE, STALE_REPORT_MS};
 
 /// How long it takes until the nodes have reported that their disks are full.
 const REPORTED_MS: u64 = 500;
 
 /// Identities with all their grants fill the space for them.
-pub(super) fn many_identities(driller: &mut Driller<'_>) -> Result<(), Stop> {
+pub(super) fn many_identities(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let permissions = [Permission::Read, Permission::Write, Permission::Admin].into_iter().cycle();
     let grant = |permission| Grant { buckets: "b".repeat(BUCKET_NAME_BYTES_MAX), permission };
     let grants: Vec<Grant> = permissions.take(GRANTS_MAX).map(grant).collect();
@@ -32,18 +32,18 @@ pub(super) fn many_identities(driller: &mut Driller<'_>) -> Result<(), Stop> {
         Reply::Members { members, .. } => members.identities().iter().any(|other| *other == identity(number)),
         _ => false,
     };
-    let reply = driller.succeeds(create(0, true))?;
+    let reply = client.succeeds(create(0, true))?;
     let has_any = matches!(&reply, Reply::Members { members, .. } if !members.identities().is_empty());
     ensure("there is a first identity", has_any, reply)?;
-    let reply = driller.succeeds(create(0, false))?;
+    let reply = client.succeeds(create(0, false))?;
     ensure("an identity keeps its grants", has(&reply, 0), reply)?;
-    let reply = driller.succeeds(create(1, true))?;
+    let reply = client.succeeds(create(1, true))?;
     ensure("there is only one first identity", !has(&reply, 1), reply)?;
 
     let too_many = IDENTITIES_BYTES_MAX / (GRANTS_MAX * BUCKET_NAME_BYTES_MAX);
     // Each reply has all identities, and the link from the leader would drop so many at once.
     for number in 1..=too_many {
-        let answer = driller.ask(create(number, false))?;
+        let answer = client.request(create(number, false))?;
         if has_code(&answer, "quota_exceeded") {
             return Ok(());
         }
@@ -53,31 +53,31 @@ pub(super) fn many_identities(driller: &mut Driller<'_>) -> Result<(), Stop> {
 }
 
 /// Running nodes follow new settings, and accept writes again only when they have space to spare.
-pub(super) fn settings(driller: &mut Driller<'_>) -> Result<(), Stop> {
-    driller.create(None, None)?;
+pub(super) fn settings(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.create(None, None)?;
     let reserve = AMPLE.reserve_bytes;
     for free_bytes in [reserve / 8, reserve / 3, reserve + 1] {
-        set_free_space(driller, free_bytes)?;
-        driller.fails("full disks need more than a little space", driller.batch([put("k", "v")]), "quota_exceeded")?;
+        set_free_space(client, free_bytes)?;
+        client.fails("full disks need more than a little space", client.batch([put("k", "v")]), "quota_exceeded")?;
     }
-    set_free_space(driller, AMPLE.free_bytes)?;
-    driller.apply([put("k", "v")])?;
+    set_free_space(client, AMPLE.free_bytes)?;
+    client.apply([put("k", "v")])?;
 
-    driller.host = driller.world.leader_host(driller.group()).ok_or(Stop::Interrupted)?;
-    driller.succeeds(Operation::PauseWrites(true))?;
-    let ids = driller.send([driller.batch([put("k", "paused")])]);
-    let answers = driller.receive(&ids);
-    driller.succeeds(Operation::PauseWrites(false))?;
+    client.host = client.world.leader_host(client.group()).ok_or(Stop::Interrupted)?;
+    client.succeeds(Operation::PauseWrites(true))?;
+    let ids = client.send([client.batch([put("k", "paused")])]);
+    let answers = client.receive(&ids);
+    client.succeeds(Operation::PauseWrites(false))?;
     let answers = answers?;
-    let has_led = driller.world.leader_host(driller.group()) == Some(driller.host);
+    let has_led = client.world.leader_host(client.group()) == Some(client.host);
     ensure("a paused leader refuses writes", !has_led || answers.iter().all(Result::is_err), answers)?;
-    await_passes(driller).map(drop)
+    await_passes(client).map(drop)
 }
 
 /// Sets the free space of all members, and waits until each knows that of the others.
-fn set_free_space(driller: &mut Driller<'_>, free_bytes: u64) -> Result<(), Stop> {
-    for host in driller.world.member_hosts() {
-        driller.world.set_disk_space(host, DiskSpace { free_bytes, ..AMPLE });
+fn set_free_space(client: &mut DrillClient<'_>, free_bytes: u64) -> Result<(), Stop> {
+    for host in client.world.member_hosts() {
+        client.world.set_disk_space(host, DiskSpace { free_bytes, ..AMPLE });
     }
-    Ok(driller.world.run_for(if free_bytes == AMPLE.free_bytes { STALE_REPORT_MS } else { REPORTED_MS })?)
+    Ok(client.world.run_for(if free_bytes == AMPLE.free_bytes { STALE_REPORT_MS } else { REPORTED_MS })?)
 }

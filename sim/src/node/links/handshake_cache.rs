@@ -9,9 +9,9 @@ const HELLOS_MAX: usize = 32;
 
 /// The latest handshakes, with their bytes.
 #[derive(Default)]
-pub(super) struct HeardHellos(Vec<(Vec<u8>, Rc<Hello>)>);
+pub(super) struct HandshakeCache(Vec<(Vec<u8>, Rc<Hello>)>);
 
-impl HeardHellos {
+impl HandshakeCache {
     pub(super) fn decode(&mut self, bytes: &[u8]) -> Result<Rc<Hello>, HandshakeError> {
         // The checksum at the end tells most of them apart.
         let is_same = |heard: &[u8]| heard.last_chunk::<4>() == bytes.last_chunk() && heard == bytes;
