@@ -28,7 +28,7 @@ pub enum Action {
     /// Cuts the power of all nodes.
     DieAll,
     /// Ends the process of a node between two of its next effects.
-    PlannedCrash(usize, PlannedCrash),
+    Doom(usize, PlannedCrash),
     /// Suspends the process of a node for a time in milliseconds.
     Pause(usize, u64),
     /// Makes the disk of a node hang for a time in milliseconds. Then the node loses power.
@@ -169,10 +169,7 @@ impl FaultSchedule {
                 ]);
                 let effects_max = if behind == CrashPoint::Promise { 40 } else { 400 };
                 let stalls_ms = if self.rng.chance(500) { self.stall_ms() } else { 0 };
-                Action::PlannedCrash(
-                    node,
-                    PlannedCrash { effects: self.rng.between(1, effects_max), behind, stalls_ms, death },
-                )
+                Action::Doom(node, PlannedCrash { effects: self.rng.between(1, effects_max), behind, stalls_ms, death })
             }
             7 => Action::Pause(node, self.rng.between(100, 3_000)),
             8 => Action::Stall(node, self.stall_ms()),

@@ -164,7 +164,7 @@ impl World {
         };
         match action {
             Action::Die(host, death) => Action::Die(at_member(host), death),
-            Action::PlannedCrash(host, doom) => Action::PlannedCrash(at_member(host), doom),
+            Action::Doom(host, doom) => Action::Doom(at_member(host), doom),
             Action::Pause(host, length_ms) => Action::Pause(at_member(host), length_ms),
             Action::Stall(host, length_ms) => Action::Stall(at_member(host), length_ms),
             action => action,
@@ -192,7 +192,7 @@ impl World {
                     }
                 }
             }
-            Action::PlannedCrash(node, doom) => {
+            Action::Doom(node, doom) => {
                 let mut node = self.nodes[node - 1].borrow_mut();
                 match &mut node.process {
                     Some(process) => process.doom = Some(doom),
