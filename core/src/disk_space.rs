@@ -98,10 +98,7 @@ pub(crate) struct DiskSpaces {
 impl DiskSpaces {
     /// Updates the disk space of this node. Returns the level if it has changed.
     pub fn update(&mut self, space: DiskSpace) -> Option<DiskSpaceLevel> {
-        let mut level = space.level(self.level);
-        if is_on(Mutation::RoomNotSeen) {
-            level = level.max(self.level);
-        }
+        let level = space.level(self.level);
         self.own = space;
         (std::mem::replace(&mut self.level, level) != level).then_some(level)
     }
@@ -244,9 +241,7 @@ fn adds_data(command: &Command) -> bool {
     let adds = |ops: &[BatchOp]| !ops.iter().all(adds_none);
     match &command.write {
         Write::Put { .. } => true,
-        Write::Txn { success, failure, .. } => {
-            adds(success) || (adds(failure) && !is_on(Mutation::FailureBranchIsFree))
-        }
+        Write::Txn { success, failure, .. } => adds(success) || adds(failure),
         Write::Batch { ops } => adds(ops),
         _ => false,
     }

@@ -1,7 +1,6 @@
 //! Turns the entries of an archive into writes.
 
 use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
 use crate::operation::{BatchOp, Entry};
 use crate::types::Version;
@@ -47,7 +46,6 @@ pub fn restoring_batches(
     elapsed_ms: u64,
     has_default_ttl: bool,
 ) -> Result<Vec<RestoringBatch>, Error> {
-    let elapsed_ms = if is_on(Mutation::RestoredLiveLonger) { 0 } else { elapsed_ms };
     let mut batches = Vec::new();
     let (mut batch, mut bytes) = (RestoringBatch::default(), 0);
     for Entry { key, value, ttl_ms, .. } in entries {

@@ -8,7 +8,6 @@
 use super::record::Reader;
 use super::segment::data_end;
 use super::{BLOCK_BYTES, SegmentId};
-use crate::mutation::{Mutation, is_on};
 
 const MAGIC: [u8; 8] = *b"dreyLOGB";
 /// The format of batches and records.
@@ -171,7 +170,7 @@ impl<'a> Batches<'a> {
         let newest = reader.u64()?;
         let end = offset.checked_add(padded_bytes(payload_bytes as usize) as u64)?;
         let end_max = if kind == BatchKind::Seal { self.segment_bytes } else { data_end(self.segment_bytes) };
-        let sensible = (segment == self.segment || is_on(Mutation::OldRecordsReadAsNew))
+        let sensible = segment == self.segment
             && offset == at
             && end <= end_max
             && synced_through < sequence

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::mutation::{Mutation, is_on};
 use crate::types::{ClusterId, GroupId, NodeId};
 
 use super::batch::BatchHeader;
@@ -122,7 +121,7 @@ impl LogScan {
             if let Some(shards) = chain.carried() {
                 let count = carried.entry(chain.epoch()).or_default();
                 *count += 1;
-                if *count == shards || is_on(Mutation::OneShardCarriesAll) {
+                if *count == shards {
                     needed_from = chain.epoch();
                 }
             }

@@ -15,7 +15,6 @@
 use std::collections::BTreeMap;
 
 use super::{OldestSegment, Ranges};
-use crate::mutation::{Mutation, is_on};
 use crate::types::{GroupId, LogIndex};
 
 /// The range of a replica's entries.
@@ -51,8 +50,7 @@ pub fn plan(oldest: &OldestSegment, replicas: &BTreeMap<GroupId, Span>) -> Vec<P
         let held = oldest.held.get(&group).and_then(Ranges::last).unwrap_or_default().min(span.last);
         let truncate = Some(held.min(span.durable)).filter(|index| *index > span.truncated);
         let first = LogIndex(truncate.unwrap_or(span.truncated).0 + 1);
-        let only = oldest.only.get(&group).filter(|_| !is_on(Mutation::RetentionForgets));
-        let carry = only.map(|only| only.within(first, held)).unwrap_or_default();
+        let carry = oldest.only.get(&group).map(|only| only.within(first, held)).unwrap_or_default();
         Plan { group, truncate, carry }
     };
     replicas.iter().map(plan).collect()

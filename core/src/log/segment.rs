@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use crate::mutation::{Mutation, is_on};
 use crate::types::{ClusterId, NodeId};
 
 use super::batch::BATCH_HEADER_BYTES;
@@ -126,9 +125,6 @@ pub(super) fn checksum_seed(cluster: ClusterId, node: NodeId, segment: SegmentId
     let mut identity = [0; 40];
     identity[..16].copy_from_slice(&cluster.0.to_le_bytes());
     identity[16..24].copy_from_slice(&node.0.to_le_bytes());
-    if is_on(Mutation::OldRecordsReadAsNew) {
-        return crc32c::crc32c(&identity);
-    }
     identity[24..28].copy_from_slice(&segment.epoch.to_le_bytes());
     identity[28..32].copy_from_slice(&segment.shard.to_le_bytes());
     identity[32..].copy_from_slice(&segment.number.to_le_bytes());

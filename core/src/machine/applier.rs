@@ -20,7 +20,6 @@ use crate::machine::keys::DataPrefix;
 use crate::machine::recent_changes::{RecentChange, RecentKind};
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::state::Machine;
-use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{Entry, Reply};
 use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
@@ -312,11 +311,8 @@ impl<'a> Applier<'a> {
     pub(super) fn roll_back(&mut self) {
         let Some(undo) = self.undo.take() else { return };
         self.machine.meta.version = undo.version;
-        if !is_on(Mutation::WatchSeesRefused) {
-            self.changes.truncate(undo.changes);
-        }
-        let skipped = usize::from(is_on(Mutation::FirstOfBatchStays));
-        for (key, before) in undo.writes.into_iter().skip(skipped).rev() {
+        self.changes.truncate(undo.changes);
+        for (key, before) in undo.writes.into_iter().rev() {
             match before {
                 Some(change) => self.writes.changes.insert(key, change),
                 None => self.writes.changes.remove(&key),

@@ -109,8 +109,7 @@ impl Applier<'_> {
             self.machine.recent_changes = RecentChanges::after(meta.version);
         }
         // The clock never falls, whatever the leader's stamp is. Entries of format 1 have no stamp.
-        let floor_ms = if is_on(Mutation::ClockGoesBack) { 1 } else { meta.stamp.clock_ms.max(1) };
-        if commands.stamp.clock_ms >= floor_ms {
+        if commands.stamp.clock_ms >= meta.stamp.clock_ms.max(1) {
             meta.stamp = commands.stamp;
         }
         // A leader's first entry has no payload. Without a stamp, no further key can expire.
@@ -164,7 +163,6 @@ impl Applier<'_> {
                 self.apply_write(command)
             }
             Lookup::Refused(error) => Ok(Err(error)),
-            Lookup::Answered(_) if is_on(Mutation::RetryAppliedTwice) => self.apply_write(command),
             Lookup::Answered(store_key) => {
                 let kept = self.find_kept(&store_key)?;
                 reply::decode(kept).map_err(|error| damaged(&store_key, error))

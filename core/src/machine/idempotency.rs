@@ -18,7 +18,6 @@ use bytes::{BufMut, Bytes};
 use crate::limits::{IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_REPLY_BYTES_MAX};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::keys::Generation;
-use crate::mutation::{Mutation, is_on};
 use crate::operation::WriteId;
 use crate::store::WriteSet;
 use crate::types::LogIndex;
@@ -48,7 +47,7 @@ struct KnownKey {
 
 impl KnownKey {
     fn has_expired(&self, clock_ms: u64) -> bool {
-        clock_ms >= self.made_ms.saturating_add(IDEMPOTENCY_KEY_MS_MAX) && !is_on(Mutation::IdempotencyKeyStays)
+        clock_ms >= self.made_ms.saturating_add(IDEMPOTENCY_KEY_MS_MAX)
     }
 }
 

@@ -177,8 +177,7 @@ impl RecentChanges {
     /// Returns the first version from which all changes of a bucket are known.
     pub(crate) fn first_known(&self, bucket: &BucketName) -> Version {
         let forgotten = self.forgotten.get(bucket).copied().unwrap_or_default();
-        let after = u64::from(!is_on(Mutation::WatchFromForgotten));
-        Version(self.unknown_until.max(forgotten).0 + after)
+        Version(self.unknown_until.max(forgotten).0 + 1)
     }
 
     /// Returns the changes from a version on, which must be known. `last` is the group's version.

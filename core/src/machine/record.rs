@@ -17,7 +17,6 @@ use bytes::{BufMut, Bytes};
 use crate::machine::cursor::{Cursor, DecodeError, known_flags};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
-use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::{BucketInfo, Entry};
 use crate::store::{Read, StoreError};
@@ -61,9 +60,7 @@ impl Meta {
     pub(crate) fn enter_epoch(&mut self, epoch: u64) {
         if epoch > self.epoch {
             self.epoch = epoch;
-            if !is_on(Mutation::VersionsGoOnInNextEpoch) {
-                self.version = self.version.of_next_epoch();
-            }
+            self.version = self.version.of_next_epoch();
         }
     }
 

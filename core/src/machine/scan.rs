@@ -104,7 +104,7 @@ impl Scan {
                     return ControlFlow::Break(());
                 }
             };
-            let lives = record.lives_at(self.clock_ms) || is_on(Mutation::ScanShowsExpired);
+            let lives = record.lives_at(self.clock_ms);
             let bytes = key.len() - self.prefix_len + if self.keys_only { 0 } else { record.value.len() };
             let full = lives && (page.entries.len() >= entries_max || page.bytes + bytes > SCAN_PAGE_BYTES_MAX);
             if (full || page.read_bytes + size > SCAN_PAGE_READ_BYTES_MAX) && !page.last.is_empty() {

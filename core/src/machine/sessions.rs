@@ -22,7 +22,6 @@ use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::idempotency::IdempotencyKeys;
 use crate::machine::keys::{Generation, KIND_SESSION, take_number};
 use crate::machine::record::{damaged, read_kind};
-use crate::mutation::{Mutation, is_on};
 use crate::operation::WriteId;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::LogIndex;
@@ -144,8 +143,7 @@ impl Sessions {
         self.by_use.insert((now, id.session));
         session.last_used = now;
         session.first_unacked = session.first_unacked.max(id.first_unacked);
-        let first_kept = session.first_unacked + u64::from(is_on(Mutation::AnswerForgottenEarly));
-        while let Some(first) = session.replies.first_entry().filter(|first| *first.key() < first_kept) {
+        while let Some(first) = session.replies.first_entry().filter(|first| *first.key() < session.first_unacked) {
             writes.changes.insert(generation.session_reply(id.session, *first.key()), None);
             self.reply_bytes -= first.remove() + REPLY_OVERHEAD_BYTES;
         }

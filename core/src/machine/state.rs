@@ -17,7 +17,6 @@ use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::{self, Sessions};
 use crate::machine::sizes::{BucketBounds, Sizes};
-use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::storage::AppliedClock;
@@ -278,9 +277,7 @@ impl Machine {
         self.due = Due::default();
         self.sizes = Sizes::uncounted(self.buckets.values(), self.generation());
         self.purge = PurgePosition::at_start();
-        if !is_on(Mutation::WatchMissesSnapshot) {
-            self.recent_changes = RecentChanges::after(self.meta.version);
-        }
+        self.recent_changes = RecentChanges::after(self.meta.version);
         let mut writes = WriteSet::default();
         self.put_meta(&mut writes);
         writes

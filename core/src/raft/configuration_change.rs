@@ -40,9 +40,6 @@ impl RaftNode {
     }
 
     fn propose_v2(&mut self, change: ConfChangeV2) {
-        if is_on(Mutation::ChangeBeforeFirstCommit) {
-            self.raw.raft.pending_conf_index = 0;
-        }
         if self.is_settled() {
             // An error means that Raft cannot do it now. The caller tries again.
             let _ = self.raw.propose_conf_change(Vec::new(), change);
@@ -53,8 +50,7 @@ impl RaftNode {
     /// Whether this leader can propose a change: it has applied every change that its log may hold,
     /// and is not handing over the leadership.
     pub fn is_settled(&self) -> bool {
-        let is_pending = self.raw.raft.has_pending_conf() && !is_on(Mutation::ChangeBeforeFirstCommit);
-        self.is_leader() && !self.is_handing_over() && !is_pending
+        self.is_leader() && !self.is_handing_over() && !self.raw.raft.has_pending_conf()
     }
 
     /// Whether this leader's log may hold a configuration change that it has not applied.
@@ -76,9 +72,7 @@ impl RaftNode {
             raft::ProgressState::Replicate => progress.matched + BEHIND_MAX >= last,
             // The link broke and is up again. Without new entries to send, raft-rs does not notice
             // that the member accepts appends.
-            raft::ProgressState::Probe => {
-                progress.matched == last && progress.recent_active && !is_on(Mutation::IdleLearnerWaits)
-            }
+            raft::ProgressState::Probe => progress.matched == last && progress.recent_active,
             raft::ProgressState::Snapshot => false,
         };
         self.is_leader() && self.raw.raft.prs().get(id.0).is_some_and(keeps_up)
@@ -96,12 +90,6 @@ impl RaftNode {
             EntryType::EntryConfChange => self.raw.apply_conf_change(&ConfChange::decode(entry.data.clone()).ok()?),
             _ => self.raw.apply_conf_change(&ConfChangeV2::decode(entry.data.clone()).ok()?),
         };
-        let left = match &state {
-            Ok(joint) if is_on(Mutation::JointLeftEarly) && !joint.voters_outgoing.is_empty() => {
-                self.raw.apply_conf_change(&ConfChangeV2::default())
-            }
-            _ => state,
-        };
         let raft = &mut self.raw.raft;
         let is_outside = raft.prs().get(raft.id).is_none() && !is_on(Mutation::RemovedLeaderLeads);
         if raft.state != StateRole::Follower && is_outside {
@@ -109,7 +97,7 @@ impl RaftNode {
             // leader proposed. raft-rs would keep leading, or would win the election and panic.
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
-        left.ok()
+        state.ok()
     }
 
     pub fn voters(&self) -> Vec<NodeId> {

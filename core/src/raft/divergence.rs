@@ -135,7 +135,6 @@ impl RaftNode {
     pub(super) fn has_read_index(&self, message: &Message) -> bool {
         message.get_msg_type() != MessageType::MsgReadIndexResp
             || !self.contradicts_committed(message.index, message.term)
-            || is_on(Mutation::ForeignHistoryIsRead)
     }
 
     /// Returns the first committed entry that a leader's message is known to contradict.

@@ -13,7 +13,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::configuration::Configuration;
 use super::log_in_memory::LogInMemory;
-use crate::mutation::{Mutation, is_on};
 use crate::types::{GroupId, NodeId};
 
 /// How long a member waits before it campaigns.
@@ -68,10 +67,6 @@ impl ElectionTimeout {
         let wait = (raft.term, raft.state, self.retries);
         let leader = if raft.state == StateRole::Follower { raft.leader_id } else { raft::INVALID_ID };
         if wait != self.computed_for || leader != self.leader {
-            let steps_down = wait.1 == StateRole::Follower && self.computed_for.1 != StateRole::Follower;
-            if is_on(Mutation::VoteForgottenOnStepDown) && steps_down && wait.0 == self.computed_for.0 {
-                raft.vote = raft::INVALID_ID;
-            }
             if wait.0 != self.computed_for.0 {
                 self.retries = 0;
             }

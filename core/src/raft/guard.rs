@@ -6,7 +6,6 @@ use prost11::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
 
 use super::configuration;
-use crate::mutation::{Mutation, is_on};
 use crate::types::{LogIndex, NodeId};
 
 /// Terms and indexes stay below this limit, so that additions to them cannot overflow.
@@ -73,7 +72,7 @@ fn check_shape(to: &Receiver, from: NodeId, m: &Message) -> Result<(), &'static 
     }
     let is_leaders = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot);
     let is_another = m.term == to.term && to.leader != 0 && m.from != to.leader;
-    if is_leaders && is_another && !is_on(Mutation::AnybodyLeads) {
+    if is_leaders && is_another {
         return Err("a second leader of the same term");
     }
     match kind {

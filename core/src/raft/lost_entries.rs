@@ -14,7 +14,6 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
 use super::node::RaftNode;
-use crate::mutation::{Mutation, is_on};
 use crate::types::LogIndex;
 
 /// How many election timeouts a member without a leader waits for one that has the lost entries.
@@ -88,7 +87,7 @@ impl RaftNode {
     pub(super) fn abstains(&mut self) -> bool {
         let committed = self.raw.raft.raft_log.committed;
         self.lost.take_if(|lost| lost.up_to <= committed || lost.until_tick <= self.ticks);
-        self.lost.is_some() && !is_on(Mutation::ForgetfulVotes)
+        self.lost.is_some()
     }
 
     /// Whether to ignore a message, because this member may not lead yet

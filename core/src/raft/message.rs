@@ -173,7 +173,7 @@ impl Message {
     /// Whether its term is on disk, so that the sender cannot forget it. `durable` is the highest
     /// such term.
     pub(crate) fn is_of_a_term_up_to(&self, durable: Term) -> bool {
-        Term(self.0.term) <= durable || is_on(Mutation::LoneVoterLeadsEarly)
+        Term(self.0.term) <= durable
     }
 
     /// Whether it may be sent before the records of its [`Ready`](super::Ready) are on disk.

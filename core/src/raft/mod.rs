@@ -14,8 +14,6 @@ mod configuration;
 mod configuration_change;
 mod convert;
 mod divergence;
-#[cfg(feature = "mutations")]
-mod early_commit;
 mod election_timeout;
 #[cfg(test)]
 mod fixtures;

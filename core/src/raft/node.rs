@@ -15,7 +15,6 @@ use super::lost_entries::LostEntries;
 use super::message::Message;
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
-use crate::mutation::{Mutation, is_on};
 use crate::storage::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
@@ -109,7 +108,7 @@ impl RaftNode {
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX as u64,
             check_quorum: true,
-            pre_vote: !is_on(Mutation::NoPreVote),
+            pre_vote: true,
             // With batching, raft-rs appends entries to a pending append of another index. A turn
             // proposes at most one entry anyway.
             batch_append: false,
@@ -156,9 +155,6 @@ impl RaftNode {
             self.timeout.term_changed();
         } else if timed_out && self.raw.raft.state != StateRole::Leader {
             self.timeout.expired();
-            if is_on(Mutation::CampaignWithUnappliedChange) {
-                return self.campaign();
-            }
         }
         self.adjust_election();
     }
@@ -167,14 +163,10 @@ impl RaftNode {
     pub fn campaign(&mut self) {
         // raft-rs checks this only when the timeout expires. A member that was removed meanwhile
         // could win, without being in the configuration that it would lead.
-        let may_win = self.raw.raft.promotable() || is_on(Mutation::RemovedCampaigns);
-        if !may_win || self.abstains() || self.must_sync_first() {
+        if !self.raw.raft.promotable() || self.abstains() || self.must_sync_first() {
             return;
         }
         self.raise_lone_voters_term();
-        if is_on(Mutation::CampaignWithUnappliedChange) && self.raw.raft.promotable() && !self.is_leader() {
-            self.raw.raft.campaign(b"CampaignPreElection");
-        }
         // An error means that it cannot campaign now, which is like losing the election.
         let _ = self.raw.campaign();
         self.adjust_election();
@@ -294,12 +286,6 @@ impl RaftNode {
     /// Requests a read index. The answer may never come: then request it again, with another
     /// context.
     pub fn read_index(&mut self, context: u128) {
-        let raft = &mut self.raw.raft;
-        if is_on(Mutation::ReadBeforeFirstCommit) && raft.state == StateRole::Leader && !raft.commit_to_current_term() {
-            let request_ctx = context.to_le_bytes().to_vec();
-            let index = raft.raft_log.committed;
-            raft.read_states.push(raft::ReadState { index, request_ctx });
-        }
         self.raw.read_index(context.to_le_bytes().to_vec());
         self.adjust_election();
     }
@@ -369,11 +355,6 @@ impl RaftNode {
     /// timeout.
     pub(super) fn adjust_election(&mut self) {
         self.raise_candidates_term();
-        let raft = &mut self.raw.raft;
-        #[cfg(feature = "mutations")]
-        if raft.state == StateRole::Leader {
-            super::early_commit::commit_too_early(raft);
-        }
-        self.timeout.update(raft);
+        self.timeout.update(&mut self.raw.raft);
     }
 }

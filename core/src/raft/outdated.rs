@@ -18,7 +18,6 @@ use raft::eraftpb::{EntryType, Message, MessageType};
 use raft::storage::GetEntriesContext;
 
 use super::node::RaftNode;
-use crate::mutation::{Mutation, is_on};
 
 impl RaftNode {
     /// Returns the refusal, if `message` requests a vote for a candidate that does not know the
@@ -33,11 +32,7 @@ impl RaftNode {
             _ => return None,
         };
         let change = self.last_known_change();
-        if message.term < raft.term
-            || message.commit >= change
-            || self.has_another_history(message, change)
-            || is_rule_disabled()
-        {
+        if message.term < raft.term || message.commit >= change || self.has_another_history(message, change) {
             return None;
         }
         let (commit, commit_term) = raft.raft_log.commit_info();
@@ -64,12 +59,6 @@ impl RaftNode {
         let change = unseen.iter().rev().find(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         change.map_or(self.last_change.0, |entry| entry.index)
     }
-}
-
-/// Whether a mutation disables this rule and what belongs to it. A mutation that makes changes too
-/// early disables it too, since the rule would prevent nearly all harm from it.
-pub(super) fn is_rule_disabled() -> bool {
-    is_on(Mutation::OutdatedAreElected) || is_on(Mutation::ChangeBeforeFirstCommit)
 }
 
 #[cfg(test)]

@@ -7,9 +7,7 @@ use super::configuration::Configuration;
 use super::convert::{from_raft, meta_of, read_index_of};
 use super::message::Message;
 use super::node::RaftNode;
-use super::outdated;
 use crate::log::{HardState, LogEntry};
-use crate::mutation::{Mutation, is_on};
 use crate::storage::{Committed, SnapshotMeta};
 use crate::types::{LogIndex, NodeId, Term};
 
@@ -62,13 +60,7 @@ impl RaftNode {
         }
         let first = ready.entries.first().map(|entry| entry.index);
         ready.hard_state = self.hard_state_to_write(first, ready.snapshot.is_some());
-        ready.hard_state_behind = match (first, ready.entries.last()) {
-            // Only the entries that were committed before these arrived, not those committed with
-            // them.
-            (Some(first), Some(_)) if outdated::is_rule_disabled() => self.commit_to_write(LogIndex(first.0 - 1)),
-            (_, Some(last)) => self.commit_to_write(last.index),
-            _ => None,
-        };
+        ready.hard_state_behind = ready.entries.last().and_then(|last| self.commit_to_write(last.index));
         let mut messages = raw.take_messages();
         self.add_commit_terms(&mut messages);
         ready.messages = messages.into_iter().map(Message).collect();
@@ -80,8 +72,7 @@ impl RaftNode {
         for entry in committed {
             self.take_committed(entry, &mut ready);
         }
-        let is_guarded = !outdated::is_rule_disabled() && !is_on(Mutation::ChangeNotConfirmed);
-        if ready.hard_state_behind.is_none() && self.written.commit < self.last_change && is_guarded {
+        if ready.hard_state_behind.is_none() && self.written.commit < self.last_change {
             // A power loss may have left the entries, but not the hard state that followed them.
             ready.hard_state_behind = self.commit_to_write(LogIndex(u64::MAX));
         }
@@ -109,8 +100,7 @@ impl RaftNode {
     /// even after a crash, which of the changes before it were committed when the entry was sent.
     fn commit_to_write(&mut self, up_to: LogIndex) -> Option<HardState> {
         let new = self.hard_state_up_to(up_to);
-        let is_due = new != self.written && !is_on(Mutation::HardStateNotWithEntries);
-        is_due.then(|| {
+        (new != self.written).then(|| {
             self.written = new;
             new
         })

@@ -4,7 +4,6 @@
 use raft::eraftpb::{Message, MessageType};
 
 use super::node::RaftNode;
-use crate::mutation::{Mutation, is_on};
 use crate::types::NodeId;
 
 impl RaftNode {
@@ -19,7 +18,7 @@ impl RaftNode {
         if !is_request || !self.is_leader() || !raft.commit_to_current_term() {
             return false;
         }
-        if !self.is_quorum(&[NodeId(raft.id), NodeId(request.from)]) && !is_on(Mutation::AnyReaderIsAMajority) {
+        if !self.is_quorum(&[NodeId(raft.id), NodeId(request.from)]) {
             return false;
         }
         let mut answer = Message {

@@ -43,8 +43,7 @@ impl RaftNode {
         if is_on(Mutation::AnyTermIsBelieved) {
             return NUMBER_MAX;
         }
-        let own = if is_on(Mutation::TermLimitFollowsOwn) { self.raw.raft.term + (1 << 16) } else { 0 };
-        self.highest_term.max(own)
+        self.highest_term
     }
 
     /// Raises the term of a member that has just become a candidate. No message with the lower term
@@ -53,7 +52,7 @@ impl RaftNode {
         let earliest = self.earliest_term;
         let raft = &mut self.raw.raft;
         let has_begun = raft.state == StateRole::Candidate && raft.term != self.timeout.term();
-        if !has_begun || raft.term >= earliest || is_on(Mutation::TermsOnlyCount) {
+        if !has_begun || raft.term >= earliest {
             return;
         }
         let lower = std::mem::replace(&mut raft.term, earliest);

@@ -10,7 +10,6 @@
 
 use crate::log::{GroupLog, HardState};
 use crate::machine::Machine;
-use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::raft::Configuration;
@@ -83,9 +82,7 @@ impl SoleMember {
                 log.truncated.0
             )));
         }
-        let committed = log.hard_state.commit.max(machine.applied());
-        let last = if is_on(Mutation::UnconfirmedIsDropped) { committed } else { log.last() };
-        apply_up_to(store, &mut machine, &log, last).map_err(|(_, error)| failed(&error))?;
+        apply_up_to(store, &mut machine, &log, log.last()).map_err(|(_, error)| failed(&error))?;
         let voters = Configuration::decode(machine.configuration()).map(|known| known.voters()).unwrap_or_default();
         let members = machine.members().map(|members| Members::clone(members));
         let last = (machine.applied_term(), machine.applied());

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
 use crate::operation::Reply;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
@@ -77,9 +76,8 @@ impl Replica {
         }
         let group = self.group;
         let mut entries = std::mem::take(&mut self.store.to_apply);
-        let late = u64::from(is_on(Mutation::ScrubOneLate) && !self.raft.is_leader());
         // A scrub hashes the state as of one entry, so it takes place between two jobs.
-        let Some((last, part)) = self.scrub.take_part_due_among(&entries, late) else {
+        let Some((last, part)) = self.scrub.take_part_due_among(&entries) else {
             return turn.out.push(Output::Storage(StorageJob::Apply { group, entries }));
         };
         let rest = entries.split_off(last + 1);

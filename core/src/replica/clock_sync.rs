@@ -8,7 +8,6 @@ use crate::clock_report::ClockReport;
 use crate::limits::CLOCK_JUMP_MS_MAX;
 use crate::log::LogEntry;
 use crate::machine::entry::{EntryBuilder, Stamp, stamp_of};
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::group_clock::{PATIENCE_TICKS, SURVEY_WANTED, is_wall_change};
 use crate::replica::{Replica, Turn};
@@ -75,9 +74,6 @@ impl Replica {
 
     /// Keeps the leader's knowledge of the voters' wall clocks up to date.
     pub(super) fn survey_wall_clocks(&mut self, turn: &mut Turn) {
-        if is_on(Mutation::WallsMeasuredOnce) {
-            return;
-        }
         let (own, now, timing) = (self.node, turn.now, &turn.config.timing);
         self.clock.see_wall(now);
         if self.clock.is_surveying(now) {
@@ -132,7 +128,7 @@ impl Replica {
     /// this replica asks again.
     pub fn receive_clock_report(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
         let newest = report.logged.term.max(report.counted.unwrap_or_default().term);
-        if newest > self.raft.term() && !is_on(Mutation::AnyClockIsBelieved) {
+        if newest > self.raft.term() {
             return;
         }
         self.clock.take(from, round, report, now);

@@ -64,7 +64,6 @@ use crate::clock_report::{ClockReading, ClockReport};
 use crate::config::Timing;
 use crate::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
 use crate::machine::entry::Stamp;
-use crate::mutation::{Mutation, is_on};
 use crate::types::{NodeId, Term, Tick};
 use survey::Survey;
 
@@ -220,7 +219,7 @@ impl GroupClock {
 
     /// Takes the report of a replica, or of this one.
     pub fn take(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
-        let report = if is_on(Mutation::AnyClockIsBelieved) { report } else { self.without_jumps(report, now) };
+        let report = self.without_jumps(report, now);
         let clock_ms = self.estimate_ms(now);
         match &mut self.role {
             Role::Collecting(term, _, reports) if *term == round => drop(reports.insert(from, report)),
@@ -281,15 +280,12 @@ impl GroupClock {
             return None;
         }
         let from_ms = self.estimate_ms(now);
-        let floor_ms = if is_on(Mutation::ClockGoesBack) { 0 } else { self.logged.reading.clock_ms };
+        let floor_ms = self.logged.reading.clock_ms;
         let (start_ms, counted_since) = start(&all, floor_ms);
         // This limits how far a single faulty report can move the clock.
         let (lower_ms, _) = medians(all.iter().map(|report| report.wall_ms));
         let known_ms = from_ms.max(self.plausible_ms(lower_ms, now));
-        let highest_ms = match is_on(Mutation::AnyClockIsBelieved) {
-            true => u64::MAX,
-            false => known_ms.saturating_add(CLOCK_JUMP_MS_MAX),
-        };
+        let highest_ms = known_ms.saturating_add(CLOCK_JUMP_MS_MAX);
         let clock_ms = start_ms.min(highest_ms).max(floor_ms);
         let ahead_ms = |report: &ClockReport| ahead_ms(report.wall_ms, clock_ms, now.mono_ms - since_ms);
         let survey = Survey::first(*term, *since_ms, reports.iter().map(|(&id, it)| (id, ahead_ms(it))).collect());
@@ -390,9 +386,6 @@ fn start(reports: &[ClockReport], stamped_ms: u64) -> (u64, Option<Term>) {
         let of_term = readings(reports).filter(|reading| reading.term == term);
         of_term.map(|reading| reading.clock_ms).max().unwrap_or_default()
     };
-    if is_on(Mutation::ClockGoesBack) {
-        return (readings(reports).map(|reading| reading.clock_ms).min().unwrap_or_default(), None);
-    }
     let (newest, counted) = (newest_term(reports), newest_counted_term(reports));
     let of_newest = readings(reports).filter(|reading| reading.term == newest);
     let since = of_newest.map(|reading| reading.counted_since).max().unwrap_or_default();
@@ -403,7 +396,6 @@ fn start(reports: &[ClockReport], stamped_ms: u64) -> (u64, Option<Term>) {
             (walls_ms.clamp(shown_ms(term).saturating_sub(CLOCK_REPORT_DELAY_MS_MAX), shown_ms(term)), Some(since))
         }
         Some(term) => (walls_ms.min(shown_ms(term)), None),
-        None if is_on(Mutation::ClockNeverStamped) => (0, None),
         None => (walls_ms, None),
     };
     (passed_ms.max(shown_ms(newest)), counted_since)
@@ -442,7 +434,6 @@ fn by_walls_ms(reports: &[ClockReport], newest: Term, stamped_ms: u64) -> u64 {
 /// The maximum time by which a wall clock is ahead of the group's clock. The report was under way
 /// for an unknown part of the time since it was requested.
 fn ahead_ms(wall_ms: u64, clock_ms: u64, since_asked_ms: u64) -> i64 {
-    let since_asked_ms = if is_on(Mutation::WayNotCounted) { 0 } else { since_asked_ms };
     wall_ms.saturating_add(since_asked_ms).cast_signed().saturating_sub(clock_ms.cast_signed())
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::machine::entry::EntryBuilder;
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::system::reconcile::{self, Step};
@@ -72,7 +71,7 @@ impl Replica {
             Step::Nothing => {}
             // Majorities of two successive configurations overlap. Those of configurations that are
             // two changes apart may not.
-            _ if !self.may_change_configuration(turn) => {}
+            _ if !self.is_configuration_confirmed(turn) => {}
             Step::LeaveJoint => self.raft.leave_joint(),
             Step::HandOver => self.transfer_leadership(turn.peers_up, |peer| members.stays(peer)),
             Step::Change(changes) => self.raft.propose_change(&changes),
@@ -104,19 +103,10 @@ impl Replica {
         }
     }
 
-    /// Returns whether the next change may start: a majority has the last one on disk.
-    fn may_change_configuration(&mut self, turn: &Turn) -> bool {
-        let at_once = is_on(Mutation::OutdatedAreElected) || is_on(Mutation::ChangeBeforeFirstCommit);
-        at_once || self.is_configuration_confirmed(turn)
-    }
-
     /// Returns whether a majority has the configuration on disk. If this is not known, proposes an
     /// entry that will show it.
     fn is_configuration_confirmed(&mut self, turn: &Turn) -> bool {
         let term = self.raft.term();
-        if is_on(Mutation::ChangeNotConfirmed) {
-            return true;
-        }
         match self.membership.confirmation.entry {
             Some((proposed_in, index)) if proposed_in == term => self.raft.committed() >= index,
             _ => {

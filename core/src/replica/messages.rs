@@ -1,7 +1,6 @@
 //! Messages between the Raft nodes of a group.
 
 use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
 use crate::replica::{Replica, Turn};
@@ -18,8 +17,7 @@ impl Replica {
     }
 
     fn can_take(&mut self, message: &Message, turn: &Turn) -> bool {
-        let takes_all = is_on(Mutation::EntriesDuringInstallation);
-        if self.is_installing() && !takes_all {
+        if self.is_installing() {
             // Entries after the snapshot would be lost together with the ready that has them.
             return false;
         }

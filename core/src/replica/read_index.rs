@@ -82,8 +82,7 @@ impl Reads {
     }
 
     pub fn push(&mut self, read: WaitingRead) {
-        let joined = self.round.as_mut().filter(|_| is_on(Mutation::ReadJoinsRound));
-        joined.map_or(&mut self.new, |round| &mut round.reads).push(read);
+        self.new.push(read);
     }
 
     /// Returns the context for a question to Raft, if one is due: for a new round, or for the

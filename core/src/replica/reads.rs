@@ -84,9 +84,6 @@ impl Replica {
         } else {
             let patience_ms = turn.config.timing.election_ms();
             let mut left = self.reads.take_late(turn.now.mono_ms.saturating_sub(patience_ms));
-            if is_on(Mutation::LateReadIsLocal) {
-                left.drain(..).for_each(|read| self.reads.push_stale(read.id, read.op));
-            }
             if turn.disk_spaces.is_exhausted() {
                 left.append(&mut self.reads.take_behind(self.raft.last_index()));
             }

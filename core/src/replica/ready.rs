@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use crate::log::{GroupCheckpoint, HardState, LogWriter, Record};
-use crate::mutation::{Mutation, is_on};
 use crate::output::ReadRound;
 use crate::raft::{Message, Ready};
 use crate::replica::{Replica, Turn};
@@ -72,7 +71,7 @@ impl Replica {
     /// Takes one ready after the other from Raft, until there is none.
     pub(super) fn process_readies(&mut self, turn: &mut Turn) {
         self.release_synced(turn);
-        while (!self.snapshots.is_install_running() || is_on(Mutation::EntriesDuringInstallation))
+        while !self.snapshots.is_install_running()
             && let Some(ready) = self.raft.ready()
         {
             self.process_ready(ready, turn);

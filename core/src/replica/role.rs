@@ -1,6 +1,5 @@
 //! A replica's role, leader or follower, and what a change of it starts and ends.
 
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::types::{NodeId, Term};
@@ -44,8 +43,7 @@ impl Replica {
     fn notice_leadership(&mut self, turn: &mut Turn) {
         // A voter that needs no other vote wins before its own vote is on disk. After a crash, it
         // could win the same term again.
-        let is_elected = self.log.durable_term() == self.raft.term() || is_on(Mutation::LoneVoterLeadsEarly);
-        let leads = self.raft.is_leader() && is_elected;
+        let leads = self.raft.is_leader() && self.log.durable_term() == self.raft.term();
         let led_term = leads.then(|| self.raft.term());
         let last_led_term = self.role.leadership.map(|leadership| leadership.term);
         if last_led_term == led_term {

@@ -110,11 +110,10 @@ pub(super) struct Findings {
 }
 
 impl Scrub {
-    /// Takes the awaited part if its entry is among these, and the position of the entry. `late`
-    /// asks for a later entry, for a mutation.
-    pub fn take_part_due_among(&mut self, entries: &[Committed], late: u64) -> Option<(usize, Part)> {
+    /// Takes the awaited part if its entry is among these, and the position of the entry.
+    pub fn take_part_due_among(&mut self, entries: &[Committed]) -> Option<(usize, Part)> {
         let part = self.awaited.as_ref()?;
-        let is_last = |entry: &Committed| entry.index.0 == part.index.0 + late && entry.term == part.term;
+        let is_last = |entry: &Committed| entry.index == part.index && entry.term == part.term;
         let last = entries.iter().position(is_last)?;
         Some((last, self.awaited.take()?))
     }

@@ -75,7 +75,7 @@ impl KnownMembers {
             heard.unconfirmed_ms = 0;
         }
         heard.checked_at_ms = now_ms;
-        if heard.unconfirmed_ms < AHEAD_MS_MAX || is_on(Mutation::HearsayStays) {
+        if heard.unconfirmed_ms < AHEAD_MS_MAX {
             return None;
         }
         self.heard = None;

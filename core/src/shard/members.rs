@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::mutation::{Mutation, is_on};
 use crate::operation::Command;
 use crate::output::Output;
 use crate::placement::SYSTEM_GROUP;
@@ -27,8 +26,7 @@ impl Shard {
             // wrong.
             return;
         }
-        let is_led = self.replicas.get(&SYSTEM_GROUP).is_some_and(Replica::is_led);
-        if is_led && !is_on(Mutation::HearsayStays) {
+        if self.replicas.get(&SYSTEM_GROUP).is_some_and(Replica::is_led) {
             return;
         }
         let news = self.known_members.hear(members, now.mono_ms);

@@ -85,7 +85,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&asker.group) else { return };
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
         let id = self.requests.insert_of_peer(asker, deadline_ms, Stage::Reading);
-        if op.continues_scan() || is_on(Mutation::PeersReadIsLocal) {
+        if op.continues_scan() {
             replica.read_stale(id, op);
         } else {
             replica.read_linearizable(WaitingRead { id, op, stays: false });

@@ -101,7 +101,7 @@ pub fn start_shard<S: Store>(
         // The process may have ended before it had synced the installed snapshot. The log is about
         // to drop the entries before it.
         let has_installed = logged.is_some_and(|logged| logged.was_installing((stored.index, stored.term)));
-        if has_installed && !is_on(Mutation::InstallationNotSyncedAtStart) {
+        if has_installed {
             store.persist()?;
         }
         recovered.stored.insert(group, stored);

@@ -2,7 +2,6 @@
 //! some on its own.
 
 use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Write};
 use crate::output::{Event, Output};
 use crate::placement::SYSTEM_GROUP;
@@ -123,7 +122,6 @@ impl Shard {
         let has_unapplied = |replica: &Replica| replica.raft.is_leader() && !replica.has_applied_all();
         matches!(command.write, Write::System(SystemWrite::Leave { .. }))
             && self.replicas.get(&SYSTEM_GROUP).is_some_and(has_unapplied)
-            && !is_on(Mutation::RemovedTogether)
     }
 
     /// Refuses a new member while too many others have joined, but not started. Only the leader of

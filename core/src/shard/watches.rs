@@ -5,7 +5,6 @@
 //! last one.
 
 use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
 use crate::operation::{Changes, ReadOp, Reply};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
@@ -29,7 +28,7 @@ impl Shard {
         let answer = match next {
             Some(next) => {
                 // A change up to this version would have ended the wait.
-                let after = replica.version().0 + if is_on(Mutation::WatchProgressEarly) { 2 } else { 1 };
+                let after = replica.version().0 + 1;
                 Ok(Reply::Changes(Changes { changes: Vec::new(), next: next.max(Version(after)) }))
             }
             None => Err(Error::DeadlineExceeded),

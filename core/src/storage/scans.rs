@@ -8,7 +8,6 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use crate::machine::{Machine, Scan, ScanEnd};
-use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::{Entry, Page, Reply};
 use crate::store::{Read, Store, StoreError};
@@ -98,7 +97,7 @@ impl<V: Read> Scans<V> {
             return Ok(Err(self.expired(id)));
         };
         let (entries, end) = open.scan.page(&open.view, clock_ms)?;
-        open.used_ms = if is_on(Mutation::ViewNotRenewed) { open.used_ms } else { now_ms };
+        open.used_ms = now_ms;
         let next = (end == ScanEnd::More).then_some(id);
         let reply = page(&open.scan, entries, next, end);
         if next.is_none() {
@@ -133,9 +132,7 @@ impl<V: Read> Scans<V> {
     /// false if all views were read recently.
     fn close_most_idle(&mut self, now_ms: u64) -> bool {
         let most_idle = self.open.iter().min_by_key(|(id, open)| (open.used_ms, **id));
-        let is_idle = |open: &OpenScan<V>| {
-            now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN || is_on(Mutation::ActiveViewClosed)
-        };
+        let is_idle = |open: &OpenScan<V>| now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN;
         let Some((&id, _)) = most_idle.filter(|(_, open)| is_idle(open)) else { return false };
         self.close(|other, _| other == id);
         true

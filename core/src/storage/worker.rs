@@ -246,11 +246,6 @@ impl<S: Store> StorageWorker<S> {
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
         let bounds = changed_bounds(machine, &mut self.bounds);
         let members = machine.members().cloned().filter(|members| members_before.as_ref() != Some(members));
-        if is_on(Mutation::AppliedIndexApart) {
-            let meta = keys::meta(group);
-            let apart = writes.changes.get_key_value(&meta).map(|(key, value)| (key.clone(), value.clone()));
-            self.store.write(WriteSet { changes: apart.into_iter().collect() })?;
-        }
         self.store.write(writes)?;
         let watched = self.answer_watches(group, position_before);
         self.shrink_recent_changes();
@@ -332,8 +327,7 @@ impl<S: Store> StorageWorker<S> {
 
     fn persist(&mut self) -> Result<StorageDone, StoreError> {
         let applied = match self.persisting.take() {
-            Some(applied) if !is_on(Mutation::PersistCoversLaterEntries) => applied,
-            Some(_) => self.applied(),
+            Some(applied) => applied,
             None => {
                 if !is_on(Mutation::TruncatedBeforeDurable) {
                     self.store.begin_persist()?;
@@ -414,11 +408,7 @@ impl<S: Store> StorageWorker<S> {
         match staged {
             Ok(mut writes) => {
                 if let Some(staging) = self.staging.get(&group) {
-                    let record = (keys::staged(group), Some(staging.record(origin)));
-                    if is_on(Mutation::StagedApart) {
-                        self.store.write(WriteSet { changes: [record.clone()].into() })?;
-                    }
-                    writes.changes.extend([record]);
+                    writes.changes.insert(keys::staged(group), Some(staging.record(origin)));
                 }
                 self.store.write(writes).map(Ok)
             }

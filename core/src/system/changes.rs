@@ -2,7 +2,6 @@
 
 use crate::error::Error;
 use crate::limits::{MEMBERS_MAX, REMOVED_MEMBERS_MAX};
-use crate::mutation::{Mutation, is_on};
 use crate::system::members::{check_address, check_name};
 use crate::system::{Identity, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
@@ -85,9 +84,7 @@ impl Members {
                 ))),
             };
         }
-        if incarnation.is_some_and(|incarnation| self.removed.contains(&incarnation))
-            && !is_on(Mutation::GoneJoinsAgain)
-        {
+        if incarnation.is_some_and(|incarnation| self.removed.contains(&incarnation)) {
             return Err(Error::Refused(
                 "the member with this data directory was removed: delete the directory, then join again".into(),
             ));

@@ -7,7 +7,6 @@ use std::fmt;
 
 use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
-use crate::mutation::{Mutation, is_on};
 use crate::placement::SYSTEM_GROUP;
 use crate::system::Identities;
 use crate::types::{GroupId, Incarnation, NodeId};
@@ -166,10 +165,7 @@ impl Members {
     pub(crate) fn is_to_go(&self, id: NodeId, group: GroupId) -> bool {
         let Some(member) = self.by_id.get(&id) else { return true };
         let only_here = |groups: &BTreeSet<GroupId>| groups.iter().all(|&other| other == SYSTEM_GROUP);
-        member
-            .leaving
-            .as_ref()
-            .is_some_and(|groups| group != SYSTEM_GROUP || only_here(groups) || is_on(Mutation::LeavingHearsLast))
+        member.leaving.as_ref().is_some_and(|groups| group != SYSTEM_GROUP || only_here(groups))
     }
 }
 

@@ -5,7 +5,6 @@
 //! All changes that are possible now are made together, through a joint configuration. So while a
 //! member is replaced, the group never tolerates one failure less.
 
-use crate::mutation::{Mutation, is_on};
 use crate::raft::Configuration;
 use crate::system::{Members, Vote};
 use crate::types::{GroupId, NodeId};
@@ -59,10 +58,7 @@ pub(crate) fn next(
     for learner in learners {
         if members.is_to_go(learner, group) {
             changes.push(Change::Remove(learner));
-        } else if members.stays(learner)
-            && (has_vote(learner) || is_on(Mutation::ReadReplicaVotes))
-            && caught_up(learner)
-        {
+        } else if members.stays(learner) && has_vote(learner) && caught_up(learner) {
             changes.push(Change::Promote(learner));
         }
     }

@@ -123,7 +123,7 @@ impl KnownPeers {
                 Ok(true)
             }
             None => Err(HandshakeError::Unverified(hello.from)),
-            Some(known) if *known == hello.incarnation || is_on(Mutation::WipedNodeVotes) => Ok(false),
+            Some(known) if *known == hello.incarnation => Ok(false),
             Some(_) => Err(HandshakeError::Removed(format!(
                 "node {} lost its data directory and must not vote again under its id: remove it with `drey remove`, then \
                  start it with an empty data directory and --join",

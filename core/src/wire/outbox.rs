@@ -5,7 +5,6 @@
 use super::read::READ_BYTES_MAX;
 use super::{Body, Envelope, body, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX};
-use crate::mutation::{Mutation, is_on};
 
 /// The maximum size of the waiting frames, in bytes.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
@@ -77,7 +76,7 @@ impl Outbox {
     /// and the encoded envelope.
     pub fn push(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
         let (link, format) = self.link.ok_or(SendError::NoLink)?;
-        if body::format(&envelope.body) > format && !is_on(Mutation::UnreadableIsSent) {
+        if body::format(&envelope.body) > format {
             return Err(SendError::Unreadable);
         }
         if self.bytes.len() > self.bytes_max {

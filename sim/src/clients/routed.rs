@@ -364,7 +364,6 @@ fn kind(operation: &Operation) -> Kind {
             // A second session does no harm, and to join or to leave twice has the same effect as
             // once.
             (Write::OpenSession | Write::System(_), _) | (_, Some(_)) => Kind::RepeatableWrite,
-            (_, None) if is_on(Mutation::RepeatsWithoutId) => Kind::RepeatableWrite,
             (_, None) => Kind::Write,
         },
     }

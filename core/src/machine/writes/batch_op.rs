@@ -27,7 +27,6 @@ use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::delete_range::{decode_range, encode_range, range_len, too_many_keys};
 use crate::machine::writes::limits::{check_ttl, check_value};
-use crate::mutation::{Mutation, is_on};
 use crate::name::{Key, KeyRange};
 use crate::operation::{BatchOp, Entry, OpResult};
 use crate::store::StoreError;
@@ -235,7 +234,7 @@ impl Applier<'_> {
         return_keys: bool,
     ) -> Result<OpResult, Failure> {
         let found = self.find_range(batch.target, range, return_keys)?;
-        if found.more && !is_on(Mutation::RangeDeletedInPart) {
+        if found.more {
             return Err(too_many_keys().into());
         }
         let keys = if return_keys { found.live_keys() } else { Vec::new() };

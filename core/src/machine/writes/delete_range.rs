@@ -200,12 +200,8 @@ impl Applier<'_> {
         let mut bucket = *self.machine.bucket(name)?;
         bucket.emptied_version = Some(version);
         self.machine.meta.version = version;
-        if !is_on(Mutation::EmptiedForgotten) {
-            self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
-        }
-        if !is_on(Mutation::ClearNotWatched) {
-            self.note_bucket_change(name, RecentKind::Clear, version);
-        }
+        self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
+        self.note_bucket_change(name, RecentKind::Clear, version);
         self.leave_to_purge(target.data_version);
         self.machine.sizes.add_empty(&bucket);
         self.machine.buckets.insert(name.clone(), bucket);

@@ -89,9 +89,7 @@ impl Applier<'_> {
         // The changes of the new keys are known under the old name. So watchers learn that changes
         // are missing.
         self.note_bucket_change(to, RecentKind::Drop, version);
-        if !is_on(Mutation::RenameNotWatched) {
-            self.machine.recent_changes.forget(to, version);
-        }
+        self.machine.recent_changes.forget(to, version);
         Ok(Reply::Created { bucket: bucket.describe(to, group), created: true })
     }
 }

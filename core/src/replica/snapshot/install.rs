@@ -8,7 +8,6 @@
 
 use crate::log::{HardState, Record};
 use crate::machine::entry::EntryCommands;
-use crate::mutation::{Mutation, is_on};
 use crate::operation::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
@@ -116,9 +115,6 @@ impl Replica {
     fn log_intent(&mut self, turn: &mut Turn) {
         let Some(install) = &mut self.snapshots.install else { return };
         turn.log.push(Record::SnapshotIntent(self.group, install.meta.clone()));
-        if is_on(Mutation::InstallationDoneEarly) {
-            turn.log.push(Record::SnapshotDone(self.group, install.meta.clone()));
-        }
         install.step = InstallStep::Intent(turn.log.mark());
     }
 

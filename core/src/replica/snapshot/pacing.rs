@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::mutation::{Mutation, is_on};
 use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
@@ -76,9 +75,7 @@ impl Transfers {
 
     /// A group's transfer to a peer has ended.
     pub fn end(&mut self, peer: NodeId, group: GroupId, now_ms: u64) {
-        if !is_on(Mutation::EndedTransferWaits) {
-            self.stop_waiting(peer, group);
-        }
+        self.stop_waiting(peer, group);
         let Some(to) = self.to.get_mut(&peer) else { return };
         if let Some(at) = to.iter().position(|sent| *sent == group) {
             to.remove(at);

@@ -64,7 +64,7 @@ impl StateHealth {
 
     /// As a leader: returns whether a member has reported that it has no state.
     pub fn is_stateless(&self, member: NodeId) -> bool {
-        self.stateless.contains_key(&member) && !is_on(Mutation::StatelessMemberLeads)
+        self.stateless.contains_key(&member)
     }
 
     /// Notes that a snapshot has replaced the state.

@@ -84,8 +84,7 @@ impl Sending {
 
     /// Returns whether a peer receives a snapshot, or waits for its transfer to start.
     pub fn is_needed_by(&self, peer: NodeId) -> bool {
-        let waits = self.wanted.contains_key(&peer) && !is_on(Mutation::WaitingMemberCounts);
-        waits || self.transfers.contains_key(&peer)
+        self.wanted.contains_key(&peer) || self.transfers.contains_key(&peer)
     }
 
     pub fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
@@ -208,9 +207,7 @@ impl Receiving {
 
     /// Decides what to do with a chunk.
     pub fn chunk(&mut self, origin: &Origin, chunk: u64, last: bool, now_ms: u64) -> ChunkVerdict {
-        let is_mixed =
-            is_on(Mutation::TransfersMixed) && self.origin.as_ref().is_some_and(|known| known.from == origin.from);
-        if self.origin.as_ref() != Some(origin) && !is_mixed {
+        if self.origin.as_ref() != Some(origin) {
             // Only one chunk is staged at a time. Otherwise, the store's answer could be taken for
             // that about another transfer's chunk.
             if chunk != 0 || self.staging.is_some() {

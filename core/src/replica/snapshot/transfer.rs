@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::raft::Message;
 use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
@@ -48,15 +47,13 @@ impl Replica {
     /// Notes the peers to which Raft needs to send a snapshot.
     fn take_snapshot_requests(&mut self, turn: &mut Turn) {
         for peer in self.raft.take_wanted_snapshots() {
-            match self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_only_offered()) {
+            if self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_only_offered()) {
                 // The peer wants a snapshot that has all entries of its log. This view was opened
                 // a little too early.
-                true if is_on(Mutation::OldOfferStaysOpen) => self.open_snapshot(peer, turn),
-                true => {
-                    self.close_view(peer, turn);
-                    self.open_snapshot(peer, turn);
-                }
-                false => self.snapshots.sending.want(peer, turn.now.mono_ms),
+                self.close_view(peer, turn);
+                self.open_snapshot(peer, turn);
+            } else {
+                self.snapshots.sending.want(peer, turn.now.mono_ms);
             }
         }
     }
@@ -94,11 +91,6 @@ impl Replica {
         match self.snapshots.sending.by_ticket(ticket) {
             Some((peer, transfer)) => {
                 transfer.active_ms = turn.now.mono_ms;
-                let configuration = match is_on(Mutation::SnapshotConfigurationAhead) {
-                    true => self.raft.configuration().encode(),
-                    false => meta.configuration,
-                };
-                let meta = SnapshotMeta { configuration, ..meta };
                 self.raft.offer_snapshot(peer, Some(&meta));
                 turn.out.push(Output::Report(Event::SnapshotStarted(self.group, peer, meta.index)));
                 transfer.meta = Some(meta);

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use drey_core::log::{BLOCK_BYTES, LogConfig, SegmentId};
-use drey_core::mutation::{Mutation, is_on};
 use drey_core::recovery::lost_store::Positions;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -74,11 +73,10 @@ impl Disk {
 
     /// Returns a copy of everything that is durable.
     pub fn copy(&self) -> Disk {
-        let is_certain = |(_, file): &(&SegmentId, &Segment)| !file.unlisted;
         let copied =
             |(segment, file): (&SegmentId, &Segment)| (*segment, Segment { cached: BTreeMap::new(), ..file.clone() });
         Disk {
-            segments: self.segments.iter().filter(is_certain).map(copied).collect(),
+            segments: self.segments.iter().map(copied).collect(),
             synced_hash: self.synced_hash,
             synced_bytes: self.synced_bytes,
             positions: self.positions.clone(),
@@ -157,8 +155,7 @@ impl Disk {
             Some(InFlight::Prepare { segment, header, bytes, recycled }) => {
                 // This also syncs the directory.
                 self.deleted.clear();
-                let unlisted = is_on(Mutation::DirectoryEntryNotSynced);
-                let mut file = Segment { bytes, unlisted, ..recycled.unwrap_or_default() };
+                let mut file = Segment { bytes, ..recycled.unwrap_or_default() };
                 file.write(0, &header, self.ignores_syncs);
                 file.synced_end = header.len() as u64;
                 self.synced_hash = xxh3_64_with_seed(&header, self.synced_hash);
@@ -230,7 +227,6 @@ impl Disk {
             faults.record_times(Fault::WriteTorn, u64::from(kept > 0 && kept < all));
             faults.record_times(Fault::WriteKept, u64::from(all > 0 && kept == all));
         }
-        self.segments.retain(|_, file| !file.unlisted || rng.chance(500));
         for (segment, file) in std::mem::take(&mut self.deleted) {
             if self.rng.chance(300) && !self.segments.contains_key(&segment) {
                 faults.record(Fault::SegmentCameBack);

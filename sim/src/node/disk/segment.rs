@@ -25,8 +25,6 @@ pub(super) struct Segment {
     pub(super) synced_end: u64,
     /// The end of the bytes that a later synced block attests.
     pub(super) attested_end: u64,
-    /// Whether its directory entry may be lost.
-    pub(super) unlisted: bool,
 }
 
 impl Segment {

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use drey_core::config::{Config, LiveSettings, Timing};
 use drey_core::log::SegmentId;
-use drey_core::mutation::{Mutation, is_on};
 use drey_core::operation::{Operation, Request};
 use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
@@ -312,12 +311,8 @@ impl Process {
                         format_args!("node {} shard {number}", self.node),
                     );
                     disk.fail(op, &mut shared.faults);
-                    if is_on(Mutation::FailedSyncTakenAsDone) {
-                        (number, Input::LogSynced(ticket))
-                    } else {
-                        self.disk_failed = true;
-                        (number, Input::LogFailed(ticket, "the disk says so".to_owned()))
-                    }
+                    self.disk_failed = true;
+                    (number, Input::LogFailed(ticket, "the disk says so".to_owned()))
                 }
                 Completion::Segment(number, segment, op) => {
                     disk.finish(op);
