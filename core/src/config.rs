@@ -34,7 +34,7 @@ pub struct Config {
     pub log: LogLimits,
     /// The size and rate of messages between replicas.
     pub transfer: TransferLimits,
-    /// The comparison of replicas.
+    /// Scrubbing, which compares the replicas.
     pub scrub: ScrubLimits,
     /// The memory for recent changes, which watches read, in bytes.
     pub changes_bytes_max: usize,

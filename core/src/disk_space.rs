@@ -1,7 +1,7 @@
 //! The free space on the nodes' disks, and which writes are accepted when it is low.
 //!
 //! Each node keeps some disk space free for writes that must always succeed: the log's bookkeeping,
-//! the data that its store has in memory, and the merging of files that frees space. A node with
+//! the data that its store has in memory, and the compaction that frees space. A node with
 //! less than this reserve transfers its leadership. If too few members have enough space, leaders
 //! refuse writes that add data; deletes still work. A node that has used most of its reserve
 //! accepts no entries. When it has space again, it catches up as after any absence.
@@ -156,9 +156,9 @@ impl DiskSpaces {
             return Verdict::Accept;
         }
         let worst = match need(command) {
-            Need::Nothing => return Verdict::Accept,
-            Need::Little => DiskSpaceLevel::Low,
-            Need::More => DiskSpaceLevel::Enough,
+            SpaceNeeded::Nothing => return Verdict::Accept,
+            SpaceNeeded::Little => DiskSpaceLevel::Low,
+            SpaceNeeded::More => DiskSpaceLevel::Enough,
         };
         let voters = voters();
         let is_short = |voter: NodeId| if voter == own { self.level > worst } else { self.of_peer(voter) > worst };
@@ -212,7 +212,7 @@ impl fmt::Display for Bytes {
 
 /// How much disk space a write needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum SpaceNeeded {
     /// So little that it is always accepted: otherwise no member could be replaced.
     Nothing,
     /// A little, to record that something was removed.
@@ -221,12 +221,12 @@ enum Need {
     More,
 }
 
-fn need(command: &Command) -> Need {
+fn need(command: &Command) -> SpaceNeeded {
     match &command.write {
-        Write::System(_) => Need::Nothing,
-        Write::CreateBucket { .. } => Need::More,
-        _ if adds_data(command) => Need::More,
-        _ => Need::Little,
+        Write::System(_) => SpaceNeeded::Nothing,
+        Write::CreateBucket { .. } => SpaceNeeded::More,
+        _ if adds_data(command) => SpaceNeeded::More,
+        _ => SpaceNeeded::Little,
     }
 }
 

@@ -6,7 +6,7 @@ use crate::config::LiveSettings;
 use crate::disk_space::DiskSpace;
 use crate::log::SegmentId;
 use crate::operation::Request;
-use crate::storage::StorageDone;
+use crate::storage_jobs::StorageDone;
 use crate::system::Members;
 use crate::types::{NodeId, RequestId, Ticket};
 use crate::wire::Envelope;

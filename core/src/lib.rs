@@ -13,7 +13,7 @@
 //! 2. `shard/mod.rs` shows how a shard routes its inputs, and `replica/mod.rs` what a member of a
 //!    Raft group does with them. Each has a table of contents. [`raft`] wraps the consensus
 //!    algorithm.
-//! 3. [`machine`] applies committed commands to the data. [`storage`] runs it beside the shard, on
+//! 3. [`machine`] applies committed commands to the data. [`storage_jobs`] runs it beside the shard, on
 //!    any engine that implements [`store::Store`].
 //! 4. [`log`] and [`wire`] have the formats of the log and of the messages between nodes.
 //!    [`system`] has the cluster's members.
@@ -62,7 +62,7 @@ pub mod raft;
 pub mod recovery;
 mod replica;
 mod shard;
-pub mod storage;
+pub mod storage_jobs;
 pub mod store;
 pub mod system;
 mod types;
@@ -81,3 +81,7 @@ pub use shard::turn::{Inbox, turn};
 pub use types::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, RequestId, ShardId, Term, Tick, Ticket, Version, ViewId,
 };
+
+// Former paths, which programs may still use.
+#[doc(hidden)]
+pub use storage_jobs as storage;

@@ -7,7 +7,7 @@ use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
 use crate::operation::{Command, Reply};
-use crate::storage::{DivergentData, StorageJob};
+use crate::storage_jobs::{DivergentData, StorageJob};
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term, Ticket};
 use crate::wire::Envelope;

@@ -1,12 +1,10 @@
 //! Sends random and damaged messages to the replicas of a running cluster. No shard may panic or
 //! stop because of them. Such peers may damage the group's data, but not the program.
 
-mod cluster;
-
-use cluster::Cluster;
+use crate::cluster::Cluster;
 use drey_core::operation::{Command, Page, ReadOp, Reply, Write};
 use drey_core::raft::Message;
-use drey_core::storage::SnapshotMeta;
+use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::wire::frame::FrameReader;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, GroupId, Input, LogIndex, NodeId, Term, Version, ViewId};

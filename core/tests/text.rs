@@ -1,18 +1,16 @@
 //! The text tests. Each file in `testdata` shows one behavior: commands, followed by what they lead
 //! to.
 //!
-//! `UPDATE=1 cargo test -p drey-core --test text` writes the actual outcomes into the files. Read
+//! `UPDATE=1 cargo test -p drey-core --test core text::` writes the actual outcomes into the files. Read
 //! the difference before you commit it. `ONLY=name` runs a single file.
 
 // Tests may do what core must not do.
 #![allow(clippy::disallowed_methods)]
 
-mod cluster;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster::script::Script;
+use crate::cluster::script::Script;
 
 const OUTCOME: &str = "----";
 

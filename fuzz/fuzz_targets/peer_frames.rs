@@ -14,6 +14,8 @@ use drey_core::wire::frame::{self, FrameReader, HEADER_BYTES};
 use drey_core::{Input, NodeId};
 use libfuzzer_sys::fuzz_target;
 
+// This target uses only a part of the harness.
+#[allow(dead_code)]
 #[path = "../../core/tests/cluster/mod.rs"]
 mod cluster;
 

@@ -11,7 +11,7 @@ use drey_core::limits::VOTERS_MAX;
 use drey_core::log::RecoveredLog;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Request};
 use drey_core::raft::Message;
-use drey_core::storage::{StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::store::MemoryStore;
 use drey_core::system::Founder;
 use drey_core::wire::format::FORMAT;

@@ -1,7 +1,7 @@
 //! The trait that the `raft` crate requires of its messages, whose types prost generates.
 //!
 //! `raft` also supports messages that rust-protobuf generates, and uses that crate's trait for
-//! both. That crate takes 25 s of processor time to build, and only three of its methods are
+//! both. That crate takes 25 s of CPU time to build, and only three of its methods are
 //! needed. So this crate takes its place.
 
 use std::{error, fmt};

@@ -35,7 +35,7 @@ mod batches;
 mod reader;
 #[cfg(test)]
 mod tests;
-mod unfinished;
+mod unfinished_buckets;
 mod writer;
 
 use thiserror::Error;
@@ -46,7 +46,7 @@ use crate::types::Version;
 
 pub use batches::{RestoringBatch, last_possible_version, restoring_batches};
 pub use reader::{Reader, Record};
-pub use unfinished::{is_unfinished, unfinished_names};
+pub use unfinished_buckets::{is_unfinished, unfinished_names};
 pub use writer::Writer;
 
 const MAGIC: &[u8; 8] = b"dreyarch";

@@ -4,7 +4,7 @@
 
 use crate::machine::entry::EntryCommands;
 use crate::raft::{Configuration, describe_change};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{ClusterId, GroupId, NodeId};
 
 use super::batch::{BatchHeader, BatchKind, Batches, NoBatch};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, Term};
 
 use super::{GroupCheckpoint, HardState, LogEntry, Record, SegmentId};

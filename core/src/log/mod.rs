@@ -18,13 +18,14 @@
 
 use bytes::Bytes;
 
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 
 mod batch;
 mod damage;
 mod dump;
 mod group_log;
+mod output;
 mod ranges;
 mod read_back;
 mod record;
@@ -33,18 +34,17 @@ pub mod retention;
 mod rewrite;
 mod scan;
 mod segment;
-mod write;
 mod writer;
 
 pub use damage::{Damage, DamageKind};
 pub use dump::{DumpLine, dump};
 pub use group_log::GroupLog;
+pub use output::{LogOutput, LogWrite};
 pub use ranges::Ranges;
 pub use read_back::{IntactBatches, read_back};
 pub use recovery::{LogScan, RecoveredLog, SealWrite};
 pub use rewrite::rewrite;
 pub use segment::{SegmentHeader, SegmentId};
-pub use write::{LogOutput, LogWrite};
 pub use writer::{LogWriter, OldestSegment, UnknownCompletion};
 
 /// The unit of writes. A block that holds synced bytes is never written again.

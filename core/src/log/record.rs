@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 use super::{GroupCheckpoint, HardState, LogEntry, Record};

@@ -20,7 +20,7 @@ pub(super) struct Chain {
     cluster: ClusterId,
     node: NodeId,
     first: SegmentId,
-    last: Reading,
+    last: OpenSegment,
     /// The sequence number of the next batch. None if any number is possible, because something
     /// before it is missing.
     expected: Option<u64>,
@@ -31,7 +31,7 @@ pub(super) struct Chain {
     oldest: u64,
     /// The last segment that must be there.
     newest: u64,
-    end: Option<End>,
+    end: Option<ChainEnd>,
     sealed: bool,
     /// Where the batch with the expected number is or should be, if it is missing or incomplete.
     suspect: Option<(SegmentId, u64)>,
@@ -40,7 +40,7 @@ pub(super) struct Chain {
 
 /// The segment that is being read.
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct OpenSegment {
     segment: SegmentId,
     /// Whether its header is valid.
     prepared: bool,
@@ -49,7 +49,7 @@ struct Reading {
 
 /// The position behind the last good batch, where a seal goes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct End {
+pub(super) struct ChainEnd {
     pub(super) segment: SegmentId,
     pub(super) offset: u64,
 }
@@ -68,7 +68,7 @@ impl Chain {
             cluster,
             node,
             first,
-            last: Reading { segment: first, prepared: true, batches: 0 },
+            last: OpenSegment { segment: first, prepared: true, batches: 0 },
             expected: (first.number == 0).then_some(1),
             shards: None,
             earlier_epochs_carried: false,
@@ -117,14 +117,14 @@ impl Chain {
             }
         };
         let prepared = size.is_some_and(|size| size <= bytes.len() as u64);
-        let before = std::mem::replace(&mut self.last, Reading { segment, prepared, batches: 0 });
+        let before = std::mem::replace(&mut self.last, OpenSegment { segment, prepared, batches: 0 });
         if self.sealed {
             return Ok(());
         }
         if segment != self.first {
             self.follow(before, segment);
         } else if prepared && segment.number == 0 {
-            self.end = Some(End { segment, offset: BLOCK_BYTES as u64 });
+            self.end = Some(ChainEnd { segment, offset: BLOCK_BYTES as u64 });
         }
         let seed = checksum_seed(self.cluster, self.node, segment);
         let batches = Batches::new(seed, segment, bytes, size.unwrap_or(SEGMENT_BYTES_MAX));
@@ -137,7 +137,7 @@ impl Chain {
     }
 
     /// Checks for a gap between a segment and the one that was read before it.
-    fn follow(&mut self, before: Reading, segment: SegmentId) {
+    fn follow(&mut self, before: OpenSegment, segment: SegmentId) {
         let next = SegmentId { number: before.segment.number + 1, ..segment };
         if !before.prepared {
             // The writer requests the next segment only when this one is ready.
@@ -261,7 +261,7 @@ impl Chain {
         self.oldest = self.oldest.max(header.oldest);
         self.newest = self.newest.max(header.newest);
         self.expected = Some(header.sequence + 1);
-        self.end = Some(End { segment: header.segment, offset: header.offset + header.padded_bytes() as u64 });
+        self.end = Some(ChainEnd { segment: header.segment, offset: header.offset + header.padded_bytes() as u64 });
         self.sealed = header.kind == BatchKind::Seal;
         self.suspect = None;
         self.last.batches += 1;

@@ -8,8 +8,8 @@ use thiserror::Error;
 use crate::types::{GroupId, Ticket};
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, BatchKind};
+use super::output::LogOutput;
 use super::segment::{checksum_seed, data_end, payload_room};
-use super::write::LogOutput;
 use super::{BLOCK_BYTES, LOG_BATCH_BYTES_MAX, LogConfig, LogWrite, Ranges, Record, SegmentId};
 
 /// How many idle ticks after a write an empty batch is written to attest it. Fewer would double the
@@ -48,8 +48,8 @@ pub struct LogWriter {
     /// The number of batches so far.
     sequence: u64,
     in_flight: Option<InFlight>,
-    current: Option<Current>,
-    next: Next,
+    current: Option<CurrentSegment>,
+    next: NextSegment,
     /// The segments that hold something, the oldest first. The last one is the current segment.
     live: VecDeque<LiveSegment>,
     /// The first segment that is still needed. Every batch names it.
@@ -79,14 +79,14 @@ struct InFlight {
 }
 
 #[derive(Debug)]
-struct Current {
+struct CurrentSegment {
     number: u64,
     offset: u64,
 }
 
 /// The segment after the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum NextSegment {
     NotRequested,
     Preparing(u64),
     Ready(u64),
@@ -154,7 +154,7 @@ impl LogWriter {
             sequence: 0,
             in_flight: None,
             current: None,
-            next: Next::NotRequested,
+            next: NextSegment::NotRequested,
             live: VecDeque::new(),
             oldest: 0,
             releases: VecDeque::new(),
@@ -250,9 +250,9 @@ impl LogWriter {
             });
             out.push(LogOutput::Write(ticket, write).into());
         }
-        if self.next == Next::NotRequested {
+        if self.next == NextSegment::NotRequested {
             let number = self.current.as_ref().map_or(0, |current| current.number + 1);
-            self.next = Next::Preparing(number);
+            self.next = NextSegment::Preparing(number);
             out.push(LogOutput::PrepareSegment(self.segment(number)).into());
         }
         while self.releases.front().is_some_and(|release| release.segment.number < self.oldest) {
@@ -267,8 +267,8 @@ impl LogWriter {
     /// Handles the completion of [`LogOutput::PrepareSegment`].
     pub fn segment_ready(&mut self, segment: SegmentId) -> Result<(), UnknownCompletion> {
         match self.next {
-            Next::Preparing(number) if self.segment(number) == segment => {
-                self.next = Next::Ready(number);
+            NextSegment::Preparing(number) if self.segment(number) == segment => {
+                self.next = NextSegment::Ready(number);
                 Ok(())
             }
             _ => Err(UnknownCompletion::Segment(segment)),
@@ -373,7 +373,7 @@ impl LogWriter {
             // This is the previous batch, since only one write is in progress at a time.
             synced_through: self.sequence - 1,
             oldest: self.oldest_after(mark),
-            newest: if let Next::Ready(number) = self.next { number } else { segment.number },
+            newest: if let NextSegment::Ready(number) = self.next { number } else { segment.number },
             payload_bytes: payload_bytes as u32,
             records: records.len() as u32,
             body_checksum: 0,
@@ -401,10 +401,10 @@ impl LogWriter {
                 return Some((number, offset, records));
             }
         }
-        let Next::Ready(number) = self.next else { return None };
-        self.next = Next::NotRequested;
+        let NextSegment::Ready(number) = self.next else { return None };
+        self.next = NextSegment::NotRequested;
         let offset = BLOCK_BYTES as u64;
-        self.current = Some(Current { number, offset });
+        self.current = Some(CurrentSegment { number, offset });
         self.take(self.payload_max()).map(|records| (number, offset, records))
     }
 

@@ -105,7 +105,7 @@ impl TargetBucket<'_> {
 
 /// The stored value of a key before a command changes it.
 #[derive(Default)]
-pub(super) struct Existing {
+pub(super) struct StoredValue {
     /// The value, unless it has expired.
     pub(super) record: Option<ValueRecord>,
     /// The expiry time of the stored value, whether it has expired or not. None also if a blind put
@@ -142,11 +142,11 @@ impl<'a> Applier<'a> {
     }
 
     /// Reads a user's key.
-    pub(super) fn existing(&self, target: &TargetBucket, key: &Key) -> Result<Existing, StoreError> {
+    pub(super) fn existing(&self, target: &TargetBucket, key: &Key) -> Result<StoredValue, StoreError> {
         let record = self.find_value(&target.store_key(key))?;
         let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
         let clock_ms = self.machine.meta.stamp.clock_ms;
-        Ok(Existing { record: record.filter(|record| record.lives_at(clock_ms)), expiry_ms })
+        Ok(StoredValue { record: record.filter(|record| record.lives_at(clock_ms)), expiry_ms })
     }
 
     /// Returns a value as the reply to a write has it, the same on every replica.

@@ -14,7 +14,7 @@ use crate::machine::sessions::Lookup;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Reply, Write, WriteId};
-use crate::storage::Committed;
+use crate::storage_jobs::Committed;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::LogIndex;
 use crate::wire::format::FORMAT_OLDEST;

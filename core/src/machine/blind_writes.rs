@@ -7,7 +7,7 @@ use crate::machine::entry::EntryCommands;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Write, WriteId};
-use crate::storage::Committed;
+use crate::storage_jobs::Committed;
 
 impl Machine {
     /// Returns true only if [`Machine::apply`] reads nothing for these entries.

@@ -15,8 +15,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::machine::applier::{Applier, NewValue, TargetBucket};
-use crate::machine::due::bad_index_entry;
 use crate::machine::keys::ExpiryPrefix;
+use crate::machine::next_expiry::bad_index_entry;
 use crate::store::StoreError;
 
 /// The first entries of a bucket's expiry index.

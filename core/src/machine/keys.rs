@@ -10,7 +10,7 @@
 //! 01 | group | generation | 'p' | data version          nothing: the keys with this data version are still to be purged
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
-//! 02 | group                                            the amount of divergent data: see `storage::divergent_data`
+//! 02 | group                                            the amount of divergent data: see `storage_jobs::divergent_data`
 //! 02 | group | 'b' | bucket name                        a bucket with divergent data
 //! 02 | group | 'd' | created version | key              a divergent value record
 //! number: length u8 | big-endian bytes without leading zeros

@@ -11,7 +11,7 @@
 //!   reply.
 //! - `applier` is the state that writes see and change. Every change of a key goes through
 //!   `Applier::change`.
-//! - `blind` recognizes entries that need no read of the store.
+//! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
 //! - `read` and `scan` answer reads.
 //! - `recent_changes` keeps the latest changes for watchers.
@@ -25,15 +25,15 @@
 
 mod applier;
 mod apply;
-mod blind;
+mod blind_writes;
 mod cursor;
 mod digest;
-mod due;
 pub mod entry;
 mod expiry;
 mod fields;
 mod idempotency;
 pub mod keys;
+mod next_expiry;
 mod purge;
 mod quorum_loss;
 mod read;
@@ -45,7 +45,7 @@ mod session_records;
 mod sessions;
 mod sizes;
 mod state;
-mod store_comparison;
+mod store_check;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

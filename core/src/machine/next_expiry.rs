@@ -15,19 +15,19 @@ use crate::types::Version;
 /// This is in memory only and may differ between replicas. A time that is too early costs the
 /// leader one stamp and one read of the index. Followers leave reads to it in the meantime.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Due {
+pub(super) struct NextExpiries {
     /// By the buckets' data versions.
     by_bucket: BTreeMap<Version, u64>,
 }
 
-impl Due {
+impl NextExpiries {
     /// Reads the first entry of each bucket's index.
     pub(super) fn load(
         reader: &dyn Read,
         generation: Generation,
         data_versions: impl Iterator<Item = Version>,
-    ) -> Result<Due, StoreError> {
-        let mut due = Due::default();
+    ) -> Result<NextExpiries, StoreError> {
+        let mut due = NextExpiries::default();
         for data_version in data_versions {
             let index = generation.expiries(data_version);
             let (start, end) = index.range();
@@ -61,7 +61,7 @@ impl Due {
     }
 
     /// Returns whether each time of `other` is known here, or an earlier one.
-    pub(super) fn covers(&self, other: &Due) -> bool {
+    pub(super) fn covers(&self, other: &NextExpiries) -> bool {
         other
             .by_bucket
             .iter()

@@ -10,16 +10,16 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Error;
 use crate::machine::cursor::DecodeError;
-use crate::machine::due::Due;
 use crate::machine::idempotency::IdempotencyKeys;
 use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DROPPED, KIND_SESSION};
+use crate::machine::next_expiry::NextExpiries;
 use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::{self, Sessions};
 use crate::machine::sizes::{BucketBounds, Sizes};
 use crate::name::{BucketName, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
-use crate::storage::AppliedClock;
+use crate::storage_jobs::AppliedClock;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::system::{Founder, Members};
 use crate::types::{GroupId, LogIndex, Term, Version};
@@ -43,7 +43,7 @@ pub struct Machine {
     pub(super) idempotency: IdempotencyKeys,
     /// The members of the cluster. Only in the system group, after the cluster was founded.
     pub(super) members: Option<Arc<Members>>,
-    pub(super) due: Due,
+    pub(super) due: NextExpiries,
     pub(super) sizes: Sizes,
     pub(super) recent_changes: RecentChanges,
 }
@@ -80,7 +80,7 @@ impl Machine {
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
             members: None,
-            due: Due::default(),
+            due: NextExpiries::default(),
             sizes: Sizes::default(),
             recent_changes: RecentChanges::default(),
         };
@@ -157,7 +157,7 @@ impl Machine {
     pub(crate) fn load_rest(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         (self.sessions, self.idempotency) = sessions::load(reader, self.generation())?;
         let created = self.buckets.values().map(|bucket| bucket.data_version());
-        self.due = Due::load(reader, self.generation(), created)?;
+        self.due = NextExpiries::load(reader, self.generation(), created)?;
         self.load_members(reader)
     }
 
@@ -274,7 +274,7 @@ impl Machine {
         self.dropped.clear();
         self.sessions = Sessions::default();
         self.idempotency = IdempotencyKeys::default();
-        self.due = Due::default();
+        self.due = NextExpiries::default();
         self.sizes = Sizes::uncounted(self.buckets.values(), self.generation());
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);

@@ -248,11 +248,11 @@ pub struct GroupStatus {
     pub learners: Vec<NodeId>,
     /// The index up to which each member's log matches the leader's. Only the leader knows it.
     pub matched: Vec<(NodeId, LogIndex)>,
-    /// The progress of the comparison of replicas. Only the leader knows it.
+    /// The progress of the scrub. Only the leader knows it.
     pub scrub: Option<ScrubStatus>,
 }
 
-/// The progress of a leader that compares its group's replicas, since it became leader.
+/// The progress of a leader that scrubs its group's replicas, since it became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ScrubStatus {
     /// The number of completed passes through the state.

@@ -4,7 +4,7 @@ use raft::eraftpb::Entry;
 
 use super::configuration::Configuration;
 use crate::log::LogEntry;
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, Term};
 
 pub(super) fn to_raft(entry: LogEntry) -> Entry {

@@ -23,7 +23,7 @@ use raft::{INVALID_INDEX, StateRole};
 use super::convert::meta_of;
 use super::node::RaftNode;
 use crate::mutation::{Mutation, is_on};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, NodeId};
 
 /// The known difference from a leader.

@@ -6,7 +6,7 @@ use raft::SnapshotStatus;
 
 use super::configuration::Configuration;
 use super::node::RaftNode;
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, NodeId};
 
 impl RaftNode {

@@ -137,8 +137,8 @@ mod tests {
 
     use super::*;
     use crate::raft::fixtures::with_log;
-    use crate::raft::guard::Refused;
     use crate::raft::message::Message as Wrapped;
+    use crate::raft::validation::Refused;
     use crate::types::{NodeId, Term};
 
     fn message(kind: MessageType, message: Message) -> Wrapped {

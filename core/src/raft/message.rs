@@ -10,7 +10,7 @@ use raft::eraftpb::{EntryType, MessageType};
 use super::convert::meta_of;
 use crate::machine::entry::format_of;
 use crate::mutation::{Mutation, is_on};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{NodeId, Term};
 
 /// A message between two replicas. The guard checks it before Raft sees it.

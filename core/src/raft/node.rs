@@ -9,13 +9,13 @@ use super::configuration::Configuration;
 use super::convert::{from_raft, to_raft};
 use super::divergence::Divergence;
 use super::election_timeout::ElectionTimeout;
-use super::guard::{self, Receiver, Refused};
 use super::log_in_memory::LogInMemory;
 use super::lost_entries::LostEntries;
 use super::message::Message;
+use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The maximum number of appends to one follower that it has not answered.
@@ -226,7 +226,7 @@ impl RaftNode {
             last_index: self.raw.raft.raft_log.last_index(),
             entry_bytes_max: self.entry_bytes_max,
         };
-        guard::check(&receiver, from, &message.0)?;
+        validation::check(&receiver, from, &message.0)?;
         if let Some(refusal) = self.refuse_outdated(&message.0) {
             self.raw.raft.msgs.push(refusal);
             return Ok(());

@@ -8,7 +8,7 @@ use super::convert::{from_raft, meta_of, read_index_of};
 use super::message::Message;
 use super::node::RaftNode;
 use crate::log::{HardState, LogEntry};
-use crate::storage::{Committed, SnapshotMeta};
+use crate::storage_jobs::{Committed, SnapshotMeta};
 use crate::types::{LogIndex, NodeId, Term};
 
 /// The work that Raft hands out at once.

@@ -16,8 +16,8 @@
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
-use super::guard::NUMBER_MAX;
 use super::node::RaftNode;
+use super::validation::NUMBER_MAX;
 use crate::mutation::{Mutation, is_on};
 use crate::types::{Term, Tick};
 

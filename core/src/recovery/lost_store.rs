@@ -22,7 +22,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::placement::{SYSTEM_GROUP, all_groups};
 use crate::raft::Configuration;
 use crate::replica::INITIAL_LOG_POSITION;
-use crate::storage::{SnapshotMeta, StorageDone};
+use crate::storage_jobs::{SnapshotMeta, StorageDone};
 use crate::store::{Store, WriteSet};
 use crate::system::Members;
 use crate::types::{GroupId, NodeId};

@@ -14,7 +14,7 @@ use crate::machine::{Machine, ValueRecord};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Entry;
 use crate::raft::Configuration;
-use crate::storage::Committed;
+use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError};
 use crate::types::{LogIndex, NodeId};
 

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::operation::Reply;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
-use crate::storage::{AppliedClock, Committed, StorageJob};
+use crate::storage_jobs::{AppliedClock, Committed, StorageJob};
 use crate::types::{LogIndex, Version};
 
 /// How far the store is with the committed entries.

@@ -24,7 +24,7 @@
 //! - [`group_clock`] is the clock for times to live, [`clock_sync`] keeps it in sync.
 //! - [`scrub`] compares the states of the replicas, [`scrub_steps`] has the messages for it.
 //! - [`snapshot`] sends, receives and installs snapshots.
-//! - [`recover`] restores a replica from disk.
+//! - [`start`] restores a replica from disk.
 
 mod admission;
 mod apply;
@@ -40,11 +40,11 @@ mod reachability;
 pub(crate) mod read_index;
 mod reads;
 mod ready;
-pub(crate) mod recover;
 mod role;
 pub(crate) mod scrub;
 mod scrub_steps;
 pub(crate) mod snapshot;
+pub(crate) mod start;
 mod turn;
 
 use crate::config::Timing;

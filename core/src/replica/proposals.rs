@@ -30,21 +30,21 @@ pub(super) struct Proposals {
     /// The largest entry that the log can hold.
     entry_bytes_max: usize,
     /// Entries to propose at the end of the turn. New writes go to the last one.
-    gathered: VecDeque<Gathered>,
+    gathered: VecDeque<GatheredEntry>,
     /// Entries that wait for their commit.
-    proposed: VecDeque<Proposed>,
+    proposed: VecDeque<ProposedEntry>,
     /// Committed entries that wait until they are applied.
-    applying: VecDeque<Proposed>,
+    applying: VecDeque<ProposedEntry>,
 }
 
 #[derive(Default)]
-struct Gathered {
+struct GatheredEntry {
     entry: EntryBuilder,
     waiters: Vec<Waiter>,
     deletes_ranges: bool,
 }
 
-struct Proposed {
+struct ProposedEntry {
     index: LogIndex,
     term: Term,
     waiters: Vec<Waiter>,
@@ -73,11 +73,11 @@ impl Proposals {
         let bytes = COMMAND_HEADER_BYTES + command.encoded_len();
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
         let deletes_ranges = command.deletes_ranges();
-        let is_full = |gathered: &Gathered| {
+        let is_full = |gathered: &GatheredEntry| {
             gathered.entry.len() + bytes > self.entry_bytes_max || (deletes_ranges && gathered.deletes_ranges)
         };
         if self.gathered.back().is_none_or(is_full) {
-            self.gathered.push_back(Gathered::default());
+            self.gathered.push_back(GatheredEntry::default());
         }
         let last = self.gathered.back_mut().expect("just made");
         last.entry.push(command);
@@ -101,7 +101,7 @@ impl Proposals {
         for gathered in self.gathered.drain(..) {
             let waiters = gathered.waiters;
             match propose(gathered.entry.finish(epoch, stamp)) {
-                Ok((term, index)) => self.proposed.push_back(Proposed { index, term, waiters }),
+                Ok((term, index)) => self.proposed.push_back(ProposedEntry { index, term, waiters }),
                 Err(error) => answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone())))),
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::machine::BucketBounds;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
-use crate::storage::StorageJob;
+use crate::storage_jobs::StorageJob;
 
 /// The maximum number of keys that one job removes. Other jobs wait meanwhile.
 const KEYS_PER_JOB_MAX: usize = 512;

@@ -7,7 +7,7 @@ use crate::output::{Output, ReadRound};
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
-use crate::storage::StorageJob;
+use crate::storage_jobs::StorageJob;
 use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {

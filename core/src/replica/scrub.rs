@@ -5,7 +5,7 @@
 //! hashes differ, the state of a replica is wrong. Scrubbing also reads everything, so that the
 //! storage engine notices damaged blocks.
 //!
-//! A lost or late answer is left out of the comparison. The leader decides what to do about a
+//! A lost or late answer is left out of the scrub. The leader decides what to do about a
 //! difference at the end of the pass, because a replica that is right in one part may be wrong in
 //! another.
 //!
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::operation::ScrubStatus;
-use crate::storage::Committed;
+use crate::storage_jobs::Committed;
 use crate::types::{LogIndex, NodeId, Term};
 
 /// The time until the first pass of a new leader, and until the pass after one that found a
@@ -33,7 +33,7 @@ pub(crate) struct Part {
     /// The term of the entry and of the leader.
     pub term: Term,
     /// The leader.
-    pub asker: NodeId,
+    pub leader: NodeId,
     /// The start of the part.
     pub position: Bytes,
     /// The approximate size of the part.
@@ -78,7 +78,7 @@ struct Pass {
     round: Option<Round>,
 }
 
-/// The comparison of one part.
+/// The scrub of one part.
 struct Round {
     index: LogIndex,
     until_ms: u64,
@@ -102,7 +102,7 @@ pub(super) struct Difference {
 
 /// The result of a part.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Findings {
+pub(super) struct PartResult {
     pub difference: Option<Difference>,
     /// At the end of a pass: the replica that should copy the leader's state. One at a time, so
     /// that the others still are a quorum.
@@ -179,7 +179,7 @@ impl Scrub {
         (self.pass.is_none(), self.begun_ms)
     }
 
-    /// Starts the comparison of a part at this index. Returns the members to ask: those that are in
+    /// Starts the scrub of a part at this index. Returns the members to ask: those that are in
     /// reach and have answered lately.
     pub fn begin(
         &mut self,
@@ -226,12 +226,12 @@ impl Scrub {
 
     /// Ends the part once the leader itself, `own`, has read it, and all others have answered or
     /// are too late.
-    pub fn end_part(&mut self, now_ms: u64, own: NodeId, is_quorum: impl Fn(&BTreeSet<NodeId>) -> bool) -> Findings {
-        let Some(pass) = &mut self.pass else { return Findings::default() };
+    pub fn end_part(&mut self, now_ms: u64, own: NodeId, is_quorum: impl Fn(&BTreeSet<NodeId>) -> bool) -> PartResult {
+        let Some(pass) = &mut self.pass else { return PartResult::default() };
         let is_over = |round: &mut Round| {
             round.next.is_some() && (round.hashes.len() == round.asked.len() || now_ms >= round.until_ms)
         };
-        let Some(round) = pass.round.take_if(is_over) else { return Findings::default() };
+        let Some(round) = pass.round.take_if(is_over) else { return PartResult::default() };
         let answered: BTreeSet<NodeId> = round.hashes.keys().copied().collect();
         let silent = round.asked.difference(&answered).copied();
         pass.silent.extend(silent.clone());
@@ -243,7 +243,7 @@ impl Scrub {
             // No quorum agrees. The replicas that were left out may decide it.
             pass.is_repeated = true;
             pass.silent.clear();
-            return Findings::default();
+            return PartResult::default();
         }
         pass.is_repeated = false;
         self.status.differences += u64::from(difference.is_some());
@@ -259,7 +259,7 @@ impl Scrub {
             }
             None => self.end_pass(now_ms, own),
         };
-        Findings { difference, heal }
+        PartResult { difference, heal }
     }
 
     fn end_pass(&mut self, now_ms: u64, own: NodeId) -> Option<NodeId> {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     /// Answers a part for all replicas, and ends it. `next` is the start of the next part.
-    fn part(scrub: &mut Scrub, index: u64, hashes: &[(u64, u64)], next: Option<&'static [u8]>) -> Findings {
+    fn part(scrub: &mut Scrub, index: u64, hashes: &[(u64, u64)], next: Option<&'static [u8]>) -> PartResult {
         scrub.read(LogIndex(index), 10, next.map(Bytes::from_static));
         hashes.iter().for_each(|&(id, hash)| scrub.answered(NodeId(id), LogIndex(index), hash));
         scrub.end_part(FIRST_PASS_MS + 100, OWN, of_three)
@@ -351,18 +351,18 @@ mod tests {
         scrub.read(LogIndex(5), 10, Some(Bytes::from_static(b"k")));
         scrub.answered(NodeId(4), LogIndex(5), 9);
         for id in ALL {
-            assert_eq!(scrub.end_part(now_ms, OWN, of_three), Findings::default());
+            assert_eq!(scrub.end_part(now_ms, OWN, of_three), PartResult::default());
             assert_eq!(scrub.due(now_ms, 0, HOUR_MS), None, "not all have answered");
             scrub.answered(id, LogIndex(5), 7);
         }
         assert_eq!(
             scrub.end_part(now_ms, OWN, of_three),
-            Findings::default(),
+            PartResult::default(),
             "the answer of node 4, which was not asked, does not count"
         );
         assert_eq!(scrub.due(now_ms, 0, HOUR_MS).as_deref(), Some(&b"k"[..]));
         scrub.begin(LogIndex(6), &ALL, |_| true, now_ms + 100);
-        assert_eq!(part(&mut scrub, 6, &[(1, 7), (2, 7), (3, 7)], None), Findings::default());
+        assert_eq!(part(&mut scrub, 6, &[(1, 7), (2, 7), (3, 7)], None), PartResult::default());
         let status = scrub.status(now_ms + 105);
         assert_eq!((status.passes, status.previous_bytes, status.is_running), (1, 20, false));
         assert_eq!((status.finished_ms_ago, status.differences), (Some(5), 0));
@@ -378,18 +378,18 @@ mod tests {
             if scrub.due(FIRST_PASS_MS + 100, 0, HOUR_MS).is_none() {
                 return first;
             }
-            assert_eq!(first, Findings::default(), "it is compared again before it is reported");
+            assert_eq!(first, PartResult::default(), "it is compared again before it is reported");
             scrub.begin(LogIndex(5), &ALL, |_| true, FIRST_PASS_MS + 100);
             part(&mut scrub, 5, hashes, None)
         };
         let found = |replicas: &[u64], is_minority, heal: Option<u64>| {
             let replicas = replicas.iter().copied().map(NodeId).collect();
-            Findings {
+            PartResult {
                 difference: Some(Difference { index: LogIndex(5), replicas, is_minority }),
                 heal: heal.map(NodeId),
             }
         };
-        assert_eq!(judged(&[(1, 7), (2, 7), (3, 7)]), Findings::default());
+        assert_eq!(judged(&[(1, 7), (2, 7), (3, 7)]), PartResult::default());
         assert_eq!(judged(&[(1, 7), (2, 8), (3, 7)]), found(&[2], true, Some(2)));
         assert_eq!(judged(&[(1, 8), (2, 7), (3, 7)]), found(&[1], true, Some(1)), "the leader itself");
         assert_eq!(
@@ -398,7 +398,7 @@ mod tests {
             "without a majority, it is not known which one is right"
         );
         assert_eq!(judged(&[(1, 7), (2, 8), (3, 9)]), found(&[1, 2, 3], false, None));
-        assert_eq!(judged(&[(1, 7)]), Findings::default());
+        assert_eq!(judged(&[(1, 7)]), PartResult::default());
     }
 
     #[test]
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn a_silent_replica_is_asked_again_after_a_while() {
         let mut scrub = begun();
-        assert_eq!(part(&mut scrub, 5, &[(1, 7), (2, 7)], Some(b"k")), Findings::default());
+        assert_eq!(part(&mut scrub, 5, &[(1, 7), (2, 7)], Some(b"k")), PartResult::default());
         assert_eq!(scrub.due(FIRST_PASS_MS + 100, 0, HOUR_MS).as_deref(), Some(&b"k"[..]));
         let asked = scrub.begin(LogIndex(6), &ALL, |_| true, u64::MAX);
         assert_eq!(asked, [NodeId(1), NodeId(2)].into());
@@ -471,7 +471,7 @@ mod tests {
     fn a_part_does_not_end_before_the_leader_has_read_it() {
         let mut scrub = begun();
         [2, 3].into_iter().for_each(|id| scrub.answered(NodeId(id), LogIndex(5), 7));
-        assert_eq!(scrub.end_part(u64::MAX, OWN, of_three), Findings::default());
+        assert_eq!(scrub.end_part(u64::MAX, OWN, of_three), PartResult::default());
         assert!(scrub.is_comparing());
         part(&mut scrub, 5, &[(1, 7)], None);
         assert_eq!(scrub.status(0).passes, 1);

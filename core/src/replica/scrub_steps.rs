@@ -12,7 +12,7 @@ use crate::machine::entry::EntryBuilder;
 use crate::output::{Event, Output};
 use crate::replica::scrub::Part;
 use crate::replica::{Replica, Turn};
-use crate::storage::StorageJob;
+use crate::storage_jobs::StorageJob;
 use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::Body;
 
@@ -21,7 +21,7 @@ use crate::wire::Body;
 const PATIENCE: u64 = 5;
 
 impl Replica {
-    /// Returns whether this replica, as a leader, has a part compared.
+    /// Returns whether this replica, as a leader, is scrubbing a part.
     pub fn is_scrubbing(&self) -> bool {
         self.scrub.is_comparing()
     }
@@ -31,7 +31,7 @@ impl Replica {
         self.scrub.rank()
     }
 
-    /// As a leader: ends the comparison of a part if all have answered, or are too late.
+    /// As a leader: ends the scrub of a part if all have answered, or are too late.
     pub fn end_scrubbed_part(&mut self, turn: &mut Turn) {
         let (group, raft) = (self.group, &self.raft);
         let is_quorum = |side: &BTreeSet<NodeId>| raft.is_quorum(&side.iter().copied().collect::<Vec<_>>());
@@ -47,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// As a leader: starts the comparison of the next part, if it is due. Returns whether it did.
+    /// As a leader: starts the scrub of the next part, if it is due. Returns whether it did.
     pub fn scrub_next_part(&mut self, turn: &mut Turn) -> bool {
         let Some(led_since_ms) = self.leads_since() else { return false };
         let limits = &turn.config.scrub;
@@ -67,14 +67,14 @@ impl Replica {
         for &peer in asked.iter().filter(|id| **id != self.node) {
             self.send(peer, Body::Scrub { index, term, position: position.clone(), bytes_max }, turn);
         }
-        self.scrub.expect(Part { index, term, asker: self.node, position, bytes_max });
+        self.scrub.expect(Part { index, term, leader: self.node, position, bytes_max });
         true
     }
 
     /// The leader asks for the hash of a part. If the part's entry was already given to the store,
     /// it is too late.
     pub fn asked_to_scrub(&mut self, part: Part) {
-        if self.may_be_led_by(part.asker, part.term) && !self.is_installing() && part.index > self.handed_to_store() {
+        if self.may_be_led_by(part.leader, part.term) && !self.is_installing() && part.index > self.handed_to_store() {
             self.scrub.expect(part);
         }
     }
@@ -95,12 +95,12 @@ impl Replica {
         if part.term != self.raft.term() {
             return;
         }
-        if part.asker == self.node {
+        if part.leader == self.node {
             self.scrub.read(index, digest.bytes, digest.next);
             self.scrub.answered(self.node, index, digest.hash);
         } else {
             self.health.reported(part.term);
-            self.send(part.asker, Body::Scrubbed { index, term: part.term, hash: digest.hash }, turn);
+            self.send(part.leader, Body::Scrubbed { index, term: part.term, hash: digest.hash }, turn);
         }
     }
 

@@ -19,7 +19,7 @@ use crate::replica::scrub::Scrub;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::replacement::StateHealth;
 use crate::replica::{INITIAL_LOG_POSITION, Replica};
-use crate::storage::{AppliedClock, SnapshotMeta, Staged};
+use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged};
 use crate::types::{GroupId, LogIndex, Term, Tick};
 
 /// The data of one group on a node's disk.

@@ -4,7 +4,7 @@ use crate::operation::Reply;
 use crate::output::{Event, Output};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::storage::StorageDone;
+use crate::storage_jobs::StorageDone;
 use crate::store::StoreError;
 use crate::types::{RequestId, Tick};
 

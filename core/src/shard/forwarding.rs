@@ -10,7 +10,7 @@ use crate::operation::{Command, Operation, ReadOp, Reply, Request};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::shard::requests::{Asker, Pending, Stage};
+use crate::shard::requests::{Forwarder, Pending, Stage};
 use crate::types::{GroupId, NodeId, RequestId, Tick};
 use crate::wire::{Body, Envelope};
 
@@ -56,7 +56,7 @@ impl Shard {
         }
         let until_ms = now.mono_ms + self.config.timing.leader_wait_ms;
         self.requests
-            .insert(id, Pending { deadline_ms, stage: Stage::Leader { group, command, until_ms }, asker: None });
+            .insert(id, Pending { deadline_ms, stage: Stage::Leader { group, command, until_ms }, forwarder: None });
         Ok(())
     }
 
@@ -66,12 +66,12 @@ impl Shard {
     pub(super) fn write_for_peer(
         &mut self,
         now: Tick,
-        asker: Asker,
+        forwarder: Forwarder,
         deadline_in_ms: u64,
         command: Command,
         out: &mut Vec<Output>,
     ) {
-        let (group, waiter) = (asker.group, Waiter::Peer(asker.group, asker.peer, asker.forward));
+        let (group, waiter) = (forwarder.group, Waiter::Peer(forwarder.group, forwarder.peer, forwarder.forward));
         if let Err(error) = command.validate().and_then(|()| self.preflight(now, &command)) {
             return self.answers.push((waiter, Err(error)));
         }
@@ -81,7 +81,7 @@ impl Shard {
         }
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
-        if leader.is_none_or(|leader| leader == asker.peer) {
+        if leader.is_none_or(|leader| leader == forwarder.peer) {
             return self.with_replica(now, group, out, |replica, turn| replica.write(&command, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
@@ -90,7 +90,7 @@ impl Shard {
         // The write is forwarded in this turn. If the leader refuses it, the peer gets the answer.
         let until_ms = now.mono_ms + self.config.timing.tick_ms;
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
-        self.requests.insert_of_peer(asker, deadline_ms, Stage::Leader { group, command, until_ms });
+        self.requests.insert_of_peer(forwarder, deadline_ms, Stage::Leader { group, command, until_ms });
     }
 
     /// Brings the waiting writes to their group's leader, on this node or on a peer.
@@ -124,7 +124,7 @@ impl Shard {
         }
         // A peer's request goes only to the leader. Otherwise, two relays could send it back and
         // forth.
-        let may_relay = pending.asker.is_none();
+        let may_relay = pending.forwarder.is_none();
         let peer = replica.route_to_leader(&self.peers_up, &self.config.timing, may_relay);
         if !leads && peer.is_none() {
             return false;
@@ -233,7 +233,7 @@ impl Shard {
             match waiter {
                 Waiter::Local(id) => {
                     match self.requests.remove(id) {
-                        Some(Pending { asker: Some(Asker { peer, group, forward }), .. }) => {
+                        Some(Pending { forwarder: Some(Forwarder { peer, group, forward }), .. }) => {
                             out.push(reply_to(peer, group, forward, answer));
                         }
                         Some(_) => out.push(Output::Reply(id, answer)),

@@ -19,11 +19,11 @@ const AHEAD_MS_MAX: u64 = 5_000;
 pub(super) struct KnownMembers {
     /// The members from the system group's state.
     own: Option<Arc<Members>>,
-    heard: Option<Hearsay>,
+    heard: Option<UnconfirmedMembers>,
 }
 
 /// The members from a peer that knows of later changes.
-struct Hearsay {
+struct UnconfirmedMembers {
     members: Arc<Members>,
     /// How long the own state has been up to date without these changes.
     unconfirmed_ms: u64,
@@ -32,7 +32,7 @@ struct Hearsay {
 
 impl KnownMembers {
     /// Starts with the members from the state on disk.
-    pub fn found(own: Option<Arc<Members>>) -> KnownMembers {
+    pub fn new(own: Option<Arc<Members>>) -> KnownMembers {
         KnownMembers { own, heard: None }
     }
 
@@ -52,13 +52,14 @@ impl KnownMembers {
 
     /// Takes the members from a peer. Returns the members that the shards need to know, if they
     /// have changed.
-    pub fn hear(&mut self, members: Arc<Members>, now_ms: u64) -> Option<Arc<Members>> {
+    pub fn take_from_peer(&mut self, members: Arc<Members>, now_ms: u64) -> Option<Arc<Members>> {
         let known = self.heard.as_ref().map(|heard| &heard.members).or(self.own.as_ref());
         let is_news = known.is_none_or(|known| known.changes() < members.changes());
         is_news.then(|| {
-            self.heard = Some(Hearsay { members: Arc::clone(&members), unconfirmed_ms: 0, checked_at_ms: now_ms });
+            self.heard =
+                Some(UnconfirmedMembers { members: Arc::clone(&members), unconfirmed_ms: 0, checked_at_ms: now_ms });
             match &self.own {
-                Some(own) => Arc::new(own.with_hearsay(&members)),
+                Some(own) => Arc::new(own.with_unconfirmed(&members)),
                 // Without a state, the peer is the only source.
                 None => members,
             }
@@ -67,7 +68,7 @@ impl KnownMembers {
 
     /// Drops the members from a peer if an up-to-date state has not confirmed them for long. Then
     /// returns those from the state.
-    pub fn doubt(&mut self, now_ms: u64, is_up_to_date: impl FnOnce() -> bool) -> Option<Arc<Members>> {
+    pub fn drop_unconfirmed(&mut self, now_ms: u64, is_up_to_date: impl FnOnce() -> bool) -> Option<Arc<Members>> {
         let heard = self.heard.as_mut()?;
         if self.own.is_some() && is_up_to_date() {
             heard.unconfirmed_ms += now_ms.saturating_sub(heard.checked_at_ms);
@@ -101,31 +102,34 @@ mod tests {
 
     #[test]
     fn members_from_a_peer_are_dropped_if_the_state_does_not_confirm_them() {
-        let mut known = KnownMembers::found(Some(members(1)));
-        assert_eq!(known.hear(members(1), 0), None);
-        let heard = known.hear(members(5), 0).unwrap();
-        assert_eq!((heard.changes(), heard.iter().count(), heard.is_hearsay()), (1, 6, true));
+        let mut known = KnownMembers::new(Some(members(1)));
+        assert_eq!(known.take_from_peer(members(1), 0), None);
+        let heard = known.take_from_peer(members(5), 0).unwrap();
+        assert_eq!((heard.changes(), heard.iter().count(), heard.has_unconfirmed()), (1, 6, true));
         assert_eq!(known.applied(members(2)), None, "the state is still behind");
-        assert_eq!(known.doubt(60_000, || false), None);
-        assert_eq!(known.doubt(64_999, || true), None);
-        assert_eq!(known.doubt(65_000, || true), Some(members(2)));
+        assert_eq!(known.drop_unconfirmed(60_000, || false), None);
+        assert_eq!(known.drop_unconfirmed(64_999, || true), None);
+        assert_eq!(known.drop_unconfirmed(65_000, || true), Some(members(2)));
         assert_eq!(known.applied(members(3)), Some(members(3)));
     }
 
     #[test]
     fn frequent_writes_do_not_keep_the_members_from_a_peer() {
-        let mut known = KnownMembers::found(Some(members(1)));
-        known.hear(members(5), 0).unwrap();
+        let mut known = KnownMembers::new(Some(members(1)));
+        known.take_from_peer(members(5), 0).unwrap();
         let is_up_to_date = |now_ms: u64| !now_ms.is_multiple_of(1_000);
         let mut ticks = (100..60_000).step_by(100);
-        assert_eq!(ticks.find(|&now_ms| known.doubt(now_ms, || is_up_to_date(now_ms)).is_some()), Some(5_500));
+        assert_eq!(
+            ticks.find(|&now_ms| known.drop_unconfirmed(now_ms, || is_up_to_date(now_ms)).is_some()),
+            Some(5_500)
+        );
     }
 
     #[test]
     fn members_that_the_shards_know_are_not_told_again() {
-        let mut known = KnownMembers::found(None);
-        assert_eq!(known.hear(members(2), 0), Some(members(2)));
-        assert_eq!(known.doubt(60_000, || true), None, "there is no state to compare with");
+        let mut known = KnownMembers::new(None);
+        assert_eq!(known.take_from_peer(members(2), 0), Some(members(2)));
+        assert_eq!(known.drop_unconfirmed(60_000, || true), None, "there is no state to compare with");
         assert_eq!(known.applied(members(2)), None);
         assert_eq!(known.applied(members(1)), Some(members(1)), "the leader's state has replaced a wrong one");
     }

@@ -18,13 +18,13 @@ const DECLINED_MS: u64 = 30_000;
 
 /// The offer of a group's leadership to a member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Offer {
+pub(super) struct LeadershipOffer {
     pub group: GroupId,
     pub to: NodeId,
     pub at_ms: u64,
 }
 
-impl Offer {
+impl LeadershipOffer {
     /// Returns whether this member recently got the offer and did not accept it.
     pub fn was_declined_by(&self, id: NodeId, groups: &[GroupStatus], own: NodeId, now_ms: u64) -> bool {
         let still_led = groups.iter().any(|group| group.group == self.group && group.leader == Some(own));
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_member_that_declined_a_group_is_skipped_for_a_while() {
-        let offer = Offer { group: GroupId(1), to: NodeId(2), at_ms: 5_000 };
+        let offer = LeadershipOffer { group: GroupId(1), to: NodeId(2), at_ms: 5_000 };
         let has_declined =
             |leader, id, now_ms| offer.was_declined_by(NodeId(id), &[group(1, leader)], NodeId(1), now_ms);
         assert!(has_declined(1, 2, 6_000));

@@ -29,14 +29,14 @@ impl Shard {
         if self.replicas.get(&SYSTEM_GROUP).is_some_and(Replica::is_led) {
             return;
         }
-        let news = self.known_members.hear(members, now.mono_ms);
+        let news = self.known_members.take_from_peer(members, now.mono_ms);
         self.members_to_tell = news.or(self.members_to_tell.take());
     }
 
     /// Drops the members from a peer if the system group's state does not confirm them.
     pub(super) fn drop_wrong_members(&mut self, now: Tick) {
         let replica = self.replicas.get(&SYSTEM_GROUP);
-        let news = self.known_members.doubt(now.mono_ms, || replica.is_some_and(Replica::is_up_to_date));
+        let news = self.known_members.drop_unconfirmed(now.mono_ms, || replica.is_some_and(Replica::is_up_to_date));
         self.members_to_tell = news.or(self.members_to_tell.take());
     }
 
@@ -54,7 +54,7 @@ impl Shard {
     fn tell_outsiders(&self, members: &Arc<Members>, out: &mut Vec<Output>) {
         let Some(replica) = self.replicas.get(&SYSTEM_GROUP) else { return };
         let configuration = replica.raft.configuration();
-        if configuration.has(self.config.node) && !members.is_hearsay() {
+        if configuration.has(self.config.node) && !members.has_unconfirmed() {
             for &peer in self.peers_up.iter().filter(|peer| !configuration.has(**peer)) {
                 let body = Body::Members(Arc::clone(members));
                 out.push(Output::Send(peer, Envelope { group: SYSTEM_GROUP, body }));
@@ -71,7 +71,7 @@ impl Shard {
     /// Changes the voters and learners of each group that this shard leads, until they match the
     /// cluster's members.
     pub(super) fn reconcile(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let Some(members) = self.members.clone().filter(|members| !members.is_hearsay()) else { return };
+        let Some(members) = self.members.clone().filter(|members| !members.has_unconfirmed()) else { return };
         let mut reports = Vec::new();
         self.for_each_replica(now, out, |replica, turn| reports.extend(replica.reconcile(&members, turn)));
         out.extend(reports.into_iter().map(|report| Output::Submit(Command::system(report))));

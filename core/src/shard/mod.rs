@@ -15,7 +15,7 @@
 //! - Leadership: [`leadership`] transfers it, [`leader_balance`] decides which member should lead.
 //! - Disks: [`disk_space`], [`disk_stall`], and [`log_retention`], which keeps the log short.
 //! - [`scrub`] chooses the group whose replicas are compared next.
-//! - [`status`] and [`unfinished`] describe the shard.
+//! - [`status`] and [`unfinished_work`] describe the shard.
 
 mod completions;
 mod disk_space;
@@ -35,7 +35,7 @@ mod status;
 mod system_leader;
 mod ticks;
 pub(crate) mod turn;
-mod unfinished;
+mod unfinished_work;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -227,7 +227,7 @@ impl Shard {
     fn fail(&mut self, why: String, out: &mut Vec<Output>) {
         self.answers.clear();
         for id in self.requests.all() {
-            let Some(Pending { stage, asker: None, .. }) = self.requests.remove(id) else { continue };
+            let Some(Pending { stage, forwarder: None, .. }) = self.requests.remove(id) else { continue };
             let error = match stage {
                 Stage::Here | Stage::Peer { .. } => Error::OutcomeUnknown,
                 _ => Error::NotReady(why.clone()),

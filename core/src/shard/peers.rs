@@ -8,7 +8,7 @@ use crate::placement::SYSTEM_GROUP;
 use crate::replica::proposals::Waiter;
 use crate::replica::scrub::Part;
 use crate::shard::Shard;
-use crate::shard::requests::{Asker, Stage};
+use crate::shard::requests::{Forwarder, Stage};
 use crate::types::{NodeId, Tick};
 use crate::wire::{Body, Envelope};
 
@@ -33,7 +33,7 @@ impl Shard {
                 replica.snapshot_ack(from, transfer, chunk, accepted, turn);
             }
             Body::Scrub { index, term, position, bytes_max } => {
-                replica.asked_to_scrub(Part { index, term, asker: from, position, bytes_max });
+                replica.asked_to_scrub(Part { index, term, leader: from, position, bytes_max });
             }
             Body::Scrubbed { index, term, hash } => replica.receive_state_report(from, index, term, hash, turn),
             Body::Differs { term } => replica.told_that_state_differs(from, term, turn),
@@ -41,10 +41,10 @@ impl Shard {
             Body::ClockReport { round, told } => replica.receive_clock_report(from, round, told, now),
             // For the shard.
             Body::Forward { id, deadline_in_ms, command } => {
-                self.write_for_peer(now, Asker { peer: from, group, forward: id }, deadline_in_ms, command, out);
+                self.write_for_peer(now, Forwarder { peer: from, group, forward: id }, deadline_in_ms, command, out);
             }
             Body::Read { id, deadline_in_ms, op } => {
-                self.read_for_peer(now, Asker { peer: from, group, forward: id }, deadline_in_ms, op);
+                self.read_for_peer(now, Forwarder { peer: from, group, forward: id }, deadline_in_ms, op);
             }
             Body::ForwardReply { id, reply } => self.forward_reply(from, group, id, reply, out),
             Body::Members(members) => self.members_from_peer(members, now),
@@ -58,7 +58,7 @@ impl Shard {
         self.peers_up.insert(peer);
         // The members may have changed while there was no link. Only those from this node's own
         // state are passed on.
-        if let Some(members) = self.members.as_ref().filter(|members| !members.is_hearsay())
+        if let Some(members) = self.members.as_ref().filter(|members| !members.has_unconfirmed())
             && self.replicas.contains_key(&SYSTEM_GROUP)
         {
             let body = Body::Members(Arc::clone(members));

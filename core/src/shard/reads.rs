@@ -15,8 +15,8 @@ use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::shard::Shard;
-use crate::shard::requests::{Asker, Pending, Stage};
-use crate::storage::StorageJob;
+use crate::shard::requests::{Forwarder, Pending, Stage};
+use crate::storage_jobs::StorageJob;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 use crate::wire::{Body, Envelope, can_carry};
 
@@ -57,7 +57,7 @@ impl Shard {
             return Err(Error::Overloaded(format!("{WATCHES_WAITING_MAX} watches are waiting, the maximum")));
         }
         let stage = if is_watch { Stage::Watching { group, next: None } } else { Stage::Reading };
-        let pending = Pending { deadline_ms, stage, asker: None };
+        let pending = Pending { deadline_ms, stage, forwarder: None };
         if let Some(peer) = op.view_at() {
             self.requests.insert(id, pending);
             if self.peers_up.contains(&peer) {
@@ -78,13 +78,13 @@ impl Shard {
     }
 
     /// Takes a read from a peer whose own replica cannot answer it.
-    pub(super) fn read_for_peer(&mut self, now: Tick, asker: Asker, deadline_in_ms: u64, op: ReadOp) {
+    pub(super) fn read_for_peer(&mut self, now: Tick, forwarder: Forwarder, deadline_in_ms: u64, op: ReadOp) {
         if let Err(error) = self.check_request_limit() {
-            return self.answers.push((Waiter::Peer(asker.group, asker.peer, asker.forward), Err(error)));
+            return self.answers.push((Waiter::Peer(forwarder.group, forwarder.peer, forwarder.forward), Err(error)));
         }
-        let Some(replica) = self.replicas.get_mut(&asker.group) else { return };
+        let Some(replica) = self.replicas.get_mut(&forwarder.group) else { return };
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
-        let id = self.requests.insert_of_peer(asker, deadline_ms, Stage::Reading);
+        let id = self.requests.insert_of_peer(forwarder, deadline_ms, Stage::Reading);
         if op.continues_scan() {
             replica.read_stale(id, op);
         } else {
@@ -98,8 +98,8 @@ impl Shard {
             // Without a pending request, the read has been answered.
             let Some(pending) = self.requests.get_mut(read.id) else { continue };
             let Some(replica) = self.replicas.get_mut(&group) else { continue };
-            let leader = replica.route_to_leader(&self.peers_up, &self.config.timing, pending.asker.is_none());
-            if pending.asker.is_some() || read.stays || !can_carry(&read.op) {
+            let leader = replica.route_to_leader(&self.peers_up, &self.config.timing, pending.forwarder.is_none());
+            if pending.forwarder.is_some() || read.stays || !can_carry(&read.op) {
                 let why = format!("group {group}: node {} is behind: ask another node", self.config.node);
                 self.answers.push((Waiter::Local(read.id), Err(Error::NotReady(why))));
             } else if let Some(leader) = leader {

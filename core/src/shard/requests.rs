@@ -10,11 +10,11 @@ pub(super) struct Pending {
     pub deadline_ms: u64,
     pub stage: Stage,
     /// The peer that has sent the request. `None` if it is from a client of this node.
-    pub asker: Option<Asker>,
+    pub forwarder: Option<Forwarder>,
 }
 
 /// A peer that has forwarded a request.
-pub(super) struct Asker {
+pub(super) struct Forwarder {
     pub peer: NodeId,
     pub group: GroupId,
     /// The peer's number for the request.
@@ -95,10 +95,10 @@ impl Requests {
     }
 
     /// Adds a peer's request, with an id of this shard.
-    pub fn insert_of_peer(&mut self, asker: Asker, deadline_ms: u64, stage: Stage) -> RequestId {
+    pub fn insert_of_peer(&mut self, forwarder: Forwarder, deadline_ms: u64, stage: Stage) -> RequestId {
         let id = RequestId(RequestId::OWN.0 + self.of_peers);
         self.of_peers += 1;
-        self.insert(id, Pending { deadline_ms, stage, asker: Some(asker) });
+        self.insert(id, Pending { deadline_ms, stage, forwarder: Some(forwarder) });
         id
     }
 

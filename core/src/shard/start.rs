@@ -13,8 +13,8 @@ use crate::machine::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::placement::{all_groups, shard_of};
 use crate::raft::Configuration;
-use crate::replica::recover::GroupOnDisk;
 use crate::replica::snapshot::pacing::Transfers;
+use crate::replica::start::GroupOnDisk;
 use crate::replica::{INITIAL_LOG_POSITION, Replica};
 use crate::shard::Shard;
 use crate::shard::disk_stall::LogDisk;
@@ -23,7 +23,7 @@ use crate::shard::leadership::LeaderBalance;
 use crate::shard::log_retention::Retention;
 use crate::shard::requests::Requests;
 use crate::shard::system_leader::SystemLeader;
-use crate::storage::{AppliedClock, SnapshotMeta, Staged, StorageWorker};
+use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged, StorageWorker};
 use crate::store::{Store, StoreError};
 use crate::system::Members;
 use crate::types::{GroupId, Tick};
@@ -156,7 +156,7 @@ impl Shard {
             peers_up: BTreeSet::new(),
             formats: BTreeMap::new(),
             members: None,
-            known_members: KnownMembers::found(found.members.clone()),
+            known_members: KnownMembers::new(found.members.clone()),
             members_to_tell: found.members,
             system_leader: SystemLeader::default(),
             balance: LeaderBalance::new(now.mono_ms),

@@ -54,7 +54,7 @@ impl Shard {
 
     /// Raises the cluster's format once all members can read a newer one.
     pub(super) fn raise_format(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let Some(members) = self.members.as_ref().filter(|members| !members.is_hearsay()) else { return };
+        let Some(members) = self.members.as_ref().filter(|members| !members.has_unconfirmed()) else { return };
         let leads = self.replicas.get(&SYSTEM_GROUP).is_some_and(|replica| replica.leads_since().is_some());
         let is_proposed = |raised_ms| now.mono_ms < raised_ms + PROPOSE_AGAIN_MS;
         if !leads || self.system_leader.raised_ms.is_some_and(is_proposed) {
@@ -71,7 +71,7 @@ impl Shard {
     /// Gives a read replica a vote if the cluster has fewer voters than it may have.
     pub(super) fn give_vote(&mut self, now: Tick, out: &mut Vec<Output>) {
         let (Some(members), Some(replica)) = (&self.members, self.replicas.get(&SYSTEM_GROUP)) else { return };
-        if members.is_hearsay() || replica.leads_since().is_none() {
+        if members.has_unconfirmed() || replica.leads_since().is_none() {
             return;
         }
         let has_caught_up = |id| self.peers_up.contains(&id) && replica.raft.has_caught_up(id);

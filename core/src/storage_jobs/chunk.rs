@@ -15,7 +15,7 @@ use crate::limits::{BATCH_OPS_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
 use crate::machine::{Cursor, DecodeError, Meta};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, Term, Version};
 
 const MAGIC: &[u8; 4] = b"DSNP";
@@ -75,7 +75,7 @@ impl ChunkBuilder {
 
 /// The header of a chunk.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct ChunkHeader {
     pub(super) group: GroupId,
     pub(super) applied: LogIndex,
     pub(super) term: Term,
@@ -83,8 +83,8 @@ pub(super) struct Head {
     pub(super) last: bool,
 }
 
-impl Head {
-    fn read(input: &mut Cursor) -> Result<Head, DecodeError> {
+impl ChunkHeader {
+    fn read(input: &mut Cursor) -> Result<ChunkHeader, DecodeError> {
         if input.take(MAGIC.len())? != MAGIC.as_slice() {
             return Err(DecodeError("this is no chunk of a snapshot"));
         }
@@ -98,20 +98,20 @@ impl Head {
         };
         let group = GroupId(input.u32()?);
         let (applied, term) = (LogIndex(input.u64()?), Term(input.u64()?));
-        Ok(Head { group, applied, term, number: input.u64()?, last })
+        Ok(ChunkHeader { group, applied, term, number: input.u64()?, last })
     }
 }
 
 /// Returns whether a chunk's header has these fields. The checksum is checked when the chunk is
 /// staged.
 pub(crate) fn is_chunk_of(data: Bytes, group: GroupId, meta: &SnapshotMeta, number: u64, last: bool) -> bool {
-    Head::read(&mut Cursor::new(data))
-        .is_ok_and(|head| head == Head { group, applied: meta.index, term: meta.term, number, last })
+    ChunkHeader::read(&mut Cursor::new(data))
+        .is_ok_and(|head| head == ChunkHeader { group, applied: meta.index, term: meta.term, number, last })
 }
 
 /// A chunk that is being read.
 pub(super) struct Chunk {
-    pub(super) head: Head,
+    pub(super) head: ChunkHeader,
     /// The group's position, which only chunk 0 has. The generation is left 0.
     pub(super) meta: Option<Meta>,
     records: Cursor,
@@ -127,7 +127,7 @@ impl Chunk {
             return Err(DecodeError("the chunk's checksum is wrong"));
         }
         let mut input = Cursor::new(body);
-        let head = Head::read(&mut input)?;
+        let head = ChunkHeader::read(&mut input)?;
         let mut meta = None;
         if head.number == 0 {
             let version = Version(input.u64()?);
@@ -136,7 +136,7 @@ impl Chunk {
             let epoch = input.u64()?;
             let configuration_len = input.u32()? as usize;
             let configuration = Bytes::copy_from_slice(&input.take(configuration_len)?);
-            let Head { applied, term, .. } = head;
+            let ChunkHeader { applied, term, .. } = head;
             meta = Some(Meta { applied, term, version, stamp, epoch, generation: 0, configuration, is_lost: false });
         }
         Ok(Chunk { head, meta, records: input })

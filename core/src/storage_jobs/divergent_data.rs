@@ -24,8 +24,8 @@ use crate::machine::{Bucket, Cursor, DecodeError, Machine, ValueRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Entry;
-use crate::storage::staging::Staging;
-use crate::storage::{Committed, StorageDone, StorageWorker};
+use crate::storage_jobs::staging::Staging;
+use crate::storage_jobs::{Committed, StorageDone, StorageWorker};
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::{GroupId, Version};
 

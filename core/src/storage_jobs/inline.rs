@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::machine::Machine;
 use crate::machine::entry::EntryCommands;
 use crate::operation::{ReadOp, Reply};
-use crate::storage::{Committed, StorageDone, StorageJob, StorageWorker};
+use crate::storage_jobs::{Committed, StorageDone, StorageJob, StorageWorker};
 use crate::store::{Read, Store, StoreError};
 
 /// The approximate time of applying one command, in microseconds. Reading a key takes one.

@@ -4,16 +4,16 @@
 //! thread, `drey-sim` from a queue with delays.
 //!
 //! - `worker` does the jobs: applying entries, reads, purges, digests.
-//! - `at_once` does those that need no disk, for a shard that does not want to wait.
+//! - `inline` does those that need no disk, for a shard that does not want to wait.
 //! - `watches` has the reads that wait for a change.
 //! - `scans` has the views of scans that have more than one page.
 //! - `snapshot_reader` reads a snapshot in chunks, `staging` writes received chunks, and `chunk`
 //!   has their bytes.
 //! - `divergent_data` keeps what a replica has and its leader does not.
 
-mod at_once;
 mod chunk;
 mod divergent_data;
+mod inline;
 mod scans;
 mod snapshot_reader;
 mod staging;
@@ -51,7 +51,7 @@ pub struct Committed {
     pub commands: Bytes,
     /// Whether this node must return the replies.
     pub wants_replies: bool,
-    /// The new configuration as `raft::membership` encodes it, if this entry changed it.
+    /// The new configuration as `raft::configuration` encodes it, if this entry changed it.
     pub configuration: Option<Bytes>,
 }
 
@@ -62,7 +62,7 @@ pub struct SnapshotMeta {
     pub index: LogIndex,
     /// Its term.
     pub term: Term,
-    /// The configuration at that index, as `raft::membership` encodes it.
+    /// The configuration at that index, as `raft::configuration` encodes it.
     pub configuration: Bytes,
 }
 

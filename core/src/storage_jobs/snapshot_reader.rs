@@ -9,8 +9,8 @@ use bytes::Bytes;
 use crate::machine::keys::{Generation, StoreRange};
 use crate::machine::{Machine, Meta};
 use crate::mutation::{Mutation, is_on};
-use crate::storage::SnapshotMeta;
-use crate::storage::chunk::ChunkBuilder;
+use crate::storage_jobs::SnapshotMeta;
+use crate::storage_jobs::chunk::ChunkBuilder;
 use crate::store::{Read, StoreError};
 use crate::types::GroupId;
 

@@ -21,8 +21,8 @@ use crate::machine::keys::{Generation, KIND_BUCKET, KIND_DATA, KIND_EXPIRY, KIND
 use crate::machine::{Bucket, Cursor, DecodeError, Machine, Meta, SessionRecord, ValueRecord, keys};
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
-use crate::storage::chunk::Chunk;
-use crate::storage::{Origin, SnapshotMeta, Staged};
+use crate::storage_jobs::chunk::Chunk;
+use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::store::{Read, StoreError, WriteSet};
 use crate::system::Members;
 use crate::types::{GroupId, NodeId, Version};

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::machine::RecentChange;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::{Changes, ChangesRead, Reply};
-use crate::storage::StorageWorker;
+use crate::storage_jobs::StorageWorker;
 use crate::store::{Store, StoreError};
 use crate::types::{GroupId, Ticket, Version};
 

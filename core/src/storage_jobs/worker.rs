@@ -18,12 +18,12 @@ use crate::name::BucketName;
 use crate::operation::{ReadOp, Reply};
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
-use crate::storage::divergent_data::DivergentDataSearch;
-use crate::storage::scans::{ScanRequest, Scans};
-use crate::storage::snapshot_reader::SnapshotReader;
-use crate::storage::staging::{Refused, Staging};
-use crate::storage::watches::Watches;
-use crate::storage::{Committed, Origin, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
+use crate::storage_jobs::divergent_data::DivergentDataSearch;
+use crate::storage_jobs::scans::{ScanRequest, Scans};
+use crate::storage_jobs::snapshot_reader::SnapshotReader;
+use crate::storage_jobs::staging::{Refused, Staging};
+use crate::storage_jobs::watches::Watches;
+use crate::storage_jobs::{Committed, Origin, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
 

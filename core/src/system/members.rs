@@ -80,7 +80,7 @@ pub struct Members {
 
 impl Members {
     /// Returns these members, and newer ones that a peer has named.
-    pub(crate) fn with_hearsay(&self, heard: &Members) -> Members {
+    pub(crate) fn with_unconfirmed(&self, heard: &Members) -> Members {
         let mut members = Members { is_hearsay: true, ..self.clone() };
         for member in heard.iter().filter(|member| member.id.0 >= self.next_id) {
             members.by_id.insert(member.id, member.clone());
@@ -90,7 +90,7 @@ impl Members {
 
     /// Whether some members are known only from a peer. That is good enough to find members, but
     /// not to change groups.
-    pub(crate) fn is_hearsay(&self) -> bool {
+    pub(crate) fn has_unconfirmed(&self) -> bool {
         self.is_hearsay
     }
 

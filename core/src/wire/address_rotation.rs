@@ -7,11 +7,11 @@
 
 /// The attempts to find one peer.
 #[derive(Clone, Debug, Default)]
-pub struct Whereabouts {
+pub struct AddressRotation {
     failures: usize,
 }
 
-impl Whereabouts {
+impl AddressRotation {
     /// Returns the address to dial now: the listed one, or one of the others.
     pub fn next<'a>(&self, listed: &'a str, others: impl IntoIterator<Item = &'a str>) -> &'a str {
         let mut addresses = vec![listed];
@@ -35,15 +35,15 @@ mod tests {
 
     #[test]
     fn all_addresses_are_tried_and_a_working_one_is_kept() {
-        let mut whereabouts = Whereabouts::default();
-        let next = |whereabouts: &Whereabouts| whereabouts.next("listed", ["named", "listed", "given"]).to_owned();
+        let mut rotation = AddressRotation::default();
+        let next = |rotation: &AddressRotation| rotation.next("listed", ["named", "listed", "given"]).to_owned();
         let mut tried = Vec::new();
         for _ in 0..5 {
-            tried.push(next(&whereabouts));
-            whereabouts.failed();
+            tried.push(next(&rotation));
+            rotation.failed();
         }
         assert_eq!(tried, ["listed", "named", "given", "listed", "named"]);
-        assert_eq!([next(&whereabouts), next(&whereabouts)], ["given", "given"]);
-        assert_eq!(whereabouts.next("listed", []), "listed");
+        assert_eq!([next(&rotation), next(&rotation)], ["given", "given"]);
+        assert_eq!(rotation.next("listed", []), "listed");
     }
 }

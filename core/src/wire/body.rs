@@ -13,7 +13,7 @@ use crate::limits::SCRUB_PART_BYTES_MAX;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
 use crate::machine::{DecodeError, reply};
 use crate::raft::{Message, NUMBER_MAX};
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;
 use crate::types::{LogIndex, NodeId, Term};
 

@@ -38,23 +38,23 @@ pub fn encode(link: u64, sequence: u64, envelopes: &[Envelope], out: &mut Vec<u8
 
 /// The position of a frame that accepts more envelopes.
 #[derive(Debug)]
-pub(super) struct Open(usize);
+pub(super) struct OpenFrame(usize);
 
-impl Open {
+impl OpenFrame {
     pub fn start(&self) -> usize {
         self.0
     }
 }
 
 /// Begins a frame at the end of `out`. [`encode_envelope`] adds to it, [`finish`] ends it.
-pub(super) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> Open {
+pub(super) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
     let start = out.len();
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&link.to_le_bytes());
     out.extend_from_slice(&sequence.to_le_bytes());
     out.extend_from_slice(&[0; 4]);
-    Open(start)
+    OpenFrame(start)
 }
 
 /// Appends an envelope as a part of a frame.
@@ -68,7 +68,7 @@ pub fn encode_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
     out[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-pub(super) fn finish(open: Open, out: &mut [u8]) {
+pub(super) fn finish(open: OpenFrame, out: &mut [u8]) {
     let frame = &mut out[open.0..];
     let length = (frame.len() - HEADER_BYTES) as u32;
     frame[4..8].copy_from_slice(&length.to_le_bytes());

@@ -1,6 +1,7 @@
 //! The protocol between nodes: a handshake, and then frames. A frame has the envelopes that one
 //! turn of a shard sends to one peer.
 
+pub mod address_rotation;
 mod body;
 pub mod format;
 pub mod frame;
@@ -9,7 +10,12 @@ pub mod known_peers;
 pub mod outbox;
 mod read;
 pub mod redial;
-pub mod whereabouts;
+
+/// The former path of [`address_rotation`].
+#[doc(hidden)]
+pub mod whereabouts {
+    pub use super::address_rotation::AddressRotation as Whereabouts;
+}
 
 use std::sync::Arc;
 
@@ -22,7 +28,7 @@ use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
 use crate::operation::{Command, ReadOp, Reply};
 use crate::raft::Message;
-use crate::storage::SnapshotMeta;
+use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 

@@ -35,7 +35,7 @@ pub struct Outbox {
     sequence: u64,
     /// The waiting frames. The last one may still accept envelopes.
     bytes: Vec<u8>,
-    open: Option<frame::Open>,
+    open: Option<frame::OpenFrame>,
 }
 
 impl Default for Outbox {
@@ -85,7 +85,7 @@ impl Outbox {
         // The receiver keeps entries for long, and each of them keeps the memory of its whole
         // frame.
         let is_alone = matches!(envelope.body, Body::SnapshotChunk { .. });
-        let is_full = |open: &frame::Open| self.bytes.len() - open.start() > FRAME_BYTES_FULL;
+        let is_full = |open: &frame::OpenFrame| self.bytes.len() - open.start() > FRAME_BYTES_FULL;
         if is_alone || self.open.as_ref().is_none_or(is_full) {
             self.close();
             self.sequence += 1;
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::disk_space::DiskSpaceLevel;
-    use crate::storage::SnapshotMeta;
+    use crate::storage_jobs::SnapshotMeta;
     use crate::types::{GroupId, NodeId};
     use crate::wire::format::{FORMAT, FORMAT_OLDEST};
     use crate::wire::frame::FrameReader;

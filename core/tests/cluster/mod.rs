@@ -1,9 +1,6 @@
 //! A cluster in a single thread. The test controls every step: which message arrives, which sync
 //! completes, and for which node time passes.
 
-// Each test that includes this module uses another part of it.
-#![allow(dead_code)]
-
 pub mod disk;
 pub mod network;
 pub mod node;

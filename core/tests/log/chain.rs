@@ -4,9 +4,9 @@ use bytes::Bytes;
 use drey_core::log::{Damage, LogConfig, LogEntry, LogOutput, LogWrite, LogWriter, Record, RecoveredLog, SegmentId};
 use drey_core::{GroupId, LogIndex, Term, Ticket};
 
-use crate::choices::Choices;
-use crate::disk::Disk;
-use crate::node::{CLUSTER, NODE, recover};
+use super::choices::Choices;
+use super::disk::Disk;
+use super::node::{CLUSTER, NODE, recover};
 
 pub const GROUP: GroupId = GroupId(4);
 

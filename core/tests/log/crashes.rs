@@ -3,8 +3,8 @@
 
 use proptest::prelude::*;
 
-use crate::choices::Choices;
-use crate::node::{Fired, Node};
+use super::choices::Choices;
+use super::node::{Fired, Node};
 
 fn run(segment_bytes: u64, bytes: &[u8]) -> Fired {
     let mut choices = Choices::new(bytes);

@@ -3,10 +3,10 @@
 use drey_core::log::{BLOCK_BYTES, Damage, DamageKind, SegmentId};
 use proptest::prelude::*;
 
-use crate::choices::Choices;
-use crate::disk::Disk;
-use crate::node::{Node, Written, recover};
-use crate::rot;
+use super::choices::Choices;
+use super::disk::Disk;
+use super::node::{Node, Written, recover};
+use super::rot;
 
 fn settled(segment_bytes: u64, bytes: &[u8]) -> Node {
     rot::settled(segment_bytes, &mut Choices::new(bytes), usize::MAX)

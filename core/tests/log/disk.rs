@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SealWrite, SegmentId};
 
-use crate::choices::Choices;
+use super::choices::Choices;
 
 const SECTOR_BYTES: usize = 512;
 

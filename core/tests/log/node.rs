@@ -9,12 +9,12 @@ use drey_core::log::{
     Damage, GroupCheckpoint, HardState, LogConfig, LogEntry, LogOutput, LogScan, LogWriter, Record, RecoveredLog,
     SegmentId,
 };
-use drey_core::storage::SnapshotMeta;
+use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::{ClusterId, GroupId, LogIndex, NodeId, Term, Ticket};
 
-use crate::choices::Choices;
-use crate::disk::Disk;
-use crate::model::{self, Groups, Step};
+use super::choices::Choices;
+use super::disk::Disk;
+use super::model::{self, Groups, Step};
 
 pub const CLUSTER: ClusterId = ClusterId(77);
 pub const NODE: NodeId = NodeId(3);

@@ -4,9 +4,9 @@
 use drey_core::GroupId;
 use drey_core::log::{BLOCK_BYTES, SegmentId};
 
-use crate::choices::Choices;
-use crate::model::{self, Groups};
-use crate::node::{CLUSTER, NODE, Node, Written, recover};
+use super::choices::Choices;
+use super::model::{self, Groups};
+use super::node::{CLUSTER, NODE, Node, Written, recover};
 
 /// The size of the used part of a segment's header.
 const HEADER_BYTES: usize = 68;
@@ -68,7 +68,7 @@ pub fn break_and_recover(bytes: &[u8]) {
 /// Says what the damage has left unchanged.
 struct Intact<'a> {
     node: &'a Node,
-    broken: &'a crate::disk::Disk,
+    broken: &'a super::disk::Disk,
 }
 
 impl Intact<'_> {
@@ -88,12 +88,12 @@ impl Intact<'_> {
 
     /// Whether the used parts of a file outside of its batches are unchanged.
     fn file(&self, segment: SegmentId) -> bool {
-        let whole = |file: &crate::disk::File| file.seen().len() == self.node.disk.files[&segment].seen().len();
+        let whole = |file: &super::disk::File| file.seen().len() == self.node.disk.files[&segment].seen().len();
         self.header(segment) && self.broken.files.get(&segment).is_some_and(whole)
     }
 }
 
-fn judge(node: &Node, broken: &crate::disk::Disk) {
+fn judge(node: &Node, broken: &super::disk::Disk) {
     let intact = Intact { node, broken };
     let result = recover(broken);
     let needed = |segment: SegmentId| !node.disk.is_released(segment);

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use drey_core::log::{BLOCK_BYTES, Damage, DamageKind, HardState, LogScan, Record, SegmentHeader, SegmentId};
-use drey_core::storage::SnapshotMeta;
+use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::{ClusterId, LogIndex, NodeId, Term};
 
-use crate::chain::{Chain, GROUP, append, config, entry};
-use crate::disk::Disk;
-use crate::node::{CLUSTER, NODE, recover};
+use super::chain::{Chain, GROUP, append, config, entry};
+use super::disk::Disk;
+use super::node::{CLUSTER, NODE, recover};
 
 const SMALL: u64 = 16 << 10;
 

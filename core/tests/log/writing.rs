@@ -5,7 +5,7 @@ use drey_core::log::{
 };
 use drey_core::{GroupId, LogIndex, Term, Ticket};
 
-use crate::chain::{Chain, GROUP, append, config, entry};
+use super::chain::{Chain, GROUP, append, config, entry};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 const SEGMENT: u64 = 16 << 20;

@@ -9,7 +9,7 @@ mod idempotency;
 mod model;
 mod sessions;
 mod sizes;
-mod store_comparison;
+mod store_check;
 mod strategies;
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::machine::Machine;
 use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::name::{BucketName, Key};
 use crate::operation::{Command, Condition, Reply, Write};
-use crate::storage::Committed;
+use crate::storage_jobs::Committed;
 use crate::store::{MemoryStore, Store};
 use crate::types::{GroupId, LogIndex, Term};
 

@@ -116,14 +116,14 @@ pub(super) struct GroupClock {
 
 /// The change of the clock at the start of a leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Settled {
+pub(super) struct ClockAdjustment {
     /// The leader's estimate before it had the reports.
     pub from_ms: u64,
     /// The time at which the clock starts.
     pub to_ms: u64,
 }
 
-impl Settled {
+impl ClockAdjustment {
     /// Returns whether the clock moved so far that operators should know. The first start of a
     /// clock does not count.
     pub fn is_jump(&self) -> bool {
@@ -270,7 +270,7 @@ impl GroupClock {
         voters: &[NodeId],
         patience_ms: u64,
         is_quorum: impl FnOnce(&[NodeId]) -> bool,
-    ) -> Option<Settled> {
+    ) -> Option<ClockAdjustment> {
         let Role::Collecting(term, since_ms, reports) = &self.role else { return None };
         let all: Vec<ClockReport> = reports.values().copied().collect();
         let is_lost = readings(&all).next().is_some() && newest_counted_term(&all) != Some(newest_term(&all));
@@ -294,7 +294,7 @@ impl GroupClock {
             ClockReading { term: *term, clock_ms, walls_ahead_ms, counted_since: counted_since.unwrap_or(*term) };
         self.counted = Some(ClockSample { reading, at_ms: now.mono_ms });
         self.role = Role::Stamping(survey);
-        Some(Settled { from_ms, to_ms: clock_ms })
+        Some(ClockAdjustment { from_ms, to_ms: clock_ms })
     }
 
     /// The stamp for an entry that is proposed now. `None` if this replica must not propose.

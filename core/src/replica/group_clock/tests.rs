@@ -31,7 +31,7 @@ fn follower(term: u64, clock_ms: u64, now: Tick) -> GroupClock {
     clock
 }
 
-fn settle(clock: &mut GroupClock, term: u64, now: Tick, others: &[ClockReport]) -> Settled {
+fn settle(clock: &mut GroupClock, term: u64, now: Tick, others: &[ClockReport]) -> ClockAdjustment {
     clock.lead(Term(term), now);
     let own = clock.report(now);
     clock.take(NodeId(1), Term(term), own, now);
@@ -114,7 +114,7 @@ fn a_count_outweighs_wall_clocks() {
     clock.take(NodeId(2), Term(3), counted(3, 2000), at(10));
     let far = ClockReport { wall_ms: 99 * HOUR_MS, ..ClockReport::default() };
     let settled = settle(&mut clock, 4, at(500), &[far, far]);
-    assert_eq!(settled, Settled { from_ms: 2490, to_ms: 2490 });
+    assert_eq!(settled, ClockAdjustment { from_ms: 2490, to_ms: 2490 });
 }
 
 #[test]
@@ -218,7 +218,10 @@ fn after_a_restart_of_all_members_wall_clocks_tell_the_time() {
     // A single wrong one does not move the clock forward.
     let wrong = ClockReport { wall_ms: 999 * HOUR_MS, ..restarted };
     let mut clock = GroupClock::recovered(Term(2), stamp(50 * HOUR_MS - 7), at(0));
-    assert_eq!(settle(&mut clock, 3, at(0), &[wrong]), Settled { from_ms: 50 * HOUR_MS - 7, to_ms: 50 * HOUR_MS });
+    assert_eq!(
+        settle(&mut clock, 3, at(0), &[wrong]),
+        ClockAdjustment { from_ms: 50 * HOUR_MS - 7, to_ms: 50 * HOUR_MS }
+    );
     // The clock never goes back.
     let mut clock = GroupClock::recovered(Term(2), stamp(60 * HOUR_MS), at(0));
     assert_eq!(settle(&mut clock, 3, at(0), &[restarted]).to_ms, 60 * HOUR_MS);

@@ -11,9 +11,9 @@ use crate::machine::entry::EntryCommands;
 use crate::operation::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
-use crate::replica::recover::raft_config;
+use crate::replica::start::raft_config;
 use crate::replica::{Replica, Turn};
-use crate::storage::{AppliedClock, Committed, DivergentData, SnapshotMeta, StorageJob};
+use crate::storage_jobs::{AppliedClock, Committed, DivergentData, SnapshotMeta, StorageJob};
 use crate::types::LogIndex;
 
 /// The installation of a snapshot.

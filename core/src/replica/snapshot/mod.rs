@@ -19,7 +19,7 @@ mod transfer;
 use crate::replica::Replica;
 use crate::replica::snapshot::install::Install;
 use crate::replica::snapshot::state::{Receiving, Sending};
-use crate::storage::{SnapshotMeta, Staged};
+use crate::storage_jobs::{SnapshotMeta, Staged};
 use crate::types::LogIndex;
 
 /// The snapshots that a replica sends, receives and installs.

@@ -22,7 +22,7 @@ const WAITS_MS_MAX: u64 = 10 * 60_000;
 /// must not run ahead of the time if no member has a state.
 const LEADS_MS_MIN: u64 = 1_000;
 
-/// The index in a report about a state that is lost. No comparison has it.
+/// The index in a report about a state that is lost. No scrub has it.
 const NO_STATE: LogIndex = LogIndex(0);
 
 /// Whether a replica's state is right, and its progress in replacing a wrong one.
@@ -37,11 +37,11 @@ pub(in crate::replica) struct StateHealth {
     /// the state wrong.
     reported_term: Option<Term>,
     /// As a leader: the members that have lost their state.
-    stateless: BTreeMap<NodeId, Stateless>,
+    stateless: BTreeMap<NodeId, StatelessMember>,
 }
 
 /// A leader's record of a member that has lost its state.
-struct Stateless {
+struct StatelessMember {
     may_copy: bool,
     /// When it last asked for permission, or needed a snapshot.
     seen_ms: u64,
@@ -120,7 +120,7 @@ impl Replica {
             return self.scrub.answered(from, index, hash);
         }
         let may_copy = !self.health.is_wrong && self.can_do_without(from);
-        self.health.stateless.insert(from, Stateless { may_copy, seen_ms: turn.now.mono_ms });
+        self.health.stateless.insert(from, StatelessMember { may_copy, seen_ms: turn.now.mono_ms });
         if may_copy {
             self.send(from, Body::Differs { term }, turn);
         }

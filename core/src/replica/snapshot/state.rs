@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::mutation::{Mutation, is_on};
 use crate::raft::Message;
-use crate::storage::{Origin, SnapshotMeta, Staged};
+use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::types::{LogIndex, NodeId, Ticket};
 
 /// The snapshots that a replica sends.

@@ -6,7 +6,7 @@ use crate::output::{Event, Output};
 use crate::raft::Message;
 use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
 use crate::replica::{Replica, Turn};
-use crate::storage::{Origin, SnapshotMeta, StorageJob, is_chunk_of};
+use crate::storage_jobs::{Origin, SnapshotMeta, StorageJob, is_chunk_of};
 use crate::types::{NodeId, Ticket};
 use crate::wire::Body;
 

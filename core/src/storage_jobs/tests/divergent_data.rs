@@ -1,7 +1,7 @@
 //! Divergent data is kept, counted once, and never replaced.
 
 use super::*;
-use crate::storage::{DivergentData, visit_divergent_data};
+use crate::storage_jobs::{DivergentData, visit_divergent_data};
 
 fn keep(worker: &mut StorageWorker<MemoryStore>) -> DivergentData {
     keep_with_tail(worker, &[])

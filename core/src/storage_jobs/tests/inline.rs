@@ -101,7 +101,7 @@ fn get(at: &str) -> ReadOp {
 
 /// Returns whether the job is done at once. In both cases, it must not read, and the worker must
 /// end up like one that only ran it.
-fn is_done_at_once(job: StorageJob) -> bool {
+fn is_done_inline(job: StorageJob) -> bool {
     let ((mut worker, _), (mut other, _)) = (prepared(), prepared());
     let reads = worker.store.reads.get();
     let done = worker.run_at_once(job.clone());
@@ -113,7 +113,7 @@ fn is_done_at_once(job: StorageJob) -> bool {
 }
 
 #[test]
-fn only_blind_puts_are_applied_at_once() {
+fn only_blind_puts_are_applied_inline() {
     let (_, session) = prepared();
     let blind = || put("plain", "k", "v");
     let changed = |condition, return_previous| Command {
@@ -134,15 +134,15 @@ fn only_blind_puts_are_applied_at_once() {
         (Command { write: delete, ..blind() }, false),
     ] {
         let job = apply_job(NEXT, &[put("plain", "other", "v"), command.clone()]);
-        assert_eq!(is_done_at_once(job), is_blind, "{command:?}");
+        assert_eq!(is_done_inline(job), is_blind, "{command:?}");
     }
 }
 
 #[test]
 fn an_entry_that_ends_a_time_to_live_is_left_to_the_thread() {
     let job = |clock_ms| StorageJob::Apply { group: GROUP, entries: vec![stamped(NEXT, clock_ms, &[])] };
-    assert!(is_done_at_once(job(EXPIRY_MS - 1)));
-    assert!(!is_done_at_once(job(EXPIRY_MS)));
+    assert!(is_done_inline(job(EXPIRY_MS - 1)));
+    assert!(!is_done_inline(job(EXPIRY_MS)));
 }
 
 #[test]
@@ -166,13 +166,13 @@ fn a_put_is_left_to_the_thread_if_the_store_would_wait() {
 }
 
 #[test]
-fn reads_are_answered_at_once_if_all_their_keys_are_in_memory() {
+fn reads_are_answered_inline_if_all_their_keys_are_in_memory() {
     let many = |keys: [&str; 2]| ReadOp::GetMany { bucket: name("plain"), keys: keys.map(key).into() };
     let too_large = ReadOp::GetUpTo { bucket: name("plain"), key: key("hot"), bytes_max: 1 };
-    assert!(is_done_at_once(read_job([get("hot"), get("absent"), many(["short", "hot"]), too_large], 0)));
-    assert!(!is_done_at_once(read_job([get("hot"), get("cold")], 0)));
-    assert!(!is_done_at_once(read_job([many(["hot", "cold"])], 0)));
-    assert!(!is_done_at_once(read_job([get("hot"), ReadOp::ListBuckets { prefix: String::new() }], 0)));
+    assert!(is_done_inline(read_job([get("hot"), get("absent"), many(["short", "hot"]), too_large], 0)));
+    assert!(!is_done_inline(read_job([get("hot"), get("cold")], 0)));
+    assert!(!is_done_inline(read_job([many(["hot", "cold"])], 0)));
+    assert!(!is_done_inline(read_job([get("hot"), ReadOp::ListBuckets { prefix: String::new() }], 0)));
 }
 
 #[test]

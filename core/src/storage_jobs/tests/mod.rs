@@ -1,8 +1,8 @@
 //! Tests of the storage worker, which only use its jobs.
 
-mod at_once;
 mod crashes;
 mod divergent_data;
+mod inline;
 mod lost_states;
 mod persists;
 mod scans;
@@ -15,7 +15,7 @@ use crate::machine::Machine;
 use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::name::{BucketName, Key};
 use crate::operation::{Command, Write};
-use crate::storage::{Committed, Origin, SnapshotMeta, StorageDone, StorageJob, StorageWorker};
+use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageDone, StorageJob, StorageWorker};
 use crate::store::MemoryStore;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Ticket};
 

@@ -6,8 +6,8 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::machine::{Bucket, Meta, ValueRecord};
 use crate::name::KeyRange;
 use crate::operation::{ReadOp, Reply};
-use crate::storage::chunk::ChunkBuilder;
-use crate::storage::{AppliedClock, Staged};
+use crate::storage_jobs::chunk::ChunkBuilder;
+use crate::storage_jobs::{AppliedClock, Staged};
 use crate::store::{Read, Store, WriteSet};
 use crate::types::Version;
 

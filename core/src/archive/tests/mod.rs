@@ -7,7 +7,7 @@ use super::*;
 use crate::operation::Entry;
 
 /// An archive that the first version wrote. It must always be readable.
-const VERSION_1: &[u8] = include_bytes!("tests/version-1.archive");
+const VERSION_1: &[u8] = include_bytes!("version-1.archive");
 
 /// An archive before it is written: its buckets with their pages.
 type Sample = (Source, Vec<(ArchivedBucket, Vec<Vec<Entry>>)>);
