@@ -12,7 +12,6 @@ macro_rules! mutations {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Mutation { $(#[doc = $text] $name = $number,)* }
 
-        #[cfg(feature = "mutations")]
         impl Mutation {
             /// All mutations, in the order of their declaration.
             pub const ALL: &'static [Mutation] = &[$(Mutation::$name,)*];

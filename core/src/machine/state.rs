@@ -54,7 +54,8 @@ pub(super) struct PurgePosition {
     /// The key at which the sweep over replaced generations continues. None: there are none.
     pub(super) sweep: Option<Vec<u8>>,
     /// The data version of the dropped bucket that is being removed, and the key at which its
-    /// removal continues.
+    /// removal continues. The key is valid only for that bucket: an older one may be dropped
+    /// meanwhile.
     pub(super) bucket: Option<(Version, Vec<u8>)>,
 }
 

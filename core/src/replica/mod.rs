@@ -88,7 +88,7 @@ pub(crate) struct Replica {
     proposals: Proposals,
     log: LogProgress,
     store: StoreProgress,
-    purge: Purge,
+    pub purge: Purge,
     reads: Reads,
     clock: GroupClock,
     stamps: ProposedStamps,
@@ -125,7 +125,9 @@ impl Replica {
         self.apply(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
-        self.purge(turn);
+        if !self.snapshots.is_install_running() {
+            self.purge.start_if_due(self.group, turn.out);
+        }
     }
 
     /// The status of this replica and its group, for operators.

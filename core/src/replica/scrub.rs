@@ -73,7 +73,8 @@ struct Pass {
     wrong: BTreeSet<NodeId>,
     /// In at least one part, no quorum agreed.
     is_undecided: bool,
-    /// The current part is compared a second time.
+    /// The current part is compared a second time. A replica that did not answer the first time may
+    /// complete a majority then.
     is_repeated: bool,
     round: Option<Round>,
 }

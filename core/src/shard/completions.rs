@@ -21,7 +21,7 @@ impl Shard {
                 self.with_replica(now, group, out, |replica, turn| {
                     replica.applied(index, clock, replies, turn);
                     if purge {
-                        replica.request_purge();
+                        replica.purge.request();
                     }
                     replica.bounds_changed(bounds);
                 });
@@ -39,7 +39,10 @@ impl Shard {
             StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
             StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
             StorageDone::Purged { group, more, bounds } => {
-                self.with_replica(now, group, out, |replica, _| replica.purged(more, bounds));
+                self.with_replica(now, group, out, |replica, _| {
+                    replica.purge.finished(more);
+                    replica.bounds_changed(bounds);
+                });
             }
             StorageDone::SnapshotOpened { group, ticket, meta } => {
                 self.with_replica(now, group, out, |replica, turn| replica.snapshot_opened(ticket, meta, turn));
@@ -59,7 +62,7 @@ impl Shard {
                 });
             }
             StorageDone::SnapshotForgotten { group } => {
-                self.with_replica(now, group, out, |replica, _| replica.request_purge());
+                self.with_replica(now, group, out, |replica, _| replica.purge.request());
             }
             StorageDone::DivergentDataKept { group, more, sum } => {
                 self.with_replica(now, group, out, |replica, turn| replica.divergent_data_kept(more, sum, turn));

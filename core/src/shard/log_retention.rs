@@ -111,6 +111,8 @@ impl Retention {
         // If the segment only stays for other members, a persist would not release it.
         let needs_persist = !is_covered(&plan(&oldest, &spans(&self.durable, replicas)))
             || needed_bytes(&self.durable, replicas) >= limits.segments_kept as u64 * limits.segment_bytes;
+        // The needed entries may not fit into `segments_kept`. Without room for them, each new
+        // segment would make the shard copy the oldest one again.
         let segments_max = limits.segments_kept + segments_for(needed_bytes(&free, replicas), limits);
         match std::mem::take(&mut self.step) {
             Step::Waiting => self.ask(out),

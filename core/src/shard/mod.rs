@@ -162,6 +162,8 @@ impl Shard {
         self.for_each_replica(now, out, |replica, turn| replica.finish(turn));
         self.send_reads_to_leaders(now, out);
         self.tell_members(out);
+        // This runs in every turn. With one segment per tick, an idle shard would take long to
+        // clear the log after a burst.
         self.shorten_log(now, out);
         if has_ticked {
             self.log.idle();

@@ -184,6 +184,6 @@ impl Replica {
         self.log.write_hard_state(self.group, hard_state, turn.log);
         self.log.write(Record::SnapshotDone(self.group, install.meta.clone()), turn.log);
         install.step = InstallStep::Done(turn.log.mark());
-        self.request_purge();
+        self.purge.request();
     }
 }

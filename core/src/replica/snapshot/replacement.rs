@@ -34,7 +34,7 @@ pub(in crate::replica) struct StateHealth {
     /// A replica without a state has been waiting since then for permission to copy one.
     waits_since_ms: Option<u64>,
     /// The last term in which this replica reported on its state. Only that term's leader may call
-    /// the state wrong.
+    /// the state wrong. Its verdict holds for the whole term, even after a moment without a leader.
     reported_term: Option<Term>,
     /// As a leader: the members that have lost their state.
     stateless: BTreeMap<NodeId, StatelessMember>,

@@ -286,7 +286,7 @@ impl Replica {
     pub fn chunk_staged(&mut self, chunk: u64, accepted: bool, turn: &mut Turn) {
         // The first chunk makes those of earlier transfers useless.
         if chunk == 0 {
-            self.request_purge();
+            self.purge.request();
         }
         if let Some(Origin { from, transfer, .. }) = self.snapshots.receiving.staged(chunk, accepted) {
             self.send(from, Body::SnapshotAck { transfer, chunk, accepted }, turn);
