@@ -16,6 +16,7 @@ use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
 use crate::storage_jobs::SnapshotMeta;
+use crate::mutation::{Mutation, is_on};
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The maximum number of appends to one follower that it has not answered.
@@ -163,7 +164,8 @@ impl RaftNode {
     pub fn campaign(&mut self) {
         // raft-rs checks this only when the timeout expires. A member that was removed meanwhile
         // could win, without being in the configuration that it would lead.
-        if !self.raw.raft.promotable() || self.abstains() || self.must_sync_first() {
+        let may_win = self.raw.raft.promotable() || is_on(Mutation::RemovedCampaigns);
+        if !may_win || self.abstains() || self.must_sync_first() {
             return;
         }
         self.raise_lone_voters_term();
@@ -221,7 +223,7 @@ impl RaftNode {
         let receiver = Receiver {
             id: NodeId(self.raw.raft.id),
             term: self.raw.raft.term,
-            term_max: self.highest_accepted_term(),
+            term_max: self.highest_term,
             leader: self.raw.raft.leader_id,
             last_index: self.raw.raft.raft_log.last_index(),
             entry_bytes_max: self.entry_bytes_max,

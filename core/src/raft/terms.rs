@@ -17,13 +17,11 @@ use raft::StateRole;
 use raft::eraftpb::MessageType;
 
 use super::node::RaftNode;
-use super::validation::NUMBER_MAX;
-use crate::mutation::{Mutation, is_on};
 use crate::types::{Term, Tick};
 
 /// Terms up to this one are accepted, whatever the clock shows. Healthy clusters stay far below.
 const ALWAYS_ACCEPTED: u64 = 1 << 46;
-/// The clock adds at most this much, so that the sum stays below [`NUMBER_MAX`].
+/// The clock adds at most this much, so that the sum stays below `validation::NUMBER_MAX`.
 const CLOCK_ADDS_MAX: u64 = 1 << 46;
 
 /// Returns the highest term that a member accepts now.
@@ -36,14 +34,6 @@ impl RaftNode {
     /// accepts.
     pub fn see_time(&mut self, earliest: Term, highest: Term) {
         (self.earliest_term, self.highest_term) = (earliest.0, highest.0);
-    }
-
-    /// The highest accepted term.
-    pub(super) fn highest_accepted_term(&self) -> u64 {
-        if is_on(Mutation::AnyTermIsBelieved) {
-            return NUMBER_MAX;
-        }
-        self.highest_term
     }
 
     /// Raises the term of a member that has just become a candidate. No message with the lower term
@@ -85,6 +75,7 @@ mod tests {
 
     use super::*;
     use crate::log::HardState;
+    use crate::raft::NUMBER_MAX;
     use crate::raft::fixtures::config;
     use crate::raft::message::Message as Wrapped;
     use crate::raft::node::RaftConfig;

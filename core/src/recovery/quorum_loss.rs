@@ -82,6 +82,7 @@ impl SoleMember {
                 log.truncated.0
             )));
         }
+        let committed = log.hard_state.commit.max(machine.applied());
         apply_up_to(store, &mut machine, &log, log.last()).map_err(|(_, error)| failed(&error))?;
         let voters = Configuration::decode(machine.configuration()).map(|known| known.voters()).unwrap_or_default();
         let members = machine.members().map(|members| Members::clone(members));

@@ -9,14 +9,14 @@ use crate::operation::Reply;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LED_MS_MIN, Offer};
+use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LED_MS_MIN, LeadershipOffer};
 use crate::types::{GroupId, NodeId, Tick};
 use crate::wire::{Body, Envelope};
 
 /// The memory of a shard for balancing leaders.
 pub(super) struct LeaderBalance {
     checked_ms: u64,
-    last_offer: Option<Offer>,
+    last_offer: Option<LeadershipOffer>,
 }
 
 impl LeaderBalance {
@@ -50,7 +50,7 @@ impl Shard {
             && let Some(replica) = self.replicas.get_mut(&group)
         {
             replica.transfer_leadership_to(transferee);
-            self.balance.last_offer = Some(Offer { group, to: transferee, at_ms: now.mono_ms });
+            self.balance.last_offer = Some(LeadershipOffer { group, to: transferee, at_ms: now.mono_ms });
         }
     }
 

@@ -106,7 +106,7 @@ impl<S: Store> StorageWorker<S> {
 
     /// Does work unless earlier work has failed or panicked.
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        if std::mem::replace(&mut self.is_broken, true) && !is_on(Mutation::JobsFollowFailure) {
+        if std::mem::replace(&mut self.is_broken, true) {
             return Err(StoreError::Failed("an earlier job has failed".to_owned()));
         }
         let done = work(self);

@@ -204,11 +204,7 @@ impl Clients {
         let routed = library.calls.get_mut(client).and_then(Option::as_mut)?;
         if routed.sent.take().is_some() {
             library.abandoned.push_back((shared.now_ms + ABANDONED_AFTER_MS, id));
-            let outcome = match is_lost {
-                _ if is_on(Mutation::LateMeansNotSent) => Outcome::NotSent,
-                true => Outcome::Lost,
-                false => Outcome::TimedOut,
-            };
+            let outcome = if is_lost { Outcome::Lost } else { Outcome::TimedOut };
             if let Verdict::Fail(code) = library.router.finished(shared.now_ms, &mut routed.call, outcome) {
                 self.finish_call(client, Err(error_of(code)), shared);
                 return Some(None);

@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::machine::applier::{Applier, Existing, Failure, NewValue, TargetBucket};
+use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
@@ -166,7 +166,7 @@ impl Applier<'_> {
             BatchOp::Put { key, value, ttl_ms } => {
                 let expiry_ms = self.expiry_ms(batch.target, *ttl_ms);
                 let is_blind = expiry_ms.is_none();
-                let existing = if is_blind { Existing::default() } else { self.existing(batch.target, key)? };
+                let existing = if is_blind { StoredValue::default() } else { self.existing(batch.target, key)? };
                 self.set(batch, key, &existing, expiry_ms, value.clone())?;
                 Ok(affected(1))
             }
@@ -245,7 +245,7 @@ impl Applier<'_> {
 
     /// Returns the expiry time for a new value: an existing key keeps its own, a new key gets the
     /// bucket's default.
-    fn kept_expiry_ms(&self, target: &TargetBucket, existing: &Existing) -> Option<u64> {
+    fn kept_expiry_ms(&self, target: &TargetBucket, existing: &StoredValue) -> Option<u64> {
         match &existing.record {
             Some(record) => record.expiry_ms,
             None => self.expiry_ms(target, None),
@@ -256,7 +256,7 @@ impl Applier<'_> {
         &mut self,
         batch: &RunningBatch,
         key: &Key,
-        existing: &Existing,
+        existing: &StoredValue,
         expiry_ms: Option<u64>,
         value: Bytes,
     ) -> Result<ValueRecord, StoreError> {

@@ -8,7 +8,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::error::Error;
-use crate::machine::applier::{Applier, Existing, NewValue, Outcome};
+use crate::machine::applier::{Applier, NewValue, Outcome, StoredValue};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{put_entry, take_entry, take_key, take_value};
 use crate::machine::record::ValueRecord;
@@ -63,7 +63,7 @@ impl Applier<'_> {
         let target = self.target(bucket)?;
         let expiry_ms = self.expiry_ms(&target, ttl_ms);
         let is_blind = condition.is_none() && !return_previous && expiry_ms.is_none();
-        let existing = if is_blind { Existing::default() } else { self.existing(&target, key)? };
+        let existing = if is_blind { StoredValue::default() } else { self.existing(&target, key)? };
         let applied = condition::holds(condition, existing.record.as_ref());
         let version = if applied {
             let version = self.next_version();

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drey_core::mutation::{Mutation, is_on};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::frame;
 use drey_core::wire::handshake::Hello;
@@ -69,7 +68,7 @@ impl Peer {
         }
         self.received_ms = now_ms;
         // The peer can be reached at the address that it names.
-        if self.dialed != hello.address && !is_on(Mutation::MovesUnheard) {
+        if self.dialed != hello.address {
             (self.dialed, self.named) = (hello.address.clone(), Some(hello.address.clone()));
         }
         if !self.up {
