@@ -114,27 +114,21 @@ enum Command {
         #[command(flatten)]
         overrides: Overrides,
     },
-    /// Plant known bugs in drey, one at a time, and measure how soon each is found.
+    /// Plant known bugs in drey, one at a time, and print a seed that finds each.
     #[cfg(feature = "mutations")]
     Mutations {
         /// Only the mutations with these numbers.
         #[arg(long, value_delimiter = ',')]
         only: Vec<u8>,
-        /// The number of seeds within which each mutation must be found.
+        /// The number of seeds that are searched if the known seed of a mutation misses it.
         #[arg(long, default_value_t = 2_000)]
         seeds: u64,
         #[command(flatten)]
         selection: Selection,
-        /// Only the given number of mutations, those that are found soonest.
-        #[arg(long)]
-        quickest: Option<usize>,
         /// The number of threads, by default one for each core.
         #[arg(long)]
         threads: Option<usize>,
     },
-    /// Plant former bugs of drey, and check that a known seed still finds each.
-    #[cfg(feature = "mutations")]
-    Regressions,
     /// Run many seeds, and print a hash of all events of each. Two builds must print the same.
     Digest {
         /// The number of seeds.
@@ -189,13 +183,16 @@ fn main() -> ExitCode {
         }
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver.of(seed)),
         #[cfg(feature = "mutations")]
-        Command::Mutations { only, seeds, selection, quickest, threads } => {
-            let chosen = drey_sim::search::mutations::chosen(&only, quickest);
-            let seeds: Vec<u64> = selection.of(0..seeds).collect();
-            !drey_sim::search::mutations::all_found(&chosen, &seeds, threads.unwrap_or_else(pool::cores))
-        }
-        #[cfg(feature = "mutations")]
-        Command::Regressions => !drey_sim::search::mutations::all_regressions_found(pool::cores()),
+        Command::Mutations { only, seeds, selection, threads } => match drey_sim::search::mutations::chosen(&only) {
+            Ok(bugs) => {
+                let seeds: Vec<u64> = selection.of(0..seeds).collect();
+                !drey_sim::search::mutations::all_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
+            }
+            Err(number) => {
+                eprintln!("no planted bug has the number {number}");
+                true
+            }
+        },
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);
             digest::of_all(from..from + seeds, driver, threads).iter().for_each(|line| println!("{line}"));

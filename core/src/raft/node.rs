@@ -15,8 +15,8 @@ use super::message::Message;
 use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
-use crate::storage_jobs::SnapshotMeta;
 use crate::mutation::{Mutation, is_on};
+use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The maximum number of appends to one follower that it has not answered.

@@ -4,6 +4,7 @@
 pub mod digest;
 #[cfg(feature = "mutations")]
 pub mod mutations;
+pub mod planted_bugs;
 pub mod pool;
 pub mod selection;
 pub mod shrink;

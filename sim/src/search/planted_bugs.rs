@@ -1,0 +1,186 @@
+//! The invariant that each planted bug breaks, and the invariants that have no planted bug.
+
+use drey_core::mutation::Mutation;
+
+/// A planted bug, and what finds it.
+#[derive(Clone, Copy, Debug)]
+pub struct PlantedBug {
+    /// The switch that plants it.
+    pub mutation: Mutation,
+    /// The invariant that it breaks.
+    pub invariant: &'static str,
+    /// A seed that finds it on the queue driver.
+    pub seed: u64,
+}
+
+const fn bug(mutation: Mutation, invariant: &'static str, seed: u64) -> PlantedBug {
+    PlantedBug { mutation, invariant, seed }
+}
+
+/// All planted bugs, in the order of their numbers.
+pub const PLANTED_BUGS: &[PlantedBug] = &[
+    bug(Mutation::ReplyBeforeSync, "what was confirmed stays on disk", 0),
+    bug(Mutation::VoteBeforeSync, "one leader per term", 12),
+    bug(Mutation::ReadIndexKept, "a read shows each acknowledged write", 8),
+    bug(Mutation::LocalReadForLinearizable, "versions never fall", 0),
+    bug(Mutation::TruncatedBeforeDurable, "a node starts from what its disk kept", 0),
+    bug(Mutation::MidLogDamageCut, "the log's rules for its files", 3),
+    bug(Mutation::HangingDiskLeads, "progress while a leader's disk hangs", 105),
+    bug(Mutation::ExpiryByOwnClock, "no more time is left than was given", 0),
+    bug(Mutation::SessionsNotInSnapshot, "equal states at equal indexes", 1),
+    bug(Mutation::EvictedSessionTakenForNew, "what cannot be done is refused, and says why", 11),
+    bug(Mutation::NoLeaderForProposed, "linearizability", 0),
+    bug(Mutation::EveryoneMayGo, "every group follows the members", 0),
+    bug(Mutation::RemovedLeaderLeads, "no more is waiting than there may be", 53),
+    bug(Mutation::NewcomersAreStrangers, "peers understand each other", 3),
+    bug(Mutation::CarriedFasterThanWritten, "new entries wait for the copies of one segment at most", 4),
+    bug(Mutation::RemovedCampaigns, "nothing panics", 59),
+    bug(Mutation::OldMembersCount, "a client finds its way", 619),
+    bug(Mutation::ServedOneEarly, "nothing expires early", 7),
+    bug(Mutation::PageSkipsLonger, "a scan shows one state", 3),
+    bug(Mutation::FullDiskLeads, "progress while a leader's disk is full", 321),
+    bug(Mutation::ScrubSkipsValues, "a replica that differs is healed", 6),
+    bug(Mutation::BoundsIgnored, "a bucket stays near its bound", 10),
+    bug(Mutation::CommittedNotCompared, "progress after a disk was rolled back", 58),
+    bug(Mutation::NothingSetAside, "what the cluster has forgotten is set aside", 58),
+    bug(Mutation::TakenPlacesGivenUp, "progress after healing", 1),
+    bug(Mutation::OutsidersAreMet, "strangers are sent away", 9),
+    bug(Mutation::PurgeSkipsBucket, "a purge leaves nothing behind", 0),
+    bug(Mutation::RaisedEarly, "the cluster's format is one that all members speak", 9),
+    bug(Mutation::RangeLeavesLast, "answers fit their questions", 0),
+    bug(Mutation::NoLeaderForForwarded, "acknowledged implies durable", 8),
+    bug(Mutation::LostStateLeads, "progress after stores were lost", 18),
+    bug(Mutation::WatchSplitsVersion, "a watch returns every change once, in order", 1),
+    bug(Mutation::ReplacedBucketStays, "a replica remembers what its store holds", 7),
+    bug(Mutation::InboxCountsOn, "a calm cluster comes to rest", 0),
+    bug(Mutation::VersionsNotSkipped, "a restored bucket is the archived one", 7),
+    bug(Mutation::PositionsMissInstallation, "a log is enough to remain a member", 30),
+    bug(Mutation::FailureTakenForDamage, "a store is given up if it is damaged, and only then", 27),
+    bug(Mutation::WritesProlongHearsay, "limits hold as they are documented", 169),
+    bug(Mutation::RetryCountsAsBlind, "no shard waits for its store's disk", 0),
+    bug(Mutation::ChunksDoNotRenew, "what is used does not time out", 14),
+    bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),
+];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
+
+    use super::*;
+    use crate::checkers::false_replies::FalseReply;
+
+    /// The invariants that neither a planted bug nor a [`FalseReply`] breaks, by reason.
+    const WITHOUT_BUG: &[(&str, &[&str])] = &[
+        (
+            "the unit tests of its checker break it with handmade histories",
+            &[
+                "a journal has each entry once, and none that was refused",
+                "a journal only grows, at its end",
+                "an owner finds what it wrote",
+                "no entry is lost",
+            ],
+        ),
+        (
+            "`finish_tasks` checks it, as it does \"progress after healing\": the name only says when",
+            &[
+                "progress after a leader was lost",
+                "progress after a quorum was lost",
+                "progress after an outage",
+                "progress though peers lie",
+                "progress while a minority is away",
+                "progress while a replica heals",
+                "progress with a leader that was cut off",
+                "reads need no writes",
+                "writes go on after a pause",
+            ],
+        ),
+        (
+            "it is about the simulation itself",
+            &["linearizability can be decided", "the network works", "the same inputs give the same outputs"],
+        ),
+        (
+            "a gap: no known seed of a planted bug breaks it before any other invariant",
+            &[
+                "a calm cluster keeps its leaders",
+                "a disk that works is not taken for one that hangs",
+                "a full bucket lets go of what it has",
+                "a member that came keeps its place",
+                "a node does not start without its data",
+                "a session that is used stays",
+                "a shard serves while nothing failed",
+                "a survivor can continue alone",
+                "all take over their leader's history",
+                "an error of the store fails its job",
+                "an id belongs to one disk",
+                "an identity exists from its creation until it is revoked",
+                "each request is answered once",
+                "large values are as they were written",
+                "leaders are spread evenly",
+                "queues are bounded",
+                "replicas agree though peers lie",
+                "replicas converge",
+                "replicas that hold the same are not told apart",
+                "somebody can administer the cluster",
+                "the cluster uses what all members speak",
+                "the log is bounded",
+                "the store takes what core gives it",
+                "there is one history",
+                "what is refused for want of room has none",
+                "what was dropped is purged",
+                "who comes back deposes nobody",
+                "who has lost entries elects nobody without them",
+                "who lost its state gets it again",
+                "whoever votes has the log",
+            ],
+        ),
+    ];
+
+    /// The code that precedes the name of an invariant. A name that reaches a violation in another
+    /// way, such as through a `match`, must be entered by hand.
+    const BEFORE_NAME: &[&str] = &["Violation::new(", "finish_tasks(world,", ": &str ="];
+
+    /// Returns the source code of the simulator, without tests and without the folders that check
+    /// nothing.
+    fn checking_code(path: &Path) -> String {
+        if ["search", "tests", "timeline"].iter().any(|skipped| path.ends_with(skipped)) {
+            return String::new();
+        }
+        if path.is_dir() {
+            let entries = fs::read_dir(path).expect("a folder");
+            return entries.map(|entry| checking_code(&entry.expect("an entry").path())).collect();
+        }
+        let text = fs::read_to_string(path).expect("a text file");
+        text.split("\nmod tests {").next().unwrap_or_default().to_owned()
+    }
+
+    #[test]
+    fn each_mutation_is_listed_with_an_invariant_of_its_own() {
+        let listed: Vec<Mutation> = PLANTED_BUGS.iter().map(|bug| bug.mutation).collect();
+        assert_eq!(listed, Mutation::ALL);
+        let invariants: BTreeSet<&str> = PLANTED_BUGS.iter().map(|bug| bug.invariant).collect();
+        assert_eq!(invariants.len(), PLANTED_BUGS.len());
+    }
+
+    #[test]
+    fn each_invariant_has_a_planted_bug_or_a_reason() {
+        let mut listed: BTreeSet<&str> = PLANTED_BUGS.iter().map(|bug| bug.invariant).collect();
+        listed.extend(FalseReply::ALL.iter().map(|reply| reply.law()));
+        for (reason, invariants) in WITHOUT_BUG {
+            for invariant in *invariants {
+                assert!(listed.insert(invariant), "{invariant:?} is covered, and needs no reason: {reason}");
+            }
+        }
+
+        let code = checking_code(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+        let checked: BTreeSet<&str> = (BEFORE_NAME.iter().flat_map(|before| code.split(before).skip(1)))
+            .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
+            .collect();
+        assert!(checked.len() > PLANTED_BUGS.len(), "the search finds too few names: {checked:?}");
+        let missing: Vec<_> = checked.difference(&listed).collect();
+        assert!(missing.is_empty(), "enter these in PLANTED_BUGS or WITHOUT_BUG: {missing:?}");
+        let gone: Vec<_> = listed.iter().filter(|name| !code.contains(&format!("\"{name}\""))).collect();
+        assert!(gone.is_empty(), "nothing checks these: {gone:?}");
+    }
+}
