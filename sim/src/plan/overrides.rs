@@ -235,7 +235,7 @@ pub struct Overrides {
     pub disks_lie: bool,
     /// Plant the mutation with this number.
     #[cfg(feature = "mutations")]
-    #[arg(long)]
+    #[arg(long, value_parser = parse_mutation)]
     pub mutation: Option<u8>,
 }
 
@@ -318,6 +318,13 @@ impl fmt::Display for Overrides {
     }
 }
 
+/// Refuses a number that no mutation has. Otherwise, the run would pass without a bug.
+#[cfg(feature = "mutations")]
+fn parse_mutation(text: &str) -> Result<u8, &'static str> {
+    let is_planted = |number: &u8| drey_core::mutation::Mutation::ALL.iter().any(|it| it.number() == *number);
+    text.parse().ok().filter(is_planted).ok_or("no planted bug has this number")
+}
+
 /// Removes the mutation when it is dropped.
 #[cfg(feature = "mutations")]
 pub struct MutationGuard;
@@ -367,7 +374,7 @@ mod tests {
             chance_of: Some(7),
             disks_lie: true,
             #[cfg(feature = "mutations")]
-            mutation: Some(4),
+            mutation: Some(7),
         };
         let line = format!("run{overrides}");
         assert_eq!(Line::parse_from(line.split(' ')).overrides, overrides);
