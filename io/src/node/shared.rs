@@ -57,6 +57,7 @@ pub(crate) struct Shared {
     /// The number of shards that still need the log's earlier epochs.
     pub need_earlier_epochs: AtomicU32,
     /// Whether an invitation to another cluster is being checked, or was accepted.
+    #[cfg_attr(not(feature = "join"), allow(dead_code))]
     pub is_invited: AtomicBool,
     /// The number of the next link. It grows over restarts, unless there is more than one link per
     /// millisecond.
@@ -109,6 +110,7 @@ pub(crate) enum StopReason {
     /// It was removed from its cluster, in every group.
     Left,
     /// It accepted an invitation to another cluster.
+    #[cfg_attr(not(feature = "join"), allow(dead_code))]
     Invited,
     /// It cannot continue.
     Failed(String),
