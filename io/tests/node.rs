@@ -16,6 +16,7 @@ use drey_io::{Config, ConnectionHandler, EndError, Engine, FoundingMember, Node,
 use futures_lite::future::block_on;
 
 const TIMEOUT_MS: u64 = 10_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 fn key(text: &str) -> Key {
     Key::new(text.as_bytes().to_vec()).expect("a good key")
@@ -32,9 +33,24 @@ fn try_put(handle: &NodeHandle, name: &str, value: &str) -> Result<Reply, Error>
     block_on(handle.call(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write }), TIMEOUT_MS))
 }
 
+/// Puts a value. A new cluster still elects and moves its leaders, so a write that finds none, or
+/// whose outcome is unknown, is repeated.
 fn put(handle: &NodeHandle, name: &str, value: &str) {
-    let reply = try_put(handle, name, value);
+    let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS);
+    let reply = loop {
+        match try_put(handle, name, value) {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => std::thread::sleep(RETRY_PAUSE),
+            reply => break reply,
+        }
+    };
     assert!(matches!(reply, Ok(Reply::Put { applied: true, .. })), "{reply:?}");
+}
+
+fn is_transient(error: &Error) -> bool {
+    match error {
+        Error::Explained { error, .. } => is_transient(error),
+        error => matches!(error, Error::NoLeader | Error::OutcomeUnknown),
+    }
 }
 
 fn get(handle: &NodeHandle, name: &str, mode: ReadMode) -> Option<String> {
