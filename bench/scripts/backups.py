@@ -3,7 +3,7 @@
 
 usage: bench/scripts/backups.py [--systems drey,etcd] [--keys 1000000] [--rate 2000]
        [--directory DIR]
-(after cargo build --profile dist; etcd and etcdctl from Debian's etcd-server and etcd-client)
+(after cargo build --release --workspace; etcd and etcdctl from Debian's etcd-server and etcd-client)
 
 Runs three nodes of each system on one machine, one system at a time, with values of 256 B. Puts
 arrive at a constant rate, first without a backup and then during one. The backup is then restored

@@ -3,7 +3,7 @@
 
 usage: bench/scripts/catch_up.py [--mib 2048] [--buckets 8] [--rate 2000] [--repeats 3]
        [--directory DIR]
-(after cargo build --profile dist)
+(after cargo build --release --workspace)
 
 Prints one line per repeat:
 - the time until the returned node had applied all entries that were committed when it came back

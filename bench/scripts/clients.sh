@@ -11,12 +11,12 @@
 set -euo pipefail
 directory=$(realpath "$1")
 cd "$(dirname "$0")/../.."
-bench=${BENCH:-target/dist/drey-bench}
+bench=${BENCH:-target/release/drey-bench}
 results=bench/results/clients.jsonl
 options=("${@:2}")
 ((${#options[@]})) || options=(--repetitions 3 --duration 7s --warmup 2s)
 mkdir -p bench/results
 rm -f "$results"
-"$bench" compare --drey "${DREY:-target/dist/drey}" --directory "$directory" --json "$results" \
+"$bench" compare --drey "${DREY:-target/release/drey}" --directory "$directory" --json "$results" \
   --puts 100,0 --clients 1,4,16,64,256,1000 "${options[@]}"
 "$bench" plots "$results" docs/pictures

@@ -2,7 +2,7 @@
 """Checks that memory and disk use of a cluster stay constant under full write load.
 
 usage: bench/scripts/endurance.py [--minutes 10] [--clients 256] [--no-elections] [--directory DIR]
-(after cargo build --profile dist)
+(after cargo build --release --workspace)
 
 Prints one line per minute, then a summary: resident memory at the end relative to minute 3, the
 peak size of the log directory, elections during the load, and CPU and memory of an idle minute.

@@ -3,7 +3,7 @@
 
 usage: bench/scripts/engines.py [--engines lsm,btree] [--keys 1000000] [--puts 500000]
        [--gets 300000] [--directory DIR]
-(after cargo build --profile dist)
+(after cargo build --release --workspace)
 
 Puts all keys once, in order. Then measures `--puts` puts to random keys, gets, a scan of 100,000
 entries, memory, disk use and bytes written. Last, kills the node with SIGKILL, checks its files and

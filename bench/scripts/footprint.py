@@ -3,7 +3,7 @@
 
 usage: bench/scripts/footprint.py [--systems drey,etcd] [--puts 500000] [--keys 1000000]
        [--directory DIR]
-(after cargo build --profile dist; etcd from Debian's etcd-server)
+(after cargo build --release --workspace; etcd from Debian's etcd-server)
 
 Runs three nodes of each system on one machine, one system at a time, with values of 256 B and 64
 clients. Puts all keys once, then measures `--puts` puts to random keys, including all bytes written

@@ -2,7 +2,7 @@
 """Measures how the cost of a put depends on the number of keys.
 
 usage: bench/scripts/key_count.py [--keys 10000,100000000] [--seconds 60] [--directory DIR]
-(after cargo build --profile dist)
+(after cargo build --release --workspace)
 
 Fills a single node for each number of keys, in the order of the keys. Then 1,000 clients put random
 keys on each node in turn. The cost of the puts includes the merges that follow them. 100 million

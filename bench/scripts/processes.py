@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import time
 
-BINARIES = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "dist"
+BINARIES = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "release"
 MIB = 1 << 20
 CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 # The unit in which the kernel counts written bytes and allocated file blocks.

@@ -2,7 +2,7 @@
 """Measures the other protocols: Redis commands against Redis, REST against gRPC, import and scan.
 
 usage: bench/scripts/protocols.py [--rounds 5] [--seconds 4] [--rows 1000000] [--directory DIR]
-(after cargo build --profile dist; redis-server, redis-tools and wrk from Debian)
+(after cargo build --release --workspace; redis-server, redis-tools and wrk from Debian)
 
 Runs one node of each system. The systems take turns in each round, with one under load at a time.
 The figures are medians of the rounds, with the lowest and the highest ratio of a round. Redis syncs

@@ -11,8 +11,10 @@ use drey_server::proto::health::health_server::HealthServer;
 use drey_server::proto::kv_server::KvServer;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tonic::body::Body;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
+use tower::{Service as _, service_fn};
 
 use super::ClusterState;
 use super::service::{Health, Service};
@@ -122,11 +124,14 @@ impl Drop for Node {
 }
 
 async fn serve(service: Service, listener: TcpListener) -> Result<(), tonic::transport::Error> {
-    Server::builder()
-        .add_service(KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(BucketsServer::new(service.clone()))
-        .add_service(ClusterServer::new(service))
-        .add_service(HealthServer::new(Health))
-        .serve_with_incoming(TcpIncoming::from(listener))
-        .await
+    let kv = KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let (buckets, cluster) = (BucketsServer::new(service.clone()), ClusterServer::new(service));
+    // tonic's own router would add axum to the build.
+    let route = service_fn(move |request: http::Request<Body>| match request.uri().path().split('/').nth(1) {
+        Some("drey.v1.Kv") => kv.clone().call(request),
+        Some("drey.v1.Buckets") => buckets.clone().call(request),
+        Some("drey.v1.Cluster") => cluster.clone().call(request),
+        _ => HealthServer::new(Health).call(request),
+    });
+    Server::builder().serve_with_incoming(route, TcpIncoming::from(listener)).await
 }
