@@ -111,6 +111,9 @@ pub const MEMBERS_MAX: usize = 64;
 /// write slower, and seven of them already tolerate the loss of three.
 pub const VOTERS_MAX: usize = 7;
 /// The maximum number of new members that have joined, but have not started yet.
+///
+/// It is checked before a join is proposed, not when it is applied, because older versions would
+/// apply the join.
 pub const JOINS_PENDING_MAX: usize = 8;
 /// How many removed members the cluster remembers, so that they cannot join again with the same
 /// data directory.
@@ -123,4 +126,7 @@ pub const FRAME_BYTES_MAX: usize = 16 << 20;
 pub const SCRUB_PART_BYTES_MAX: u64 = 16 << 20;
 /// The maximum size of the data that a replica keeps for `drey recover` when it replaces a group's
 /// data with the leader's, in bytes.
+///
+/// The data stays in the store, where saving it is one atomic batch with any engine, and needs no
+/// second file format.
 pub const DIVERGENT_DATA_BYTES_MAX: u64 = 1 << 30;

@@ -16,6 +16,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A busy node does so only after this many intervals, because it would need the memory again.
+///
+/// It keeps 30 to 50 MiB more for this. Returning memory without a delay would cost system calls in
+/// each burst.
 const BUSY_INTERVALS: u32 = 30;
 /// A node is idle if it uses less processor time than this in an interval.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(200);
@@ -33,6 +36,9 @@ unsafe extern "C" {
 
 /// Disables transparent huge pages for this process and its children. With pages of 2 MiB, the
 /// kernel spent a third of all processor time on zeroing memory that was never used.
+///
+/// mimalloc spreads its blocks over wide areas, so the kernel zeroes a huge page for each small one
+/// that is needed.
 pub fn use_small_pages() {
     // This fails only on a kernel without huge pages, which needs no change.
     #[cfg(target_os = "linux")]

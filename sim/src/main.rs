@@ -116,7 +116,11 @@ enum Command {
     },
     /// Plant known bugs in drey, one at a time, and print a seed that finds each.
     #[cfg(feature = "mutations")]
+    #[command(alias = "regressions")]
     Mutations {
+        /// Only this many mutations. Each runs on a known seed, so all are about equally quick.
+        #[arg(long, hide = true)]
+        quickest: Option<usize>,
         /// Only the mutations with these numbers.
         #[arg(long, value_delimiter = ',')]
         only: Vec<u8>,
@@ -183,16 +187,19 @@ fn main() -> ExitCode {
         }
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver.of(seed)),
         #[cfg(feature = "mutations")]
-        Command::Mutations { only, seeds, selection, threads } => match drey_sim::search::mutations::chosen(&only) {
-            Ok(bugs) => {
-                let seeds: Vec<u64> = selection.of(0..seeds).collect();
-                !drey_sim::search::mutations::all_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
+        Command::Mutations { quickest, only, seeds, selection, threads } => {
+            match drey_sim::search::mutations::chosen(&only) {
+                Ok(mut bugs) => {
+                    bugs.truncate(quickest.unwrap_or(usize::MAX));
+                    let seeds: Vec<u64> = selection.of(0..seeds).collect();
+                    !drey_sim::search::mutations::all_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
+                }
+                Err(number) => {
+                    eprintln!("no planted bug has the number {number}");
+                    true
+                }
             }
-            Err(number) => {
-                eprintln!("no planted bug has the number {number}");
-                true
-            }
-        },
+        }
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);
             digest::of_all(from..from + seeds, driver, threads).iter().for_each(|line| println!("{line}"));

@@ -52,6 +52,9 @@ impl KnownKey {
 }
 
 /// The record of a key in the store.
+///
+/// Only hashes of the key and the request are stored. An accidental collision is less likely than
+/// the loss of a majority of the disks.
 pub(super) struct KeptReply {
     index: LogIndex,
     made_ms: u64,

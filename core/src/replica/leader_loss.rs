@@ -12,6 +12,9 @@ use crate::types::{GroupId, NodeId};
 const TURNS_MAX: usize = 3;
 /// When a member campaigns within its turn, in tenths of a tick. It tries more than once because
 /// the others refuse their votes until they know of the loss, too.
+///
+/// The shard asks to be woken for these times, because a finer tick would cost CPU time on idle
+/// nodes.
 const TRIES: [u64; 3] = [0, 1, 3];
 
 /// When this member campaigns after the loss of its leader.

@@ -69,6 +69,8 @@ pub(crate) use crate::replica::turn::Turn;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The log position of a newly founded group, as if an entry there had set up its members.
+///
+/// A member that joins later starts at index 0. So it needs a snapshot, which has the members.
 pub const INITIAL_LOG_POSITION: (LogIndex, Term) = (LogIndex(1), Term(1));
 
 /// This node's member of a group.

@@ -131,6 +131,9 @@ impl Shard {
 
     /// Takes back the reads that a peer did not answer: it may be gone, or its program may be too
     /// old. Called once per tick.
+    ///
+    /// Only a new leader gets such a read again. A second message to the same leader would probably
+    /// be lost like the first, or add to the load of a slow one.
     pub(super) fn read_unanswered(&mut self, now: Tick) {
         for id in self.requests.unanswered(now.mono_ms) {
             self.read_again(id, true);

@@ -52,6 +52,9 @@ pub struct Committed {
     /// Whether this node must return the replies.
     pub wants_replies: bool,
     /// The new configuration as `raft::configuration` encodes it, if this entry changed it.
+    ///
+    /// It belongs to the entry and not to the job, because a scrub can read the state between two
+    /// entries of a job.
     pub configuration: Option<Bytes>,
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::SnapshotMeta;
+use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::system::Members;
 use drey_core::{GroupId, LogIndex, Term};
 use serde::{Deserialize, Serialize};

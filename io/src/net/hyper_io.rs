@@ -109,6 +109,9 @@ impl<S: AsyncWrite + Unpin> Write for HyperIo<S> {
 }
 
 /// Spawns hyper's tasks on the executor that runs it.
+///
+/// So each gRPC call has its own task. Polling short calls in the task of their connection would
+/// save under 1 % of the CPU time, because every call on keys waits for a shard anyway.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HyperExecutor;
 

@@ -12,7 +12,7 @@ use drey_core::config::{LogLimits, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::StorageWorker;
+use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{MemoryStore, Store, StoreError};
 use drey_core::wire::format::FORMAT;
 use drey_core::{NodeId, RecoverError, Shard, ShardId, start_shard};

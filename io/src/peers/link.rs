@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use drey_core::placement::shard_of;
 use drey_core::system::Member;
 use drey_core::wire::Envelope;
+use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::frame::{self, FrameReader};
 use drey_core::wire::handshake::{
     AnnouncedId, FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration,
@@ -22,7 +23,6 @@ use drey_core::wire::handshake::{
 use drey_core::wire::known_peers::Origin;
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
-use drey_core::wire::whereabouts::Whereabouts;
 use drey_core::{Input, NodeId, ShardId};
 use drey_tls::Credentials;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -107,12 +107,12 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
     let peer = &link.peer;
     let id = peer.id;
     let mut redial = Redial::default();
-    let mut whereabouts = Whereabouts::default();
+    let mut rotation = AddressRotation::default();
     // The last error that was logged for each address.
     let mut errors = BTreeMap::new();
     loop {
         let others = handle.node.shared.peer_addresses.of(id).await;
-        let address = whereabouts.next(&peer.address, others.iter().map(String::as_str));
+        let address = rotation.next(&peer.address, others.iter().map(String::as_str));
         let wait_ms = match connect(&handle, peer, address).await {
             Ok(AcceptedLink { stream, number, format, process }) => {
                 let _process = handle.node.shared.note_process(id, handle.shard, process);
@@ -134,7 +134,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
                 redial.broke(up.elapsed().as_millis() as u64)
             }
             Err(error) => {
-                whereabouts.failed();
+                rotation.failed();
                 let failed = redial.failed(error.refused);
                 if failed.is_gone {
                     handle.push(Input::PeerGone(id));

@@ -13,7 +13,7 @@ use drey_core::operation::Entry;
 use drey_core::placement::all_groups;
 use drey_core::raft::Configuration;
 use drey_core::recovery::salvage::{Replayed, Salvaged, replay, salvage};
-use drey_core::storage::{DivergentData, visit_divergent_data};
+use drey_core::storage_jobs::{DivergentData, visit_divergent_data};
 use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
 use drey_core::{GroupId, INITIAL_LOG_POSITION, NodeId};
 
@@ -249,7 +249,7 @@ mod tests {
     use std::fs;
 
     use drey_core::recovery::lost_store::{LostStore, Positions};
-    use drey_core::storage::SnapshotMeta;
+    use drey_core::storage_jobs::SnapshotMeta;
     use drey_core::system::Members;
     use drey_core::{LogIndex, Term};
 

@@ -31,6 +31,9 @@ use crate::threads::critical;
 /// us of CPU time, half of it on each thread (on an idle virtual machine with 2 cores). For 1 and
 /// for 2 idle executors, this is the following part of a core: 1.3 % and 3.4 % with a wake every 5
 /// ms, 1.0 % and 2.0 % every 10 ms, 0.6 % and 1.4 % every 20 ms, 0.4 % and 0.8 % every 40 ms.
+///
+/// Busy executors are woken too. Waking only those in which no task has run for this long lowers
+/// the puts of 64 clients to 0.86 times.
 const PERIOD: Duration = Duration::from_millis(5);
 
 /// The same for a calm executor. An idle node should use less than 2 % of a core for everything,

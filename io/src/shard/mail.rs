@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::operation::{Operation, Reply};
-use drey_core::storage::StorageDone;
+use drey_core::storage_jobs::StorageDone;
 use drey_core::system::Members;
 use drey_core::wire::Envelope;
 use drey_core::{DiskSpace, Error, NodeId};

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::sync::{Arc, mpsc};
 
-use drey_core::storage::{StorageDone, StorageJob};
+use drey_core::storage_jobs::{StorageDone, StorageJob};
 
 /// The estimated time of all jobs in a turn up to which the shard does them.
 const INLINE_US_MAX: usize = 300;

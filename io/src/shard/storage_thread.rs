@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::{StorageDone, StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{Store, StoreError};
 
 use super::mail::Mail;

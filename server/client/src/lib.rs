@@ -114,4 +114,8 @@ pub use proto::ReadMode;
 pub const CLUSTER_SERVICE_PREFIX: &str = "drey.cluster/";
 
 /// The maximum size of a request in `Kv.Pipeline`.
+///
+/// Such a message needs no reservation. A larger call gains nothing from a shared stream, and would
+/// delay the small ones behind it. The schema has no batches, because gRPC libraries already put
+/// the messages that are ready into one frame.
 pub const PIPELINED_BYTES_MAX: usize = 16 << 10;

@@ -44,6 +44,10 @@ pub(crate) enum Request {
 }
 
 /// Extracts requests from a stream of bytes.
+///
+/// The parser of the crate `redis-protocol` does not fit here. It recurses into nested arrays, so
+/// 30 kB of `*1` overflow the stack. It also parses an incomplete request from its beginning
+/// whenever more bytes arrive.
 #[derive(Debug)]
 pub(crate) struct Parser {
     /// The received data, followed by space for more.

@@ -19,6 +19,9 @@ const RELOADS_MAX: u32 = 8;
 static RELOADER: OnceLock<Reloader> = OnceLock::new();
 
 /// The current settings, and the parts of the process that use them.
+///
+/// `drey config reload` is a call and not a signal. So it works from another machine or outside a
+/// container, needs the permissions of a cluster's administrator, and gets a reply.
 pub(super) struct Reloader {
     state: Mutex<State>,
     budgets: Arc<Budgets>,

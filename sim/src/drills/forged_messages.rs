@@ -1,7 +1,7 @@
 //! Messages that a drill sends in the name of a member, and a drill with outdated ones.
 
 use bytes::Bytes;
-use drey_core::storage::SnapshotMeta;
+use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{LogIndex, NodeId, Term};
 use raft::eraftpb::{Message, MessageType};

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::placement::shard_of;
-use drey_core::storage::visit_divergent_data;
+use drey_core::storage_jobs::visit_divergent_data;
 use drey_core::store::{Store, WriteSet};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;

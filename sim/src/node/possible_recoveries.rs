@@ -4,7 +4,7 @@ use drey_core::log::RecoveredLog;
 use drey_core::placement::{SYSTEM_GROUP, shard_of};
 use drey_core::recovery::lost_store::{LostStore, Positions};
 use drey_core::recovery::quorum_loss::SoleMember;
-use drey_core::storage::StorageWorker;
+use drey_core::storage_jobs::StorageWorker;
 use drey_core::{INITIAL_LOG_POSITION, NodeId, RecoverError, ShardId, start_shard};
 
 use super::{Clock, Node};

@@ -5,7 +5,7 @@ use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Condition, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::raft::MessageKind;
-use drey_core::storage::{StorageDone, StorageJob};
+use drey_core::storage_jobs::{StorageDone, StorageJob};
 use drey_core::system::SystemWrite;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, Event as Reported, GroupId, Input, Output};

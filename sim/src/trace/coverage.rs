@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use drey_core::mutation::{Mutation, Reached};
 use drey_core::operation::{Command, Operation, ReadOp, Request, Write};
 use drey_core::raft::MessageKind;
-use drey_core::storage::StorageJob;
+use drey_core::storage_jobs::StorageJob;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, Event, Input, Output};
 

@@ -5,7 +5,7 @@ use std::mem;
 
 use drey_core::log::RecoveredLog;
 use drey_core::operation::{Operation, Request};
-use drey_core::storage::{StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::store::MemoryStore;
 use drey_core::wire::Envelope;
 use drey_core::wire::format::FORMAT;

@@ -14,6 +14,9 @@ use crate::types::{GroupId, NodeId};
 const BURST_US: u64 = 20_000;
 
 /// The maximum number of snapshots that a peer receives at the same time.
+///
+/// With many at once, the receiver's store would write to many key ranges in turn. Its tables would
+/// overlap, and be compacted again and again.
 const PER_PEER_MAX: usize = 2;
 /// How many bytes of the second one are sent while the first one is under way.
 const BESIDE_BYTES_MAX: u64 = 4 << 20;

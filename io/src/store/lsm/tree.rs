@@ -33,6 +33,8 @@ const FLUSHES_PER_COMPACTION: u8 = 4;
 /// The same for a tree with a full first level. Each compaction writes that level again.
 const FLUSHES_PER_LARGE_COMPACTION: u8 = 8;
 /// Flushed tables of less than this size together are compacted only with each other.
+///
+/// Otherwise, a quiet node would rewrite the whole first level every few minutes.
 const SMALL_FLUSHES_BYTES: u64 = 8 << 20;
 /// The list of tables has one byte for the number of runs of a level, and lsm-tree does not check.
 const RUNS_MAX: usize = u8::MAX as usize;

@@ -79,6 +79,9 @@ impl ConfigFile {
 }
 
 /// Parses a file. The error does not quote any line, because it might be a secret.
+///
+/// figment only parses. Merging all sources with it would need a second list of names and types,
+/// and would not support paths that are not UTF-8.
 fn parse(path: &Path) -> Result<Dict, String> {
     let text = limited_input::read_text(path, BYTES_MAX).map_err(|error| error.to_string())?;
     match path.extension().and_then(|extension| extension.to_str()) {

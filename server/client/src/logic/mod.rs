@@ -149,6 +149,7 @@ impl Router {
         call.next_costs_budget = false;
         let best = match call.kind {
             Kind::LocalRead => None,
+            // A random node, and not the leader, so that many watchers cost each node the same.
             Kind::Watch => self.endpoints.choose_randomly(now_ms, call.tried, self.jitter.draw()),
             Kind::Read | Kind::Write | Kind::RepeatableWrite => {
                 let leader = call.bucket_hash.and_then(|hash| self.routes.leader(hash));

@@ -15,6 +15,8 @@ use super::for_each_watcher;
 use crate::logging::VALUE_CHARS_MAX;
 
 /// The most lines that are kept.
+///
+/// Calls are not kept for later watchers, because a node would have to record them all the time.
 pub(crate) const RECENT_LINES_MAX: usize = 1_000;
 
 /// The most bytes of text in the lines that are kept.

@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use drey_core::system::Members;
+use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
 use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello, PeerStatus};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
-use drey_core::wire::whereabouts::Whereabouts;
 use drey_core::wire::{Envelope, frame};
 use drey_core::{ClusterId, Incarnation, NodeId};
 
@@ -171,7 +171,7 @@ impl Links {
             listed: address_of(host),
             named: None,
             dialed: address_of(host),
-            whereabouts: Whereabouts::default(),
+            rotation: AddressRotation::default(),
             move_reported_ms: 0,
             up: false,
             up_ms: 0,
@@ -394,10 +394,10 @@ impl Links {
                 None => (false, CONNECT_MS_MAX),
             };
             let failed = peer.redial.failed(refused);
-            peer.whereabouts.failed();
+            peer.rotation.failed();
             let others = peer.named.iter().chain(&self.configured_addresses).map(String::as_str);
             let others = others.filter(|address| host_of_address(address) == peer.host);
-            peer.dialed = peer.whereabouts.next(&peer.listed, others).to_owned();
+            peer.dialed = peer.rotation.next(&peer.listed, others).to_owned();
             peer.dial_ms = now_ms + takes_ms + failed.wait_ms;
             if failed.is_gone {
                 gone.push(node);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::frame;
 use drey_core::wire::handshake::Hello;
 use drey_core::wire::outbox::Outbox;
 use drey_core::wire::redial::Redial;
-use drey_core::wire::whereabouts::Whereabouts;
 
 use super::{LINKS_PER_START, Received, ReceivedFrame};
 
@@ -20,7 +20,7 @@ pub(super) struct Peer {
     pub(super) listed: String,
     pub(super) named: Option<String>,
     pub(super) dialed: String,
-    pub(super) whereabouts: Whereabouts,
+    pub(super) rotation: AddressRotation,
     pub(super) move_reported_ms: u64,
     pub(super) up: bool,
     /// If the link is up: since when.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drey_core::config::Config;
 use drey_core::log::BLOCK_BYTES;
 use drey_core::operation::{Command, Reply};
-use drey_core::storage::StorageJob;
+use drey_core::storage_jobs::StorageJob;
 use drey_core::system::Members;
 use drey_core::{Effects, Error, Event, NodeId, Output, RequestId};
 use xxhash_rust::xxh3::xxh3_64;

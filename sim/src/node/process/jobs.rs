@@ -1,6 +1,6 @@
 //! Runs the storage jobs of a process, and checks the state that each leaves behind.
 
-use drey_core::storage::{StorageDone, StorageJob};
+use drey_core::storage_jobs::{StorageDone, StorageJob};
 
 use super::Process;
 use crate::checkers::Violation;

@@ -16,7 +16,7 @@ use drey_core::log::SegmentId;
 use drey_core::operation::{Operation, Request};
 use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage::{StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
 use drey_core::{DiskSpace, Error, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
