@@ -21,7 +21,7 @@ impl Driver for Rest {
     const PROTOCOL: Protocol = Protocol::Rest;
 
     fn connect(server: &Server) -> Rest {
-        Rest(http::Client::connect(server))
+        Rest(http::Client::connect_to(server.address()))
     }
 
     fn request(&mut self, bucket: &str, request: &Request) -> Option<Answer> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -22,7 +22,11 @@ pub struct Answer {
 
 impl Client {
     pub fn connect(server: &Server) -> Client {
-        let stream = TcpStream::connect(server.address()).unwrap();
+        Client::connect_to(server.address())
+    }
+
+    pub fn connect_to(address: SocketAddr) -> Client {
+        let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Client { stream: BufReader::new(stream) };
         // A new cluster refuses newer operations until its nodes have agreed on the data format.
