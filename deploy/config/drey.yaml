@@ -112,7 +112,7 @@
 # Bytes per second for snapshots to members that are far behind; 0 means no limit
 #snapshot-rate: "64MiB"
 
-# Time between two comparisons of all replicas, such as 24h or 30m, or `never`
+# Time between two scrubs, which compare all replicas, such as 24h or 30m, or `never`
 #scrub-interval: "24h"
 
 # Time that the cluster waits for a new member to start

@@ -26,7 +26,7 @@ groups:
           action: >-
             Run `drey cluster` on this node: it names the members that cannot be reached. Start enough of them for a
             majority. Restarting this node does not help.
-          runbook: docs/operations.md#probes
+          runbook: docs/operations.md#a-node-reaches-no-majority
 
       - alert: DreyGroupWithoutLeader
         expr: max by (group) (drey_has_leader{job="drey"}) == 0
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "group {{ $labels.group }} has no leader: its buckets cannot be read or written"
           action: Start the members that are down, and check the network between the others.
-          runbook: docs/operations.md#a-node-or-its-machine-died
+          runbook: docs/operations.md#a-node-reaches-no-majority
 
       - alert: DreyMemberUnreachable
         expr: drey_reachable_members{job="drey"} < drey_members{job="drey"}
@@ -59,8 +59,8 @@ groups:
           summary: "{{ $labels.instance }} reports frequent leader changes"
           action: >-
             Look for nodes that restart, links that break, disks that hang (DreyLogDiskSlow) and machines without idle
-            processor time.
-          runbook: docs/operations.md#metrics
+            CPU time.
+          runbook: docs/operations.md#a-node-or-its-machine-died
 
       - alert: DreyReplicasDiffer
         expr: increase(drey_scrub_differences_total{job="drey"}[1h]) > 0

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// It keeps 30 to 50 MiB more for this. Returning memory without a delay would cost system calls in
 /// each burst.
 const BUSY_INTERVALS: u32 = 30;
-/// A node is idle if it uses less processor time than this in an interval.
+/// A node is idle if it uses less CPU time than this in an interval.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(200);
 
 /// mimalloc's option `purge_delay`: after this many milliseconds, any thread returns freed memory.
@@ -35,7 +35,7 @@ unsafe extern "C" {
 }
 
 /// Disables transparent huge pages for this process and its children. With pages of 2 MiB, the
-/// kernel spent a third of all processor time on zeroing memory that was never used.
+/// kernel spent a third of all CPU time on zeroing memory that was never used.
 ///
 /// mimalloc spreads its blocks over wide areas, so the kernel zeroes a huge page for each small one
 /// that is needed.
@@ -65,7 +65,7 @@ pub fn return_freed_memory() {
     drop(thread::Builder::new().name("drey-memory".to_owned()).spawn(collect));
 }
 
-/// Sleeps, and returns the processor time that the process has used meanwhile.
+/// Sleeps, and returns the CPU time that the process has used meanwhile.
 fn cpu_time_in(interval: Duration) -> Duration {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let before = cpu_time();

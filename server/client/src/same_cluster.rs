@@ -94,8 +94,15 @@ impl Check {
     }
 }
 
+const SILENT: &str = "did not tell its cluster in time";
+
 fn silent(address: &str) -> Error {
-    Error::new(Code::Unreachable, format!("{address} did not tell its cluster in time")).at(address)
+    Error::new(Code::Unreachable, format!("{address} {SILENT}")).at(address)
+}
+
+/// Returns whether an error says only that a check did not end in time.
+pub(crate) fn is_silent(error: &Error) -> bool {
+    error.message.ends_with(SILENT)
 }
 
 /// The questions to the node at the other end of a connection.

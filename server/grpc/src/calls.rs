@@ -14,7 +14,7 @@ use drey_core::printable::printable;
 use drey_service::live::activity;
 use drey_service::scan::{PageWithCall, Scan};
 use drey_service::status;
-use drey_service::{Backend, Call, kv};
+use drey_service::{Call, kv};
 use futures_lite::{StreamExt, stream};
 use prost::Message;
 
@@ -52,7 +52,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
         "/drey.v1.Kv/Scan" => call.stream(scan).await,
         "/drey.v1.Kv/Watch" => call.stream(watch::watch).await,
-        "/drey.v1.Kv/Pipeline" => call.converse(pipeline::pipeline),
+        "/drey.v1.Kv/Pipeline" => call.bidirectional(pipeline::pipeline),
 
         "/drey.v1.Buckets/Create" => call.unary(buckets::create).await,
         "/drey.v1.Buckets/Drop" => call.unary(buckets::drop).await,
@@ -81,7 +81,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/grpc.health.v1.Health/Check" => call.unary(health::check).await,
         "/grpc.health.v1.Health/Watch" => call.stream(health::watch).await,
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
-        | "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => call.converse(reflection::answer),
+        | "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => call.bidirectional(reflection::answer),
 
         path @ "/grpc.health.v1.Health/List" => Err(Refusal::unimplemented(format!("{path} is not served yet"))),
         path => Err(Refusal::unimplemented(format!("there is no call {}", printable(path, PATH_CHARS_MAX)))),

@@ -1,7 +1,7 @@
 //! Receives gRPC calls as HTTP/2 requests, and returns their responses.
 
 use drey_service::budgets::in_transit::CallGuard;
-use drey_service::{Backend, Call, TIMEOUT_MAX_MS};
+use drey_service::{Call, TIMEOUT_MAX_MS};
 use http::{Method, Request, Response, Uri, header};
 use hyper::body::Incoming;
 use prost::Message;
@@ -136,7 +136,7 @@ impl IncomingCall<'_> {
     }
 
     /// Serves a call with any number of request and response messages.
-    pub(crate) fn converse<F>(self, serve: F) -> Result<ResponseBody, Refusal>
+    pub(crate) fn bidirectional<F>(self, serve: F) -> Result<ResponseBody, Refusal>
     where
         F: FnOnce(&Call, RequestBody) -> Result<Messages, Refusal>,
     {

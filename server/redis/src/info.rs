@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use drey_core::operation::BucketInfo;
 use drey_io::NodeStatus;
-use drey_service::{Backend, Call, TimeSlice, buckets, status};
+use drey_service::{Call, TimeSlice, buckets, status};
 
 use crate::clients::{self, Counts, database_of};
 use crate::commands::is;

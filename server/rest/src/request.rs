@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_core::operation::WriteId;
 use drey_service::budgets::in_transit::CallGuard;
-use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::Full;

@@ -1,7 +1,7 @@
 //! Tests that no caller reaches what another identity has made: sessions, idempotency keys, scripts,
 //! cursors and connections.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 

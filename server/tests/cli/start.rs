@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use drey_io::runtime::RuntimeKind;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::support::ports::reserve_address;
+
 /// A running `drey` process. Dropping it ends the process.
 struct Running {
     process: Child,
@@ -236,10 +238,8 @@ fn demo(directory: &Path) -> (Running, Vec<Pid>, String) {
 
 /// Chooses unused ports, because other tests may use the default ones.
 fn choose_ports(directory: &Path) {
-    let listeners: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let ports: Vec<_> = listeners.iter().map(|one| one.local_addr().unwrap().port().to_string()).collect();
+    let ports: Vec<_> = (0..3).map(|_| reserve_address().replace("127.0.0.1:", "")).collect();
     std::fs::write(directory.join("ports"), ports.join(" ")).unwrap();
-    drop(listeners);
 }
 
 fn wait_until_gone(pids: Vec<Pid>) {

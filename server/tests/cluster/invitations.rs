@@ -3,13 +3,13 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use drey_client::proto::{InviteRequest, JoinRequest};
 use drey_client::{Client, Code};
 use drey_core::wire::format::FORMAT;
 
+use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ fn a_node_that_cannot_join_is_refused_and_continues() {
         cluster.wait_until_settled(other, 1, TIMEOUT).await;
         at(&cluster, other).bucket("default").put("k", "v").await.unwrap();
         let holding = cluster.address(other).to_owned();
-        let unused = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let unused = reserve_address();
 
         let (code, printed) = cluster.refused(0, &["join", "n3", &holding]);
         assert_eq!(code, Some(5), "{printed}");

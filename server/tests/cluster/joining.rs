@@ -12,6 +12,7 @@ use drey_core::operation::{ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_io::{Config, IdentityError, JoinError, Node, StartError};
 
+use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -120,7 +121,7 @@ fn an_embedded_node_joins_a_cluster() {
         let seeds = [cluster.address(0).to_owned()];
         Client::connect(seeds.clone()).unwrap().bucket("default").put("k", "v").await.unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let port = reserve_address();
         let config = Config::new(directory.path()).name("inside").listen(&port);
 
         // An unreachable seed and a missing name are errors, which leave the directory usable.

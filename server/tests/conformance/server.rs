@@ -1,12 +1,14 @@
 //! Nodes that run in the test process, so that the tests can also use them as embedded nodes.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drey_io::{Config, ConnectionHandler, Node, NodeHandle};
 use drey_server::listen;
 use drey_server::service::{Budgets, Settings};
+
+use crate::support::ports::reserve_address;
 
 /// Timeout for everything that a test waits for.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,8 +24,7 @@ impl Server {
 
     /// Starts a cluster of three nodes.
     pub fn start_three() -> Vec<Server> {
-        let ports = [1, 2, 3].map(|number| (format!("n{number}"), TcpListener::bind("127.0.0.1:0").unwrap()));
-        let members = ports.map(|(name, port)| (name, port.local_addr().unwrap().to_string()));
+        let members = [1, 2, 3].map(|number| (format!("n{number}"), reserve_address()));
         let config = |(name, address): &(String, String)| {
             Config::in_memory().name(name).listen(address).initial_members(members.clone())
         };

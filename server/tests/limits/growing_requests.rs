@@ -44,9 +44,10 @@ async fn requests_do_not_grow_in_memory() {
     let scripts = (0..300).map(|_| "EVAL \"return string.rep('x', 2e6)\" 0".to_owned());
     check("EVAL", transaction(&mut redis, scripts), "--max-reply-size");
     let joins: String = (0..30_000).map(|number| format!("x=s..'{number}' ")).collect();
-    let constants = format!("local s, x = '{}' {joins} return #x", "s".repeat(4_000));
+    // Only the compiler sees the joins. Running them could take longer than a script may.
+    let constants = format!("local s, x = '{}' if ARGV[1] then {joins} end return #s", "s".repeat(4_000));
     write!(redis.0.get_mut(), "*3\r\n$4\r\nEVAL\r\n${}\r\n{constants}\r\n$1\r\n0\r\n", constants.len()).unwrap();
-    check("constants", redis.reply(), ":4005");
+    check("constants", redis.reply(), ":4000");
     let descriptions = (0..4_000).map(|_| "COMMAND DOCS".to_owned());
     check("COMMAND", transaction(&mut redis, descriptions), "--max-reply-size");
     check("names", redis.request(&format!("COMMAND DOCS{}", " SET".repeat(16_000))), "at most");

@@ -17,8 +17,6 @@ fn pages() -> Vec<(String, String)> {
     let docs = std::fs::read_dir(repository().join("docs")).unwrap().map(|file| file.unwrap().path());
     let others = ["README.md", "SECURITY.md", "deploy/README.md"].map(|path| repository().join(path));
     let pages = docs.chain(others).filter(|path| path.extension().is_some_and(|extension| extension == "md"));
-    // The changelog and the decisions mention commands that no longer exist.
-    let pages = pages.filter(|path| !path.ends_with("decisions.md"));
     pages.map(|path| (path.display().to_string(), std::fs::read_to_string(path).unwrap())).collect()
 }
 

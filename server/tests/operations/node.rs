@@ -1,8 +1,9 @@
 //! A single node, started through a shell that can set its limits, with a configurable stderr.
 
-use std::net::TcpListener;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::support::ports::reserve_address;
 
 /// Timeout for everything that a test waits for.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,7 +18,7 @@ impl Node {
     /// Runs the shell command `limits`, starts a node, and waits until it answers.
     pub fn start(limits: &str, environment: &[(&str, &str)], stderr: Stdio) -> Node {
         let directory = tempfile::tempdir().unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let address = reserve_address();
         let process = command(limits)
             .envs(environment.iter().copied())
             .args(["start", "--listen", &address, "--data-dir"])

@@ -1,16 +1,18 @@
 //! A cluster of real nodes: processes of the `drey` binary on loopback, which tests can kill and
 //! restart.
-#![allow(dead_code, reason = "each test uses a part")]
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use drey_client::Client;
 use drey_client::proto::{Member, member::Role};
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
+use super::ports::reserve_address;
 
 pub struct Cluster {
     directory: tempfile::TempDir,
@@ -28,17 +30,14 @@ impl Cluster {
 
     /// Starts three nodes on unused ports, with these options.
     pub fn start_with(options: &[&str]) -> Cluster {
-        let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let members = listeners.iter().enumerate();
-        let members: Vec<(String, String)> =
-            members.map(|(n, listener)| (format!("n{}", n + 1), listener.local_addr().unwrap().to_string())).collect();
-        drop(listeners);
+        let members: Vec<(String, String)> = (1..=3).map(|n| (format!("n{n}"), reserve_address())).collect();
         let directory = tempfile::tempdir().unwrap();
         let list: Vec<String> = members.iter().map(|(name, address)| format!("{name}={address}")).collect();
         let options: Vec<String> = options.iter().map(|&option| option.to_owned()).collect();
         let options = vec![[vec!["--initial-members".to_owned(), list.join(",")], options].concat(); 3];
         let mut cluster = Cluster { directory, members, options, processes: vec![None, None, None] };
         (0..3).for_each(|node| cluster.start_node(node));
+        (0..3).for_each(|node| cluster.wait_until_listening(node));
         cluster
     }
 
@@ -52,6 +51,7 @@ impl Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = Cluster { directory, members: Vec::new(), options: Vec::new(), processes: Vec::new() };
         cluster.add("n1", options.iter().map(|&option| option.to_owned()).collect());
+        cluster.wait_until_listening(0);
         cluster
     }
 
@@ -85,7 +85,9 @@ impl Cluster {
 
     /// Starts another single-node cluster. Returns the index of its node.
     pub fn add_single(&mut self, name: &str) -> usize {
-        self.add(name, Vec::new())
+        let node = self.add(name, Vec::new());
+        self.wait_until_listening(node);
+        node
     }
 
     /// Returns whether the node's last process still runs.
@@ -94,7 +96,7 @@ impl Cluster {
     }
 
     fn add(&mut self, name: &str, options: Vec<String>) -> usize {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let address = reserve_address();
         self.members.push((name.to_owned(), address));
         self.options.push(options);
         self.processes.push(None);
@@ -112,8 +114,22 @@ impl Cluster {
         &self.members[node].1
     }
 
+    /// Waits until a node that was started accepts connections, or has exited. Commands give up at
+    /// once if nothing listens.
+    fn wait_until_listening(&self, node: usize) {
+        let Some(process) = &self.processes[node] else { return };
+        let exits = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let is_running = || matches!(waitid(WaitId::Pid(Pid::from_child(process)), exits), Ok(None));
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while TcpStream::connect(self.address(node)).is_err() && is_running() {
+            assert!(Instant::now() < deadline, "node {node} does not listen");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     /// Runs a command against a node, and returns its JSON output.
     pub fn command(&self, node: usize, arguments: &[&str]) -> serde_json::Value {
+        self.wait_until_listening(node);
         let output = Command::new(env!("CARGO_BIN_EXE_drey"))
             .args(["--server", self.address(node), "--output", "json", "--timeout", "20s"])
             .args(arguments)
@@ -126,14 +142,8 @@ impl Cluster {
 
     /// Returns the metrics of a node, and waits for it to start if necessary.
     pub fn metrics(&self, node: usize) -> String {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        let mut stream = loop {
-            match TcpStream::connect(self.address(node)) {
-                Ok(stream) => break stream,
-                Err(error) => assert!(Instant::now() < deadline, "{error}\n{}", self.logs()),
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        };
+        self.wait_until_listening(node);
+        let mut stream = TcpStream::connect(self.address(node)).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
@@ -161,7 +171,7 @@ impl Cluster {
     /// Assigns another address to a stopped node.
     pub fn change_address(&mut self, node: usize) {
         assert!(self.processes[node].is_none());
-        self.members[node].1 = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        self.members[node].1 = reserve_address();
     }
 
     /// Deletes the data directory of a stopped node.
@@ -214,8 +224,7 @@ impl Cluster {
     /// Sends SIGTERM, and expects a clean exit.
     pub fn stop(&mut self, node: usize) {
         if let Some(mut process) = self.processes[node].take() {
-            rustix::process::kill_process(rustix::process::Pid::from_child(&process), rustix::process::Signal::TERM)
-                .unwrap();
+            rustix::process::kill_process(Pid::from_child(&process), rustix::process::Signal::TERM).unwrap();
             assert_eq!(process.wait().unwrap().code(), Some(0), "{}", self.log(node));
         }
     }
@@ -312,6 +321,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
+        }
         (0..self.processes.len()).for_each(|node| self.kill(node));
     }
 }

@@ -16,7 +16,7 @@ pub const BUCKET: &str = "demo";
 
 const WRITERS: u64 = 16;
 
-/// The pause between two writes of one writer. It leaves processor time for the commands that the
+/// The pause between two writes of one writer. It leaves CPU time for the commands that the
 /// user tries.
 const PAUSE: Duration = Duration::from_millis(4);
 

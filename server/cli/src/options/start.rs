@@ -176,7 +176,7 @@ pub struct LiveArgs {
     /// Bytes per second for snapshots to members that are far behind; 0 means no limit
     #[arg(long, env = "DREY_SNAPSHOT_RATE", value_name = "BYTES", default_value = "64MiB", value_parser = drey_service::text::size::parse_rate, hide_env_values = true)]
     pub snapshot_rate: u64,
-    /// Time between two comparisons of all replicas, such as 24h or 30m, or `never`
+    /// Time between two scrubs, which compare all replicas, such as 24h or 30m, or `never`
     #[arg(long, alias = "scrub-every", env = "DREY_SCRUB_INTERVAL", value_name = "TIME", default_value = "24h", value_parser = drey_service::text::duration::parse_interval, hide_env_values = true)]
     pub scrub_interval: Interval,
     /// Time that the cluster waits for a new member to start

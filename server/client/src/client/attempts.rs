@@ -105,6 +105,10 @@ impl Client {
             let answer = answer.map_err(|error| match outcome {
                 // The error of an earlier attempt may say why the connection closed.
                 Outcome::NotSent if transport::is_without_reason(&error) => last.take().unwrap_or(error),
+                // The last attempt of a call may have no time left for a check that failed before.
+                Outcome::NotSent if crate::same_cluster::is_silent(&error) => {
+                    last.take().filter(|last| last.endpoint == error.endpoint).unwrap_or(error)
+                }
                 Outcome::Refused { .. } => {
                     earlier_refusal = Some(error.message.clone());
                     error

@@ -150,7 +150,7 @@ impl Builder {
     }
 
     /// Sets whether small reads and writes share one stream on each connection (`Kv.Pipeline`).
-    /// This saves processor time on both ends if many calls run at once. The default is false,
+    /// This saves CPU time on both ends if many calls run at once. The default is false,
     /// because proxies often end long streams, and cannot balance the calls inside them.
     #[must_use]
     pub fn pipeline(mut self, pipeline: bool) -> Builder {

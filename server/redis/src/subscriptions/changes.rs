@@ -12,7 +12,7 @@ use drey_core::{Error, Version};
 use drey_io::calls::watch::Watch;
 use drey_io::runtime;
 use drey_service::watch::{ChangeStream, ChangesWithCall, watch};
-use drey_service::{AnyBackend, Backend, Call, TIMEOUT_DEFAULT_MS, buckets};
+use drey_service::{AnyBackend, Call, TIMEOUT_DEFAULT_MS, buckets};
 use futures_lite::{Stream, StreamExt, stream};
 
 use crate::batch::is_unwritten;

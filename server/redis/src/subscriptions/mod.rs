@@ -21,7 +21,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Change;
-use drey_service::{Backend, Call, TimeSlice};
+use drey_service::{Call, TimeSlice};
 
 use crate::batch::Invocation;
 use crate::commands::Command;

@@ -10,9 +10,9 @@ use drey_client::proto::{ActivityRequest, ActivityResponse, StatusRequest, Statu
 use drey_core::Error;
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
+use drey_service::Call;
 use drey_service::json::live::{ActivityView, EventView, events};
 use drey_service::json::status::{ClusterView, NodeView, cluster_view, node_view};
-use drey_service::{Backend, Call};
 use drey_service::{live, status};
 use futures_lite::{StreamExt, future};
 use schemars::JsonSchema;

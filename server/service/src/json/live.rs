@@ -30,7 +30,7 @@ pub struct StepView {
     failures: f64,
     /// Half of the reads were at least as fast. 0 if there were none.
     read_p50_us: u64,
-    /// 99 of 100 reads were at least as fast.
+    /// The 99th percentile of the latencies of reads.
     read_p99_us: u64,
     write_p50_us: u64,
     write_p99_us: u64,

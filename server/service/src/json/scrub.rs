@@ -14,7 +14,7 @@ pub struct ScrubView {
     groups: usize,
     /// Groups that were compared completely since it became their leader.
     compared: usize,
-    /// The oldest complete comparison.
+    /// The oldest complete scrub.
     oldest_ms_ago: Option<u64>,
     /// The group that is compared now, the bytes read so far, and the bytes of the last pass.
     group: Option<u32>,

@@ -187,7 +187,7 @@ impl Snapshot {
         let ages = scrubs.filter_map(|(group, scrub)| Some(by_group(scrub.finished_ms_ago? / 1_000, group)));
         let help = "Time since all replicas of the group were compared completely.";
         out.gauges("drey_scrub_age", help, Some(&Unit::Seconds), ages)?;
-        let help = "How often a comparison found replicas that differ.";
+        let help = "How often a scrub found replicas that differ.";
         out.counter("drey_scrub_differences", help, None, *differences as f64)
     }
 
