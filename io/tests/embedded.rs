@@ -1,7 +1,6 @@
 //! The typed calls of a program on its embedded node.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -171,11 +170,8 @@ fn a_dropped_node_has_its_data_when_it_is_started_again() {
 
 #[test]
 fn writes_are_applied_once_while_leaders_come_and_go() {
-    let ports: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let address = |port: &TcpListener| port.local_addr().unwrap().to_string();
     let members: Vec<(String, String)> =
-        ports.iter().enumerate().map(|(number, port)| (format!("n{}", number + 1), address(port))).collect();
-    drop(ports);
+        (1..=3).map(|number| (format!("n{number}"), crate::ports::reserve_address())).collect();
     let start = |(name, address): &(String, String)| {
         let config = Config::in_memory().name(name).listen(address).groups(2).initial_members(members.clone());
         Node::start_blocking(config).unwrap()

@@ -11,6 +11,7 @@ mod http;
 mod log_files;
 mod mailboxes;
 mod node;
+mod ports;
 mod refusals;
 mod sockets;
 mod stores;

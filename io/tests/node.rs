@@ -2,7 +2,7 @@
 //! again.
 
 use std::io::Write as _;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -109,17 +109,10 @@ fn a_node_ends_when_a_shard_panics() {
     assert!(matches!(&end, Err(EndError::Failed(why)) if why.contains("as the test wants")), "{end:?}");
 }
 
-/// Returns three members with ports that were free just now.
+/// Returns three members with ports of their own.
 fn members() -> Vec<FoundingMember> {
-    let listeners: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let name = |number: usize| format!("n{}", number + 1);
-    listeners
-        .iter()
-        .enumerate()
-        .map(|(number, listener)| FoundingMember {
-            name: name(number),
-            address: listener.local_addr().unwrap().to_string(),
-        })
+    (1..=3)
+        .map(|number| FoundingMember { name: format!("n{number}"), address: crate::ports::reserve_address() })
         .collect()
 }
 

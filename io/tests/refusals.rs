@@ -1,8 +1,8 @@
 //! Errors that end a process or prevent its start.
 
-use std::{os::unix::process::ExitStatusExt, thread, time::Duration};
+use std::{cell::Cell, os::unix::process::ExitStatusExt, rc::Rc, thread, time::Duration};
 
-use drey_io::runtime::{ExecutorConfig, ExecutorContext, RuntimeKind, sleep, start};
+use drey_io::runtime::{ExecutorConfig, ExecutorContext, RuntimeKind, sleep, spawn, start};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::child_process::{is_child, this_test};
@@ -48,4 +48,26 @@ fn a_blocked_executor_aborts_the_process() {
     let told = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.signal(), Some(6), "{told}");
     assert!(told.contains("the executor test-0 has not run for 5 s"), "{told}");
+}
+
+#[test]
+fn a_long_queue_of_tasks_does_not_abort_the_process() {
+    if is_child() {
+        crate::executors::run(|_| async {
+            sleep(Duration::from_millis(50)).await;
+            let left = Rc::new(Cell::new(8));
+            for left in vec![Rc::clone(&left); left.get()] {
+                spawn(async move {
+                    thread::sleep(Duration::from_secs(1));
+                    left.set(left.get() - 1);
+                });
+            }
+            while left.get() > 0 {
+                sleep(Duration::from_millis(10)).await;
+            }
+        });
+        return;
+    }
+    let output = this_test().output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

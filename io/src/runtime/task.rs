@@ -162,6 +162,7 @@ impl<F: Future<Output = ()>> Future for Task<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        super::watchdog::note_progress();
         let mut this = self.project();
         let handle = *this.handle;
         let cancelled = TASKS.with(|tasks| tasks.is_cancelled(handle, context));

@@ -8,13 +8,14 @@
 //! even if the last wake is still pending: a wake that is skipped for that reason may be the one
 //! that is needed.
 //!
-//! An executor that has not served [`UNSERVED_MAX`] wakes is lost: a task blocks or spins, or the
-//! kernel does not return. The process then logs a message and aborts, because a node that only
-//! works in part neither serves nor lets the other members take over. So nothing may block an
-//! executor for seconds: such work belongs on [`super::blocking`] or a thread.
+//! An executor that has started no task for [`STUCK_PERIODS_MAX`] periods is lost: a task blocks or
+//! spins, or the kernel does not return. The process then logs a message and aborts, because a node
+//! that only works in part neither serves nor lets the other members take over. So nothing may block
+//! an executor for seconds: such work belongs on [`super::blocking`] or a thread. A late heartbeat
+//! alone is no reason: it waits behind all other tasks, and clients can cause many of them.
 
 use std::{
-    cell::Cell,
+    cell::RefCell,
     future::poll_fn,
     sync::{
         Arc, Condvar, Mutex, MutexGuard, PoisonError,
@@ -47,8 +48,11 @@ const CALM_TASKS_PER_MS: u64 = 1;
 /// The number of wakes in a row for which this must hold.
 const CALM_AFTER: u32 = 8;
 
-/// The number of unserved wakes after which the process aborts: 5 s. Each holds a reference to the
-/// heartbeat's task, which can have 32,767 of them.
+/// The number of periods without progress after which the process aborts: 5 s.
+const STUCK_PERIODS_MAX: u32 = 1_000;
+
+/// Beyond this number of unserved wakes, an executor is only woken after each second without
+/// progress. Each wake holds a reference to the heartbeat's task, which can have 32,767 of them.
 const UNSERVED_MAX: u32 = 1_000;
 
 static WATCHDOG: Watchdog =
@@ -70,6 +74,10 @@ struct Heartbeat {
     /// The heartbeat task's waker, once it has run.
     waker: Mutex<Option<Waker>>,
     unserved: AtomicU32,
+    /// Whether the executor has started a task since the watchdog last looked.
+    has_progressed: AtomicBool,
+    /// For how many periods it has started none, although a wake is unserved.
+    stuck_periods: AtomicU32,
     calm: AtomicBool,
     /// When the oldest unserved wake was sent, in microseconds since `started`.
     woken_at_us: AtomicU64,
@@ -86,12 +94,18 @@ impl Heartbeat {
     fn wake(&self) {
         let waker = lock(&self.waker);
         let Some(waker) = waker.as_ref() else { return };
-        let unserved = self.unserved.fetch_add(1, Ordering::AcqRel);
-        if unserved == 0 {
-            self.woken_at_us.store(self.now_us(), Ordering::Release);
-        }
-        if unserved >= UNSERVED_MAX {
+        let unserved = self.unserved.load(Ordering::Acquire);
+        let is_stuck = unserved > 0 && !self.has_progressed.swap(false, Ordering::Relaxed);
+        let stuck_periods = if is_stuck { self.stuck_periods.load(Ordering::Relaxed) + 1 } else { 0 };
+        self.stuck_periods.store(stuck_periods, Ordering::Relaxed);
+        if stuck_periods >= STUCK_PERIODS_MAX {
             abort(&self.executor);
+        }
+        if unserved >= UNSERVED_MAX && !(stuck_periods + 1).is_multiple_of(STUCK_PERIODS_MAX / 5) {
+            return;
+        }
+        if self.unserved.fetch_add(1, Ordering::AcqRel) == 0 {
+            self.woken_at_us.store(self.now_us(), Ordering::Release);
         }
         waker.wake_by_ref();
     }
@@ -108,7 +122,7 @@ impl Heartbeat {
 fn abort(executor: &str) -> ! {
     critical::abort(format!(
         "the executor {executor} has not run for {} s (a task blocks or spins on it, or the kernel holds it)",
-        (PERIOD * UNSERVED_MAX).as_secs()
+        (PERIOD * STUCK_PERIODS_MAX).as_secs()
     ))
 }
 
@@ -124,7 +138,7 @@ pub(super) struct Watch {
 }
 
 thread_local! {
-    static HEART: Cell<Option<Arc<Heartbeat>>> = const { Cell::new(None) };
+    static HEART: RefCell<Option<Arc<Heartbeat>>> = const { RefCell::new(None) };
 }
 
 impl Watch {
@@ -134,6 +148,8 @@ impl Watch {
             executor: executor.to_owned(),
             waker: Mutex::new(None),
             unserved: AtomicU32::new(0),
+            has_progressed: AtomicBool::new(false),
+            stuck_periods: AtomicU32::new(0),
             calm: AtomicBool::new(false),
             woken_at_us: AtomicU64::new(0),
             stall_max_us: AtomicU64::new(0),
@@ -203,10 +219,15 @@ impl Drop for Watch {
 /// Returns the longest time that a wake from outside had to wait for this executor since the last
 /// call. All other work was delayed by this time at most. Zero outside of an executor.
 pub fn take_stall_max() -> Duration {
-    let heart = HEART.take();
-    let stall = heart.as_ref().map_or(0, |heart| heart.stall_max_us.swap(0, Ordering::Relaxed));
-    HEART.set(heart);
+    let stall =
+        HEART.with_borrow(|heart| heart.as_ref().map_or(0, |heart| heart.stall_max_us.swap(0, Ordering::Relaxed)));
     Duration::from_micros(stall)
+}
+
+/// Records that this executor starts a task.
+#[inline]
+pub(super) fn note_progress() {
+    HEART.with_borrow(|heart| heart.iter().for_each(|heart| heart.has_progressed.store(true, Ordering::Relaxed)));
 }
 
 /// The watchdog's thread.

@@ -10,18 +10,13 @@ use drey_client::proto::{Condition, CreateBucketRequest, op};
 use drey_client::{Batch, Client, Code, ReadMode, Scan};
 
 use crate::support::fake::{Cluster, Fault};
+use crate::support::ports::reserve_address;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns a client that only uses the given endpoints, and writes without ids.
 fn client<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Client {
     Client::builder(addresses).discover(false).sessions(false).connect().expect("the addresses are good")
-}
-
-/// Returns an address that refuses connections.
-fn closed_port() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback");
-    listener.local_addr().expect("it is bound").to_string()
 }
 
 /// Starts a server that accepts connections, reads a request, and disconnects without a reply. It
@@ -296,7 +291,7 @@ async fn requests_carry_their_timeout() {
 #[tokio::test]
 async fn a_refused_connection_is_unreachable_and_safe_to_retry() {
     let cluster = Cluster::of(1);
-    let closed = closed_port();
+    let closed = reserve_address();
     client([&closed, &cluster.nodes[0].address]).bucket("").put("k", "v").await.expect("the other node serves it");
 
     let alone = client([&closed]).with_timeout(Duration::from_secs(1));

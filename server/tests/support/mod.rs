@@ -5,6 +5,7 @@ pub mod fake;
 pub mod frames;
 pub mod http;
 pub mod instrumented;
+#[path = "../../../io/tests/ports.rs"]
 pub mod ports;
 pub mod processes;
 pub mod redis;

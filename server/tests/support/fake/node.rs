@@ -1,9 +1,10 @@
 //! A node of a fake cluster: a socket, a thread, and the faults that the test requests.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_server::proto::buckets_server::BucketsServer;
 use drey_server::proto::cluster_server::ClusterServer;
@@ -18,6 +19,7 @@ use tower::{Service as _, service_fn};
 
 use super::ClusterState;
 use super::service::{Health, Service};
+use crate::support::ports::reserve_address;
 
 /// The largest accepted request. It exceeds the largest value, so that a value that is too large
 /// gets a proper error.
@@ -66,7 +68,7 @@ pub struct Node {
 
 impl Node {
     pub(super) fn start(id: u64, cluster_state: &Arc<Mutex<ClusterState>>) -> Node {
-        let mut node = Node { id, address: "127.0.0.1:0".to_owned(), shared: Arc::default(), running: None };
+        let mut node = Node { id, address: reserve_address(), shared: Arc::default(), running: None };
         node.start_server(cluster_state);
         node
     }
@@ -80,7 +82,7 @@ impl Node {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async move {
                 let service = Service::new(id, cluster_state, shared);
-                let listener = TcpListener::bind(&address).await.expect("the address is free");
+                let listener = bind(&address).await;
                 bound.send(listener.local_addr().expect("it is bound")).expect("the test waits");
                 tokio::select! {
                     outcome = serve(service, listener) => outcome.expect("it serves until it is stopped"),
@@ -120,6 +122,20 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+/// Binds an address. After a restart, a process that another test is just starting may still hold a
+/// copy of the former listener.
+async fn bind(address: &str) -> TcpListener {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        match TcpListener::bind(address).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            bound => return bound.expect("the address is free"),
+        }
     }
 }
 
