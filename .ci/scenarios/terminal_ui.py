@@ -187,7 +187,7 @@ def test_cluster_views(top, is_wide):
     top.until_title("nodes")
 
     top.go("stats", "statistics")
-    top.until_text("write p99", "processor time", "at most")
+    top.until_text("write p99", "CPU time", "at most")
     top.save("stats")
     check(True, "nodes, groups and statistics")
 

@@ -67,7 +67,7 @@ mutations! {
     VersionsNotSkipped = 107, "restored keys get versions that the archived cluster may have used";
     PositionsMissInstallation = 111, "a start does not record a snapshot's voters";
     FailureTakenForDamage = 112, "a start takes any error of the store for damage";
-    WritesProlongHearsay = 117, "each write starts the wait again after which a peer's false members are dropped";
+    WritesProlongFalseMembers = 117, "each write starts the wait again after which a peer's false members are dropped";
     RetryCountsAsBlind = 121, "a shard applies a retry itself, although it must read the first reply";
     ChunksDoNotRenew = 124, "the receiver of a snapshot counts its idle time from the first chunk";
     FormatRaisedForever = 125, "a leader proposes the cluster's format again and again";

@@ -72,7 +72,7 @@ impl KnownMembers {
         let heard = self.heard.as_mut()?;
         if self.own.is_some() && is_up_to_date() {
             heard.unconfirmed_ms += now_ms.saturating_sub(heard.checked_at_ms);
-        } else if is_on(Mutation::WritesProlongHearsay) {
+        } else if is_on(Mutation::WritesProlongFalseMembers) {
             heard.unconfirmed_ms = 0;
         }
         heard.checked_at_ms = now_ms;

@@ -47,7 +47,7 @@ fn read_cost_us(read: &ReadOp) -> Option<usize> {
 impl<S: Store> StorageWorker<S> {
     /// Does a small job with the same result as [`StorageWorker::run`], if that needs no disk.
     /// Otherwise, returns the job, and has changed nothing.
-    pub fn run_at_once(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+    pub fn run_inline(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         match &job {
             _ if self.is_broken => Err(job),
             StorageJob::Apply { group, entries } if self.watches.len() <= WATCHES_MAX => {
@@ -64,6 +64,12 @@ impl<S: Store> StorageWorker<S> {
             }
             _ => Err(job),
         }
+    }
+
+    /// The former name of [`StorageWorker::run_inline`].
+    #[doc(hidden)]
+    pub fn run_at_once(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+        self.run_inline(job)
     }
 }
 

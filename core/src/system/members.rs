@@ -75,13 +75,13 @@ pub struct Members {
     pub(super) format: u16,
     pub(super) identities: Identities,
     /// Whether some members are known only from a peer. Not stored.
-    is_hearsay: bool,
+    has_unconfirmed: bool,
 }
 
 impl Members {
     /// Returns these members, and newer ones that a peer has named.
     pub(crate) fn with_unconfirmed(&self, heard: &Members) -> Members {
-        let mut members = Members { is_hearsay: true, ..self.clone() };
+        let mut members = Members { has_unconfirmed: true, ..self.clone() };
         for member in heard.iter().filter(|member| member.id.0 >= self.next_id) {
             members.by_id.insert(member.id, member.clone());
         }
@@ -91,7 +91,7 @@ impl Members {
     /// Whether some members are known only from a peer. That is good enough to find members, but
     /// not to change groups.
     pub(crate) fn has_unconfirmed(&self) -> bool {
-        self.is_hearsay
+        self.has_unconfirmed
     }
 
     /// Returns the members that a cluster begins with.

@@ -123,7 +123,7 @@ impl<S: Store> InlineWorker for Storage<S> {
     fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         let Ok(mut worker) = self.worker.try_lock() else { return Err(job) };
         let began = Instant::now();
-        let done = match without_panic(|| worker.run_at_once(job)) {
+        let done = match without_panic(|| worker.run_inline(job)) {
             Ok(done) => Ok(done?),
             Err(panic) => Err(panic),
         };

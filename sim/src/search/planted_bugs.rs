@@ -56,7 +56,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::VersionsNotSkipped, "a restored bucket is the archived one", 7),
     bug(Mutation::PositionsMissInstallation, "a log is enough to remain a member", 30),
     bug(Mutation::FailureTakenForDamage, "a store is given up if it is damaged, and only then", 27),
-    bug(Mutation::WritesProlongHearsay, "limits hold as they are documented", 169),
+    bug(Mutation::WritesProlongFalseMembers, "limits hold as they are documented", 169),
     bug(Mutation::RetryCountsAsBlind, "no shard waits for its store's disk", 0),
     bug(Mutation::ChunksDoNotRenew, "what is used does not time out", 14),
     bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),

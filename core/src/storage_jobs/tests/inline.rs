@@ -104,7 +104,7 @@ fn get(at: &str) -> ReadOp {
 fn is_done_inline(job: StorageJob) -> bool {
     let ((mut worker, _), (mut other, _)) = (prepared(), prepared());
     let reads = worker.store.reads.get();
-    let done = worker.run_at_once(job.clone());
+    let done = worker.run_inline(job.clone());
     assert_eq!(worker.store.reads.get(), reads, "{job:?}");
     let is_done = done.is_ok();
     assert_eq!(done.unwrap_or_else(|job| worker.run(job)), other.run(job));
@@ -153,7 +153,7 @@ fn a_put_is_left_to_the_thread_if_watchers_want_previous_values_or_are_many() {
         let from = Some(Version(worker.group(GROUP).unwrap().version().0 + 1));
         let watch = ChangesRead { bucket, range, from, waits: true, with_previous, bytes_max: 99 };
         worker.run(read_job(vec![ReadOp::Changes(Box::new(watch)); watchers], 0));
-        let done = worker.run_at_once(apply_job(NEXT, &[put("plain", "k", "v")]));
+        let done = worker.run_inline(apply_job(NEXT, &[put("plain", "k", "v")]));
         assert_eq!(done.is_ok(), is_done, "{watchers} watchers");
     }
 }
@@ -162,7 +162,7 @@ fn a_put_is_left_to_the_thread_if_watchers_want_previous_values_or_are_many() {
 fn a_put_is_left_to_the_thread_if_the_store_would_wait() {
     let (mut worker, _) = prepared();
     worker.store.is_full = true;
-    assert!(worker.run_at_once(apply_job(NEXT, &[put("plain", "k", "v")])).is_err());
+    assert!(worker.run_inline(apply_job(NEXT, &[put("plain", "k", "v")])).is_err());
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn gets_do_not_keep_an_idle_view_open() {
     let two_pages: Vec<_> = (0..SCAN_PAGE_ENTRIES_MAX).map(|at| put("plain", &at.to_string(), "v")).collect();
     worker.run(apply_job(NEXT, &two_pages));
     worker.run(read_job([ReadOp::Scan { bucket, range, limit: 0, reverse: false, keys_only: false }], 0));
-    assert!(matches!(worker.run_at_once(read_job([get("hot")], 1)), Ok(StorageDone::Read { views: (1, _), .. })));
-    let late = worker.run_at_once(read_job([get("hot")], u64::MAX)).unwrap_err();
+    assert!(matches!(worker.run_inline(read_job([get("hot")], 1)), Ok(StorageDone::Read { views: (1, _), .. })));
+    let late = worker.run_inline(read_job([get("hot")], u64::MAX)).unwrap_err();
     assert!(matches!(worker.run(late), StorageDone::Read { views: (0, _), .. }));
 }

@@ -41,7 +41,7 @@ impl Process {
     /// Runs a job as a shard would try to. The delay of the job is the same in both cases.
     fn run_inline_if_possible(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
         let worker = &mut self.shards[number].worker;
-        let (done, has_read) = noting_reads(|| worker.run_at_once(job));
+        let (done, has_read) = noting_reads(|| worker.run_inline(job));
         if has_read {
             let seen = format!("node {} shard {number}: {done:?}", self.node);
             shared.record_violation(Violation::new("no shard waits for its store's disk", seen));

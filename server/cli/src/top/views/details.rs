@@ -152,7 +152,7 @@ fn group(cluster: &Cluster, id: u32) -> Vec<Line<'static>> {
         let style = if scrub.differences > 0 { BAD } else { Style::new() };
         lines.extend([
             Line::default(),
-            Line::styled("Comparison of the members' data", TITLE),
+            Line::styled("Scrub of the members' data", TITLE),
             fact("last finished", finished),
             styled("differences", format_count(scrub.differences), style),
         ]);

@@ -30,7 +30,7 @@ const CHARTS: [Chart; 8] = [
     Chart { name: "write p99", value: |totals| totals.write_p99_us as f64, format: latency, color: WRITES },
     Chart { name: "errors", value: |totals| totals.failures, format: per_second, color: Color::Red },
     Chart { name: "clients", value: |totals| totals.connections as f64, format: count, color: Color::Blue },
-    Chart { name: "processor time", value: |totals| totals.cpu, format: formats::cpu, color: Color::Blue },
+    Chart { name: "CPU time", value: |totals| totals.cpu, format: formats::cpu, color: Color::Blue },
     Chart { name: "memory", value: |totals| totals.memory_bytes as f64, format: bytes, color: Color::Blue },
 ];
 
