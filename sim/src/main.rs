@@ -188,17 +188,13 @@ fn main() -> ExitCode {
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver.of(seed)),
         #[cfg(feature = "mutations")]
         Command::Mutations { quickest, only, seeds, selection, threads } => {
-            match drey_sim::search::mutations::chosen(&only) {
-                Ok(mut bugs) => {
-                    bugs.truncate(quickest.unwrap_or(usize::MAX));
-                    let seeds: Vec<u64> = selection.of(0..seeds).collect();
-                    !drey_sim::search::mutations::all_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
-                }
-                Err(number) => {
-                    eprintln!("no planted bug has the number {number}");
-                    true
-                }
+            use drey_sim::search::mutations::{all_found, chosen};
+            if let Some(number) = only.iter().find(|number| chosen(&[**number], None).is_empty()) {
+                eprintln!("no planted bug has the number {number}");
+                return ExitCode::FAILURE;
             }
+            let seeds: Vec<u64> = selection.of(0..seeds).collect();
+            !all_found(&chosen(&only, quickest), &seeds, threads.unwrap_or_else(pool::cores))
         }
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);

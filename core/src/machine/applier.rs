@@ -191,7 +191,7 @@ impl<'a> Applier<'a> {
     /// All changes of keys go through here: those of commands, of ranges and of expiry. Watchers
     /// get them from here, too.
     ///
-    /// `old_expiry_ms` is [`Existing::expiry_ms`]. After a blind put, which does not know it, the
+    /// `old_expiry_ms` is [`StoredValue::expiry_ms`]. After a blind put, which does not know it, the
     /// expiry index keeps an entry that is out of date.
     pub(super) fn change(
         &mut self,

@@ -12,6 +12,7 @@
 //! - [`output`] prints results and errors, and [`child`] runs the user's commands.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(not(feature = "terminal-ui"), allow(dead_code, reason = "only the UIs use some functions"))]
 
 mod access;
 mod backup;

@@ -15,6 +15,7 @@
 //! - [`clients`] and [`info`] have the information for Redis tools.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts use some functions"))]
 
 mod batch;
 mod clients;

@@ -23,20 +23,24 @@ enum Outcome {
     FailsWithoutBug(Violation),
 }
 
-/// Returns the bugs with these numbers, or all bugs if there are no numbers. An error has a number
-/// that no bug has.
-pub fn chosen(numbers: &[u8]) -> Result<Vec<PlantedBug>, u8> {
-    if numbers.is_empty() {
-        return Ok(PLANTED_BUGS.to_vec());
-    }
-    let find = |&number: &u8| PLANTED_BUGS.iter().find(|bug| bug.mutation.number() == number).copied().ok_or(number);
-    numbers.iter().map(find).collect()
+/// Returns the mutations with these numbers, or all if there are no numbers, but at most `count_max`.
+pub fn chosen(numbers: &[u8], count_max: Option<usize>) -> Vec<Mutation> {
+    let all = PLANTED_BUGS.iter().map(|bug| bug.mutation);
+    let wanted = all.filter(|mutation| numbers.is_empty() || numbers.contains(&mutation.number()));
+    wanted.take(count_max.unwrap_or(usize::MAX)).collect()
+}
+
+/// Like [`all_found`] for all bugs, but only with their known seeds.
+#[doc(hidden)]
+pub fn all_regressions_found(threads: usize) -> bool {
+    all_found(&chosen(&[], None), &[], threads)
 }
 
 /// Plants each bug, and prints a table of the seeds that find them. A change of core gives a seed
 /// other races. So if a bug's known seed misses it, `seeds` are searched. Returns false if a bug
 /// was not found, or if a seed fails without its bug.
-pub fn all_found(bugs: &[PlantedBug], seeds: &[u64], threads: usize) -> bool {
+pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool {
+    let bugs: Vec<PlantedBug> = PLANTED_BUGS.iter().copied().filter(|bug| mutations.contains(&bug.mutation)).collect();
     // A panic is one way to find a bug.
     std::panic::set_hook(Box::new(|_| {}));
     let mut outcomes = Vec::new();
