@@ -4,8 +4,8 @@
 
 export PROTOC=/nonexistent # the build must not need protoc
 export CARGO_TERM_COLOR=never
-# CI would not reuse incremental builds, and panics name their places without line tables.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# CI would not reuse incremental builds.
+export CARGO_INCREMENTAL=0
 export PATH=$PATH:/usr/sbin:/sbin
 # Cargo builds here. Installed tools always go to ./target.
 # shellcheck disable=SC2034 # the scripts that source this file use it

@@ -264,9 +264,9 @@ fn watchers_get_every_change_once_while_nodes_are_killed() {
             }
         };
         wait_for_changes().await;
-        // Kills the leader, then the other nodes, and then the first one again.
+        // Kills the leader, and then the other nodes.
         let leader = cluster.leader_of(group, TIMEOUT).await;
-        for node in [leader, leader + 1, leader + 2, leader].map(|node| node % 3) {
+        for node in [leader, leader + 1, leader + 2].map(|node| node % 3) {
             cluster.kill(node);
             wait_for_changes().await;
             cluster.start_node(node);

@@ -1,4 +1,4 @@
-//! Kills the leader of three nodes five times, and then all nodes at once, while 64 clients write.
+//! Kills the leader of three nodes twice, and then all nodes at once, while 64 clients write.
 //! No acknowledged write may be lost, and writes must resume without intervention.
 
 #![allow(clippy::unwrap_used)]
@@ -17,7 +17,8 @@ use crate::support::processes::Cluster;
 const WRITERS: usize = 64;
 const KEYS_PER_WRITER: u64 = 8;
 const GROUPS: u32 = 16;
-const KILLS: usize = 5;
+/// `.ci/acceptance/torture` kills many more.
+const KILLS: usize = 2;
 /// Number of writes that must be acknowledged between two kills.
 const WRITES_BETWEEN: u64 = 500;
 const RESUME_WITHIN: Duration = Duration::from_secs(60);

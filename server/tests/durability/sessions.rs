@@ -16,7 +16,8 @@ use crate::support::processes::Cluster;
 
 const GROUPS: u32 = 16;
 const WRITERS: usize = 16;
-const KILLS: usize = 5;
+/// `.ci/acceptance/torture` kills many more.
+const KILLS: usize = 2;
 const WRITES_BETWEEN: u64 = 300;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
