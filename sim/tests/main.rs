@@ -5,3 +5,4 @@ mod drivers;
 mod false_replies;
 mod shrink;
 mod timeline;
+mod totals;

@@ -11,9 +11,9 @@ use crate::run::Report;
 use crate::trace::coverage::Coverage;
 
 /// From this number of seeds on, everything should have happened that can.
-const SEEDS_TO_REPORT_MISSING: u64 = 200;
+pub const SEEDS_TO_REPORT_MISSING: u64 = 200;
 /// From this number of seeds on, it must have happened.
-const SEEDS_TO_FAIL_ON_MISSING: u64 = 500;
+pub const SEEDS_TO_FAIL_ON_MISSING: u64 = 500;
 
 /// What happened in no more seeds than this is rare, and one of them is printed.
 const RARE_SEEDS_MAX: u64 = 5;
@@ -196,27 +196,6 @@ impl fmt::Display for Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::run;
-    use crate::trace::Text;
-
-    #[test]
-    fn missing_kinds_are_reported_after_enough_seeds() {
-        let report = run(1, DriverKind::Queue, Text::None);
-        let mut totals = Totals::default();
-        totals.add(&report);
-        assert!(totals.missing().is_empty() && !totals.misses_kinds(), "one seed tells nothing");
-        totals.seeds = SEEDS_TO_REPORT_MISSING;
-        let missing = totals.missing();
-        assert!(!missing.is_empty() && !totals.misses_kinds());
-        let seen = Fault::ALL.iter().find(|fault| report.faults.count(**fault) > 0).expect("something went wrong");
-        let unseen = Fault::ALL.iter().find(|fault| report.faults.count(**fault) == 0).expect("but not everything");
-        assert!(!missing.contains(&("fault", seen.name())));
-        assert!(missing.contains(&("fault", unseen.name())));
-        assert!(!missing.contains(&("raft message", "Append")));
-        assert!(totals.to_string().contains(&format!("never occurred: fault {}", unseen.name())));
-        totals.seeds = SEEDS_TO_FAIL_ON_MISSING;
-        assert!(totals.misses_kinds());
-    }
 
     #[test]
     fn expected_missing_kinds_exist() {
