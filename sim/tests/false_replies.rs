@@ -59,6 +59,7 @@ fn no_invariant_is_broken_without_false_replies() {
 /// Some false replies also break another invariant. For example, a key that was reported as expired
 /// exists again in the next read.
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn each_false_reply_breaks_its_invariant() {
     let mut wrong = Vec::new();
     let broken = |number: u64| invariants_broken(FalseReply::ALL[number as usize]);

@@ -65,6 +65,7 @@ fn earlier_and_present_versions_take_turns_with_a_store() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_power_cut_loses_no_synced_batch_whatever_blocks_were_written() {
     let [lived, synced, unsynced] = [(); 3].map(|()| TempDir::new().unwrap());
     let store = Journaled::open(lived.path());

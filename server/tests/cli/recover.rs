@@ -72,6 +72,7 @@ fn killed(engine: &str) -> (Cluster, PathBuf) {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn all_data_of_an_intact_node_is_saved() {
     for engine in ["lsm", "btree"] {
         let (mut cluster, data) = killed(engine);

@@ -238,6 +238,7 @@ async fn write(bucket: Bucket, writer: u64, stop: Arc<AtomicBool>, changes: Arc<
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn watchers_get_every_change_once_while_nodes_are_killed() {
     const WATCHERS: usize = 12;
     const WRITERS: u64 = 4;

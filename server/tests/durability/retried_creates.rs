@@ -113,6 +113,7 @@ struct Fates {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_create_that_is_repeated_after_a_kill_returns_its_original_result() {
     // The creates continue while this thread waits for the killed process to exit.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
