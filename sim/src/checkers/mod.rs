@@ -1,5 +1,5 @@
 //! The invariants that must hold in every run. Each file checks one invariant or a few related
-//! ones. Tests run each checker on handmade histories, good and broken, so that a checker that
+//! ones. Tests run each checker on fixed histories, good and broken, so that a checker that
 //! accepts everything is noticed.
 //!
 //! `replica_state.md` in this folder lists which invariant notices a stale value in each field of

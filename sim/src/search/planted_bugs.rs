@@ -74,7 +74,7 @@ mod tests {
     /// The invariants that neither a planted bug nor a [`FalseReply`] breaks, by reason.
     const WITHOUT_BUG: &[(&str, &[&str])] = &[
         (
-            "the unit tests of its checker break it with handmade histories",
+            "the unit tests of its checker break it with fixed histories",
             &[
                 "a journal has each entry once, and none that was refused",
                 "a journal only grows, at its end",

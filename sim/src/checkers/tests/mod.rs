@@ -1,4 +1,4 @@
-//! Handmade histories: some that must pass, and one for each way to break an invariant.
+//! Fixed histories: some that must pass, and one for each way to break an invariant.
 
 mod agreement;
 mod objects;
