@@ -27,8 +27,9 @@ Rust client does that itself.
 ";
 
 const CONCLUSION: &str = "
-Errors without a code in a protocol come from the client itself. A key that does not exist is an
-error only in REST (`key_not_found`, 404) and on the command line (exit code 1).
+Errors without a code in a protocol come from the client itself, except `unimplemented` (501 in
+REST). A key that does not exist is an error only in REST (`key_not_found`, 404) and on the command
+line (exit code 1).
 
 gRPC's specification names other statuses for some invalid requests. Their name is still
 `invalid_argument`: RESOURCE_EXHAUSTED for a message above `--max-request-size`, INTERNAL for one

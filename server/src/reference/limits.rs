@@ -29,7 +29,7 @@ pub(super) fn page() -> String {
     let data = [
         ("a key", Bytes(limits::KEY_BYTES_MAX), ""),
         ("a value", Bytes(limits::VALUE_BYTES_MAX), "Split larger data over several keys"),
-        ("the name of a bucket", Bytes(limits::BUCKET_NAME_BYTES_MAX), "Letters, digits, and `.`, `_`, `-`"),
+        ("the name of a bucket", Bytes(limits::BUCKET_NAME_BYTES_MAX), "Letters, digits, `.`, `_`, `-`; no `.` first"),
         ("the size of a bucket", Words("none"), "`drey create --max-bytes` sets one"),
         ("buckets of a group", Count(limits::BUCKETS_PER_GROUP_MAX), "A cluster has 16 groups by default"),
         ("a time to live", Words("100 years"), ""),

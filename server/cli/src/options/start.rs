@@ -1,7 +1,7 @@
 //! The options of `drey start` and `drey demo`.
 //!
 //! [`StartArgs`] defines all settings of a node. The environment variables, the keys of the
-//! configuration file, and the documentation are derived from it: see [`crate::config`].
+//! configuration file, and the documentation are derived from it: see [`mod@crate::config`].
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
