@@ -164,6 +164,12 @@ fn wrong_initial_members_can_be_corrected_before_they_have_met() {
     start("n1", &wrong).unwrap().close_blocking().unwrap();
     let nodes = ["n1", "n2", "n3"].map(|name| start(name, &members).unwrap());
     put(&nodes[0].handle(), "key", "value");
+    // The other two are a majority, but n1 will continue alone.
+    let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS);
+    while get(&nodes[0].handle(), "key", ReadMode::Local).is_none() {
+        assert!(Instant::now() < deadline, "n1 does not get the key");
+        std::thread::sleep(RETRY_PAUSE);
+    }
     nodes.into_iter().for_each(|node| node.close_blocking().unwrap());
     // Other addresses mean that the members have moved. Other names mean other members.
     start("n1", &wrong).unwrap().close_blocking().unwrap();
