@@ -1,7 +1,7 @@
 //! Tests that client connections, however many, do not use up the connections of peers or the file
 //! descriptors of the store.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
@@ -54,6 +54,9 @@ fn clients_cannot_block_peers_and_excess_connections_get_a_reason() {
     runtime.block_on(cluster.wait_until_reachable(0, TIMEOUT));
     let clients = idle(cluster.address(0), 50, HELLO);
     let _silent = idle(cluster.address(0), 1_600, b"");
+    // The command's time limit must not begin before the node has accepted all these.
+    let mut last = idle(cluster.address(0), 1, HELLO).remove(0);
+    last.set_read_timeout(Some(TIMEOUT)).and_then(|()| last.read_exact(&mut [0])).unwrap();
     let (code, why) = cluster.refused(0, &["get", "k"]);
     assert!(code == Some(4) && why.contains("20 client connections") && why.contains("--max-connections"), "{why}");
     // The remaining nodes need new connections to the node that has too many clients.
