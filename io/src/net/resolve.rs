@@ -97,6 +97,13 @@ mod tests {
         assert!(!local.is_empty());
         block_on(resolve("no port")).unwrap_err();
         block_on(resolve("localhost:99999")).unwrap_err();
-        assert_eq!(LOOKUPS.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn a_lookup_that_has_ended_does_not_count_toward_the_limit() {
+        for _ in 0..=LOOKUPS_MAX {
+            block_on(resolve("no port")).unwrap_err();
+            block_on(resolve("localhost:9000")).unwrap();
+        }
     }
 }
