@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use drey_client::logic::RetryPolicy;
 use drey_client::proto::{Member, member::Role};
 use drey_client::{CertificateFiles, Client, Code};
 use drey_tls::{Ca, Issued, Subject};
@@ -238,7 +239,10 @@ fn a_running_cluster_switches_to_tls_node_by_node() {
             }
         }
         // A client without an earlier connection.
-        let plain = Client::builder(cluster.addresses()).connect().unwrap();
-        assert_eq!(put(&plain).await.unwrap_err().code, Code::Unreachable);
+        // It gives up after some rounds, because a deadline could end its last attempt.
+        let policy = RetryPolicy { unreachable_rounds_max: Some(2), ..RetryPolicy::default() };
+        let plain = Client::builder(cluster.addresses()).timeout(TIMEOUT).retry_policy(policy).connect().unwrap();
+        let error = plain.bucket("default").get("k").await.unwrap_err();
+        assert_eq!(error.code, Code::Unreachable, "{error}");
     });
 }
