@@ -30,8 +30,10 @@
 //! - **Completions.** Complete every `WriteLog`, `PrepareSegment` and `Storage` with exactly one
 //!   input. Report a log write as `LogSynced` only when its bytes would survive a power cut. Report
 //!   a failed write or sync as `LogFailed`, and never repeat it.
-//! - **Storage.** Run the jobs of a shard strictly in order. A power cut may erase the last batches
-//!   of a store, but none that a completed `Persist` covers, and no part of a batch.
+//! - **Storage.** Run the jobs of a shard strictly in order, except for the reads that a
+//!   [`storage_jobs::Reader`] answers, and for [`storage_jobs::BackgroundRead`]s. A power cut may
+//!   erase the last batches of a store, but none that a completed `Persist` covers, and no part of
+//!   a batch.
 //! - **Time.** Call [`turn()`] for every input, and at least once per tick. `mono_ms` never falls.
 //!
 //! # What the caller can rely on

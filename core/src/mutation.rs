@@ -71,6 +71,7 @@ mutations! {
     RetryCountsAsBlind = 121, "a shard applies a retry itself, although it must read the first reply";
     ChunksDoNotRenew = 124, "the receiver of a snapshot counts its idle time from the first chunk";
     FormatRaisedForever = 125, "a leader proposes the cluster's format again and again";
+    ViewOnlyWithReplies = 129, "a new view is published only after entries with replies, so a read uses one below its index";
 }
 
 #[cfg(feature = "mutations")]

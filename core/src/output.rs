@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
@@ -157,4 +159,14 @@ pub trait Effects {
 
     /// Observes a read index round, before the outputs of the same turn.
     fn observe(&mut self, _: ReadRound) {}
+
+    /// Performs an [`Output::Send`] that no request waits for. The message may wait a moment for
+    /// others to the same peer, which saves waking that peer.
+    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
+        self.perform(Output::Send(peer, envelope));
+    }
+
+    /// Announces the commands of an entry that is not committed yet, so that
+    /// [their keys](crate::storage_jobs::StateView::keys_to_fetch) can be fetched meanwhile.
+    fn announce(&mut self, _: GroupId, _commands: Bytes) {}
 }

@@ -45,6 +45,7 @@ pub mod metrics;
 mod net;
 mod node;
 mod peers;
+mod read_pool;
 mod repair;
 pub mod runtime;
 mod settings;
@@ -88,6 +89,7 @@ pub use node::Node;
 pub use node::handle::NodeHandle;
 pub use node::program::Program;
 pub use node::readiness::Readiness;
+pub use read_pool::ClientId;
 pub use repair::inspect::{FileCheck, NodeFiles};
 pub use repair::salvage::{SalvageReport, SalvagedEntry};
 pub use repair::survivor::{SurvivingGroup, Survivor};
@@ -100,7 +102,7 @@ pub use store::Engine;
 #[doc(hidden)]
 pub use self::{
     files::{directories, lock, log_files, private_files},
-    net::{admission, hyper_io, listener, open_files, resolve},
+    net::{admission, coalesce, hyper_io, listener, open_files, resolve},
     repair::quorum_loss,
     threads::{cpus, mailbox, notify},
 };

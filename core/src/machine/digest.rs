@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::machine::keys::{KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, StoreRange};
+use crate::machine::keys::{Generation, KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, StoreRange};
 use crate::machine::record::Meta;
 use crate::machine::session_records::agreed_parts;
 use crate::machine::state::Machine;
@@ -50,12 +50,31 @@ impl Machine {
     /// empty for the first part. It has about `bytes_max` bytes, and at least one record if any are
     /// left.
     pub fn digest(&self, reader: &dyn Read, position: &[u8], bytes_max: u64) -> Result<Digest, StoreError> {
+        self.agreed_state().digest(reader, position, bytes_max)
+    }
+
+    pub(crate) fn agreed_state(&self) -> AgreedState {
+        let meta = Meta { generation: 0, ..self.meta().clone() };
+        AgreedState { meta, generation: self.generation(), ranges: self.agreed_ranges() }
+    }
+}
+
+/// All that a digest needs besides the store, as of one applied entry.
+pub(crate) struct AgreedState {
+    meta: Meta,
+    generation: Generation,
+    ranges: Vec<StoreRange>,
+}
+
+impl AgreedState {
+    /// See [`Machine::digest`].
+    pub(crate) fn digest(self, reader: &dyn Read, position: &[u8], bytes_max: u64) -> Result<Digest, StoreError> {
+        let AgreedState { meta, generation, ranges } = self;
         let mut hash = Xxh3::new();
-        hash.update(&Meta { generation: 0, ..self.meta().clone() }.encode());
-        let generation = self.generation();
+        hash.update(&meta.encode());
         let first = generation.key(position);
         let (mut bytes, mut cost, mut next) = (0, 0, None);
-        for (start, end) in self.agreed_ranges() {
+        for (start, end) in ranges {
             if next.is_some() || end[..] <= first[..] {
                 continue;
             }
@@ -65,11 +84,11 @@ impl Machine {
                 break;
             }
             cost += RANGE_COST;
-            reader.scan(start, &end, false, &mut |key, value| {
-                let suffix = generation.suffix(&key);
+            reader.scan_borrowed(start, &end, false, &mut |key, value| {
+                let suffix = generation.suffix(key);
                 let (value, reply) = match suffix.split_first() {
-                    Some((&KIND_SESSION, key)) => agreed_parts(key, &value),
-                    _ => (&value[..], &[][..]),
+                    Some((&KIND_SESSION, key)) => agreed_parts(key, value),
+                    _ => (value, &[][..]),
                 };
                 let record_bytes = (suffix.len() + value.len() + reply.len()) as u64;
                 if bytes > 0 && cost + record_bytes > bytes_max {

@@ -61,6 +61,7 @@ pub use state::Machine;
 
 pub(crate) use cursor::{Cursor, known_flags};
 pub(crate) use fields::{put_key, take_bucket, take_key};
+pub(crate) use read::Catalog;
 pub(crate) use recent_changes::RecentChange;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use session_records::SessionRecord;

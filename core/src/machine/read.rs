@@ -1,34 +1,91 @@
-//! Reads of the present state: single keys, descriptions of buckets, the members.
+//! Reads of a state: single keys, descriptions of buckets, the members.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
-use crate::machine::keys::DataPrefix;
-use crate::machine::record::{Bucket, ValueRecord, damaged};
+use crate::machine::keys::{DataPrefix, Generation};
+use crate::machine::record::{Bucket, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{BucketInfo, Entry, Reply};
 use crate::store::{Read, StoreError};
-use crate::types::NodeId;
+use crate::system::Members;
+use crate::types::{GroupId, LogIndex, NodeId, Version};
 
 /// The reply to a read. The outer error means that the shard must stop.
 type Answer = Result<Result<Reply, Error>, StoreError>;
 
+/// All that a read needs besides the store, as of one applied entry. It is cheap to make, and does
+/// not change with its [`Machine`].
+#[derive(Clone, Debug)]
+pub(crate) struct Catalog {
+    pub(crate) group: GroupId,
+    pub(crate) applied: LogIndex,
+    pub(super) version: Version,
+    pub(super) clock_ms: u64,
+    pub(super) generation: Generation,
+    pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
+    /// The sizes of the buckets with a bound, by data version.
+    sizes: BTreeMap<Version, u64>,
+    members: Option<Arc<Members>>,
+}
+
 impl Machine {
+    pub(crate) fn catalog(&self) -> Catalog {
+        Catalog {
+            group: self.group,
+            applied: self.applied(),
+            version: self.version(),
+            clock_ms: self.clock_ms(),
+            generation: self.generation(),
+            buckets: Arc::clone(&self.buckets),
+            sizes: self.sizes.counted(),
+            members: self.members.clone(),
+        }
+    }
+
     /// Reads one key. `clock_ms` is an estimate of the group's clock, used only to compute the
     /// remaining time to live. Whether a key has expired is decided by the applied clock.
     pub fn get(&self, reader: &dyn Read, bucket: &BucketName, key: &Key, clock_ms: u64) -> Answer {
+        self.catalog().get(reader, bucket, key, clock_ms)
+    }
+
+    /// Reads several keys, in the order of `keys`. `clock_ms` is as in [`Machine::get`].
+    pub fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
+        self.catalog().get_many(reader, bucket, keys, clock_ms)
+    }
+
+    /// Describes the buckets whose names begin with `prefix`. They share the limits of counting
+    /// that [`Machine::describe_bucket`] has for one bucket.
+    pub fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
+        self.catalog().list_buckets(reader, prefix)
+    }
+
+    /// Describes one bucket. `keys_estimate` is exact up to [`KEYS_COUNTED_MAX`] keys and
+    /// [`BYTES_COUNTED_MAX`] bytes, and a lower bound beyond.
+    pub fn describe_bucket(&self, reader: &dyn Read, name: &BucketName) -> Answer {
+        self.catalog().describe_bucket(reader, name)
+    }
+
+    /// Returns the members of the cluster. Only the system group has them.
+    pub fn read_members(&self) -> Result<Reply, Error> {
+        self.catalog().read_members()
+    }
+}
+
+impl Catalog {
+    pub(crate) fn get(&self, reader: &dyn Read, bucket: &BucketName, key: &Key, clock_ms: u64) -> Answer {
         match self.data_of(bucket) {
             Ok(data) => Ok(Ok(Reply::Entry(self.read_entry(reader, &data, key, clock_ms)?))),
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// Reads several keys, in the order of `keys`. `clock_ms` is as in [`Machine::get`].
-    pub fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
+    pub(crate) fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
         let data = match self.data_of(bucket) {
             Ok(data) => data,
             Err(error) => return Ok(Err(error)),
@@ -54,9 +111,7 @@ impl Machine {
         Ok(Ok(Reply::Entries(entries)))
     }
 
-    /// Describes the buckets whose names begin with `prefix`. They share the limits of counting
-    /// that [`Machine::describe_bucket`] has for one bucket.
-    pub fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
+    pub(crate) fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
         let names: Vec<_> = self.buckets.iter().filter(|(name, _)| name.as_str().starts_with(prefix)).collect();
         let share = names.len().max(1);
         let mut buckets = Vec::with_capacity(names.len());
@@ -66,25 +121,27 @@ impl Machine {
         Ok(Ok(Reply::Buckets(buckets)))
     }
 
-    /// Describes one bucket. `keys_estimate` is exact up to [`KEYS_COUNTED_MAX`] keys and
-    /// [`BYTES_COUNTED_MAX`] bytes, and a lower bound beyond.
-    pub fn describe_bucket(&self, reader: &dyn Read, name: &BucketName) -> Answer {
+    pub(crate) fn describe_bucket(&self, reader: &dyn Read, name: &BucketName) -> Answer {
         match self.bucket(name) {
             Ok(bucket) => Ok(Ok(Reply::Buckets(vec![self.describe_and_count(reader, name, bucket, 1)?]))),
             Err(error) => Ok(Err(error)),
         }
     }
 
-    /// Returns the members of the cluster. Only the system group has them.
-    pub fn read_members(&self) -> Result<Reply, Error> {
+    pub(crate) fn read_members(&self) -> Result<Reply, Error> {
         let members = self
-            .members()
+            .members
+            .as_ref()
             .ok_or_else(|| Error::NotReady("this node has not received the list of members yet".into()))?;
         Ok(Reply::Members { id: NodeId(0), members: Arc::clone(members) })
     }
 
-    fn data_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {
-        Ok(self.generation().data(self.bucket(name)?.data_version()))
+    fn bucket(&self, name: &BucketName) -> Result<&Bucket, Error> {
+        self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
+    }
+
+    pub(super) fn data_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {
+        Ok(self.generation.data(self.bucket(name)?.data_version()))
     }
 
     /// Describes a bucket and counts its keys, up to one `share`th of the limits.
@@ -97,23 +154,23 @@ impl Machine {
     ) -> Result<BucketInfo, StoreError> {
         let keys_max = (KEYS_COUNTED_MAX / share).max(1) as u64;
         let bytes_max = (BYTES_COUNTED_MAX / share) as u64;
-        let mut info = bucket.describe(name, self.group());
-        let data = self.generation().data(bucket.data_version());
+        let mut info = bucket.describe(name, self.group);
+        let data = self.generation.data(bucket.data_version());
         let (start, end) = data.range(&KeyRange::default());
         // Expired keys are read but not counted.
         let (mut read_keys, mut read_bytes) = (0, 0);
         let mut failed = None;
-        reader.scan(&start, &end, false, &mut |key, value| {
-            let record = match ValueRecord::decode(value) {
+        reader.scan_borrowed(&start, &end, false, &mut |key, record| {
+            let (header, value) = match ValueHeader::decode(record) {
                 Ok(record) => record,
                 Err(error) => {
-                    failed = Some(damaged(&key, error));
+                    failed = Some(damaged(key, error));
                     return ControlFlow::Break(());
                 }
             };
-            let bytes = (key.len() - data.len() + record.value.len()) as u64;
+            let bytes = (key.len() - data.len() + value.len()) as u64;
             (read_keys, read_bytes) = (read_keys + 1, read_bytes + bytes);
-            if record.lives_at(self.clock_ms()) {
+            if header.lives_at(self.clock_ms) {
                 info.keys_estimate += 1;
                 info.bytes_estimate += bytes;
             }
@@ -122,7 +179,7 @@ impl Machine {
             }
             ControlFlow::Continue(())
         })?;
-        if let Some(bytes) = self.sizes.of(bucket) {
+        if let Some(&bytes) = self.sizes.get(&bucket.data_version()) {
             info.bytes_estimate = bytes;
         }
         failed.map_or(Ok(info), Err)
@@ -140,7 +197,7 @@ impl Machine {
             return Ok(None);
         };
         let record = ValueRecord::decode(bytes).map_err(|error| damaged(&store_key, error))?;
-        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.clock_ms() };
+        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.clock_ms };
         Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms)))
     }
 }

@@ -12,9 +12,9 @@
 
 use std::ops::ControlFlow;
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
-use crate::machine::cursor::{Cursor, DecodeError, known_flags};
+use crate::machine::cursor::{Cursor, DecodeError, TRUNCATED, known_flags};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
 use crate::name::BucketName;
@@ -203,27 +203,54 @@ impl ValueRecord {
         out.into()
     }
 
+    /// See [`ValueHeader::lives_at`].
+    pub(crate) fn lives_at(&self, clock_ms: u64) -> bool {
+        self.header().lives_at(clock_ms)
+    }
+
+    /// Returns the value with its key as a user sees it at this time of the group's clock.
+    pub(crate) fn entry(self, key: &Bytes, clock_ms: u64) -> Entry {
+        self.header().entry(key.clone(), self.value, clock_ms)
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<ValueRecord, DecodeError> {
+        let (ValueHeader { version, expiry_ms }, value) = ValueHeader::decode(&bytes)?;
+        bytes.advance(bytes.len() - value.len());
+        Ok(ValueRecord { version, expiry_ms, value: bytes })
+    }
+
+    fn header(&self) -> ValueHeader {
+        ValueHeader { version: self.version, expiry_ms: self.expiry_ms }
+    }
+}
+
+/// The fields of a [`ValueRecord`] before its value.
+#[derive(Clone, Copy)]
+pub(super) struct ValueHeader {
+    version: Version,
+    expiry_ms: Option<u64>,
+}
+
+impl ValueHeader {
+    /// Returns the header of a record, and its value.
+    pub(super) fn decode(mut record: &[u8]) -> Result<(ValueHeader, &[u8]), DecodeError> {
+        let flags = known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY)?;
+        let mut number = || record.try_get_u64_le().map_err(|_| TRUNCATED);
+        let version = Version(number()?);
+        let expiry_ms = if flags & HAS_EXPIRY == 0 { None } else { Some(number()?) };
+        Ok((ValueHeader { version, expiry_ms }, record))
+    }
+
     /// Returns whether the value exists at this time of the group's clock. All decisions about
     /// expiry are made here.
-    pub(crate) fn lives_at(&self, clock_ms: u64) -> bool {
+    pub(super) fn lives_at(self, clock_ms: u64) -> bool {
         self.expiry_ms.is_none_or(|expiry_ms| expiry_ms > clock_ms)
     }
 
-    /// Returns the value with its key as a user sees it at this time of the group's clock. A value
-    /// that exists has at least 1 ms left.
-    pub(crate) fn entry(self, key: &Bytes, clock_ms: u64) -> Entry {
+    /// Returns the entry at this time of the group's clock. It has at least 1 ms left.
+    pub(super) fn entry(self, key: Bytes, value: Bytes, clock_ms: u64) -> Entry {
         let ttl_ms = self.expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(clock_ms).max(1));
-        Entry { key: key.clone(), value: self.value, version: self.version, ttl_ms }
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<ValueRecord, DecodeError> {
-        let mut input = Cursor::new(bytes);
-        let flags = known_flags(input.u8()?, HAS_EXPIRY)?;
-        Ok(ValueRecord {
-            version: Version(input.u64()?),
-            expiry_ms: input.optional_u64(flags & HAS_EXPIRY != 0)?,
-            value: input.into_rest(),
-        })
+        Entry { key, value, version: self.version, ttl_ms }
     }
 }
 

@@ -7,13 +7,17 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX};
-use crate::machine::record::{ValueRecord, damaged};
+use crate::machine::read::Catalog;
+use crate::machine::record::{ValueHeader, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Entry;
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, Version};
+
+/// The most entries for which a page has room from the start.
+const ENTRIES_EXPECTED_MAX: usize = 128;
 
 /// A scan in progress.
 #[derive(Clone, Debug)]
@@ -44,15 +48,49 @@ pub enum ScanEnd {
     Limited,
 }
 
-/// A page that is being read.
+/// A page that is being read. Its keys and values share one buffer, so an entry costs no
+/// allocation.
+#[derive(Default)]
 struct Page {
-    entries: Vec<Entry>,
-    /// The size of its keys and values.
-    bytes: usize,
+    /// The key and the value of each entry, one after the other.
+    bytes: Vec<u8>,
+    entries: Vec<PageEntry>,
     /// The size of all records that were read for it.
     read_bytes: usize,
     /// The last key of the store that was read.
-    last: Bytes,
+    last: Vec<u8>,
+}
+
+struct PageEntry {
+    header: ValueHeader,
+    key_bytes: usize,
+    value_bytes: usize,
+}
+
+impl Page {
+    fn push(&mut self, header: ValueHeader, key: &[u8], value: &[u8], entries_max: usize) {
+        if self.entries.is_empty() {
+            // Most entries of a range are of about the same size.
+            let expected = entries_max.min(ENTRIES_EXPECTED_MAX);
+            self.entries.reserve(expected);
+            self.bytes.reserve((expected * (key.len() + value.len())).min(SCAN_PAGE_BYTES_MAX));
+        }
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.entries.push(PageEntry { header, key_bytes: key.len(), value_bytes: value.len() });
+    }
+
+    fn into_entries(mut self, clock_ms: u64) -> Vec<Entry> {
+        // Each entry keeps the whole buffer.
+        if self.bytes.capacity() > 2 * self.bytes.len() {
+            self.bytes.shrink_to_fit();
+        }
+        let mut rest = Bytes::from(self.bytes);
+        let entry = |PageEntry { header, key_bytes, value_bytes }| {
+            header.entry(rest.split_to(key_bytes), rest.split_to(value_bytes), clock_ms)
+        };
+        self.entries.into_iter().map(entry).collect()
+    }
 }
 
 impl Machine {
@@ -65,10 +103,23 @@ impl Machine {
         reverse: bool,
         keys_only: bool,
     ) -> Result<Scan, Error> {
-        let data = self.generation().data(self.bucket(bucket)?.data_version());
+        self.catalog().scan(bucket, range, limit, reverse, keys_only)
+    }
+}
+
+impl Catalog {
+    pub(crate) fn scan(
+        &self,
+        bucket: &BucketName,
+        range: &KeyRange,
+        limit: u64,
+        reverse: bool,
+        keys_only: bool,
+    ) -> Result<Scan, Error> {
+        let data = self.data_of(bucket)?;
         let (start, end) = data.range(range);
         let wanted = (limit > 0).then_some(limit);
-        let (group, version, clock_ms) = (self.group(), self.version(), self.clock_ms());
+        let Catalog { group, version, clock_ms, .. } = *self;
         Ok(Scan { group, start, end, prefix_len: data.len(), reverse, keys_only, wanted, version, clock_ms })
     }
 }
@@ -88,49 +139,42 @@ impl Scan {
     /// page may read have expired, the page is empty and another one follows. `clock_ms` is an
     /// estimate of the group's clock, used to compute the remaining times to live.
     pub fn page(&mut self, reader: &dyn Read, clock_ms: u64) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
-        let mut page = Page { entries: Vec::new(), bytes: 0, read_bytes: 0, last: Bytes::new() };
         if self.start >= self.end {
-            return Ok((page.entries, ScanEnd::Exhausted));
+            return Ok((Vec::new(), ScanEnd::Exhausted));
         }
         let entries_max = self.wanted.unwrap_or(u64::MAX).min(SCAN_PAGE_ENTRIES_MAX as u64) as usize;
-        let mut cut = false;
-        let mut failed = None;
-        reader.scan(&self.start, &self.end, self.reverse, &mut |key, value| {
-            let size = key.len() + value.len();
-            let record = match ValueRecord::decode(value) {
-                Ok(record) => record,
+        let (mut page, mut cut, mut failed) = (Page::default(), false, None);
+        reader.scan_borrowed(&self.start, &self.end, self.reverse, &mut |store_key, record| {
+            let (header, value) = match ValueHeader::decode(record) {
+                Ok(decoded) => decoded,
                 Err(error) => {
-                    failed = Some(damaged(&key, error));
+                    failed = Some(damaged(store_key, error));
                     return ControlFlow::Break(());
                 }
             };
-            let lives = record.lives_at(self.clock_ms);
-            let bytes = key.len() - self.prefix_len + if self.keys_only { 0 } else { record.value.len() };
-            let full = lives && (page.entries.len() >= entries_max || page.bytes + bytes > SCAN_PAGE_BYTES_MAX);
+            let (key, value) = (&store_key[self.prefix_len..], if self.keys_only { &[] } else { value });
+            let (lives, size) = (header.lives_at(self.clock_ms), store_key.len() + record.len());
+            let bytes = page.bytes.len() + key.len() + value.len();
+            let full = lives && (page.entries.len() >= entries_max || bytes > SCAN_PAGE_BYTES_MAX);
             if (full || page.read_bytes + size > SCAN_PAGE_READ_BYTES_MAX) && !page.last.is_empty() {
                 cut = true;
                 return ControlFlow::Break(());
             }
             page.read_bytes += size;
             if lives {
-                page.bytes += bytes;
-                let mut entry = record.entry(&key.slice(self.prefix_len..), clock_ms);
-                if self.keys_only {
-                    entry.value = Bytes::new();
-                }
-                page.entries.push(entry);
+                page.push(header, key, value, entries_max);
             }
-            page.last = key;
+            store_key.clone_into(&mut page.last);
             ControlFlow::Continue(())
         })?;
         if let Some(error) = failed {
             return Err(error);
         }
         self.advance(&page.last, page.entries.len() as u64);
-        Ok((page.entries, self.end_of_page(cut)))
+        Ok((page.into_entries(clock_ms), self.end_of_page(cut)))
     }
 
-    fn advance(&mut self, last: &Bytes, entries: u64) {
+    fn advance(&mut self, last: &[u8], entries: u64) {
         if let Some(wanted) = &mut self.wanted {
             *wanted -= entries;
         }

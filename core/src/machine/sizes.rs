@@ -158,6 +158,12 @@ impl Sizes {
     pub(super) fn of(&self, bucket: &Bucket) -> Option<u64> {
         self.by_bucket.get(&bucket.data_version()).filter(|size| size.next.is_none()).map(|size| size.bytes)
     }
+
+    /// Returns the sizes that are fully counted, by data version.
+    pub(super) fn counted(&self) -> BTreeMap<Version, u64> {
+        let counted = self.by_bucket.iter().filter(|(_, size)| size.next.is_none());
+        counted.map(|(data_version, size)| (*data_version, size.bytes)).collect()
+    }
 }
 
 /// Returns the size of a user's key and its value.

@@ -35,7 +35,8 @@ pub struct Machine {
     /// The newest format of a cluster that this program can read.
     pub(super) format: u16,
     pub(super) meta: Meta,
-    pub(super) buckets: BTreeMap<BucketName, Bucket>,
+    /// Views share them.
+    pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     /// The data versions of dropped and emptied buckets whose keys are still in the store.
     pub(super) dropped: BTreeSet<Version>,
     pub(super) purge: PurgePosition,
@@ -75,7 +76,7 @@ impl Machine {
             groups,
             format: FORMAT,
             meta: Meta::read(reader, group)?.unwrap_or_default(),
-            buckets: BTreeMap::new(),
+            buckets: Arc::default(),
             dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
@@ -86,7 +87,7 @@ impl Machine {
             recent_changes: RecentChanges::default(),
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
-        machine.buckets = machine.first_buckets();
+        machine.buckets = Arc::new(machine.first_buckets());
         machine.load_buckets(reader)?;
         machine.sizes = Sizes::uncounted(machine.buckets.values(), machine.generation());
         machine.load_dropped(reader)?;
@@ -137,7 +138,7 @@ impl Machine {
         for (key, value) in records {
             let name = &self.generation().suffix(&key)[1..];
             let (name, bucket) = Bucket::decode_named(name, value).map_err(|error| damaged(&key, error))?;
-            self.buckets.insert(name, bucket);
+            self.buckets_mut().insert(name, bucket);
         }
         Ok(())
     }
@@ -244,6 +245,10 @@ impl Machine {
         &self.buckets
     }
 
+    pub(super) fn buckets_mut(&mut self) -> &mut BTreeMap<BucketName, Bucket> {
+        Arc::make_mut(&mut self.buckets)
+    }
+
     /// Returns the generation of the state in the store.
     pub fn generation(&self) -> Generation {
         Generation::new(self.group, self.meta.generation)
@@ -270,8 +275,8 @@ impl Machine {
     /// is left to the purge. [`Machine::load_rest`] must follow.
     pub(crate) fn replace(&mut self, meta: Meta, buckets: BTreeMap<BucketName, Bucket>) -> WriteSet {
         self.meta = meta;
-        self.buckets = self.first_buckets();
-        self.buckets.extend(buckets);
+        self.buckets = Arc::new(self.first_buckets());
+        self.buckets_mut().extend(buckets);
         self.dropped.clear();
         self.sessions = Sessions::default();
         self.idempotency = IdempotencyKeys::default();
@@ -322,7 +327,7 @@ impl Machine {
             add(&members.encode());
         }
         let mut ranges = vec![generation.kind_range(KIND_SESSION)];
-        for (name, bucket) in &self.buckets {
+        for (name, bucket) in self.buckets.iter() {
             add(name.as_bytes());
             add(&bucket.encode());
             ranges.push(generation.data(bucket.data_version()).range(&KeyRange::default()));

@@ -1,10 +1,18 @@
-//! Two cases in which a group needs fewer messages than raft-rs sends. Each message wakes a thread
-//! of another node, which costs more than the read or write that it is for.
+//! Cases in which a group needs fewer messages than raft-rs sends, or needs them later. Each message
+//! wakes a thread of another node, which costs more than the read or write that it is for.
 
 use raft::eraftpb::{Message, MessageType};
 
 use super::node::RaftNode;
 use crate::types::NodeId;
+
+/// The other voters that have last confirmed reads in time, the latest first.
+#[derive(Default)]
+pub(super) struct Quickest {
+    voters: Vec<NodeId>,
+    /// Whether they were a quorum together with the leader.
+    is_quorum: bool,
+}
 
 impl RaftNode {
     /// Answers a follower's request for a read index at once, if the follower and this leader are a
@@ -32,6 +40,36 @@ impl RaftNode {
         answer.set_msg_type(MessageType::MsgReadIndexResp);
         self.raw.raft.msgs.push(answer);
         true
+    }
+
+    /// Returns whether no request waits for a message of this member: it only tells the commit
+    /// index, or asks a member to confirm a read that quicker ones will confirm.
+    pub fn can_wait(&self, message: &super::Message) -> bool {
+        let message = &message.0;
+        match message.get_msg_type() {
+            MessageType::MsgAppend => message.entries.is_empty(),
+            MessageType::MsgHeartbeat if !message.context.is_empty() => {
+                self.quickest.is_quorum && !self.quickest.voters.contains(&NodeId(message.to))
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes which voters confirm reads first. If one of them slows down, another one answers while
+    /// a read still waits, and takes its place.
+    pub(super) fn note_confirmation(&mut self, response: &Message) {
+        let (from, own) = (NodeId(response.from), NodeId(self.raw.raft.id));
+        if response.get_msg_type() != MessageType::MsgHeartbeatResponse
+            || self.quickest.voters.contains(&from)
+            || !self.raw.raft.read_only.pending_read_index.contains_key(&response.context[..])
+            || !self.raw.raft.prs().conf().voters().contains(from.0)
+        {
+            return;
+        }
+        let mut members = [&[own, from][..], &self.quickest.voters].concat();
+        let needed = (2..=members.len()).find(|&count| self.is_quorum(&members[..count]));
+        members.truncate(needed.unwrap_or(usize::MAX));
+        self.quickest = Quickest { voters: members.split_off(1), is_quorum: needed.is_some() };
     }
 
     /// Passes a message to raft-rs, but does not acknowledge an append that only raises the commit

@@ -9,6 +9,7 @@ use super::configuration::Configuration;
 use super::convert::{from_raft, to_raft};
 use super::divergence::Divergence;
 use super::election_timeout::ElectionTimeout;
+use super::fast_paths::Quickest;
 use super::log_in_memory::LogInMemory;
 use super::lost_entries::LostEntries;
 use super::message::Message;
@@ -80,6 +81,7 @@ pub(crate) struct RaftNode {
     pub(super) ticks: u64,
     /// As leader: the tick in which each member last sent something.
     pub(super) heard: BTreeMap<NodeId, u64>,
+    pub(super) quickest: Quickest,
 }
 
 impl RaftNode {
@@ -132,6 +134,7 @@ impl RaftNode {
             last_change: config.applied,
             ticks: 0,
             heard: BTreeMap::new(),
+            quickest: Quickest::default(),
         };
         node.adjust_election();
         Ok(node)
@@ -251,6 +254,7 @@ impl RaftNode {
             return Ok(());
         }
         self.reset_rolled_back_follower(&message.0);
+        self.note_confirmation(&message.0);
         let (is_append, term, commit) = (message.is_append(), message.0.term, message.0.commit);
         if !self.answer_read_index(&mut message.0) {
             self.step_without_repeated_ack(message.0);

@@ -60,6 +60,9 @@ impl Replica {
     /// peer has received the snapshot.
     pub(super) fn send_raft_message(&mut self, message: Message, turn: &mut Turn) {
         let peer = message.to();
+        if message.is_timeout_now() {
+            self.role.hand_over(message.term());
+        }
         if message.is_snapshot() {
             self.announce_snapshot(peer, message, turn);
         } else {

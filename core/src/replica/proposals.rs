@@ -35,6 +35,8 @@ pub(super) struct Proposals {
     proposed: VecDeque<ProposedEntry>,
     /// Committed entries that wait until they are applied.
     applying: VecDeque<ProposedEntry>,
+    /// After a transfer of the leadership: until when `proposed` wait for the next leader.
+    handed_over_until_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -53,7 +55,8 @@ struct ProposedEntry {
 impl Proposals {
     /// `entry_bytes_max` limits the size of an entry.
     pub fn new(entry_bytes_max: usize) -> Proposals {
-        Proposals { entry_bytes_max, gathered: VecDeque::new(), proposed: VecDeque::new(), applying: VecDeque::new() }
+        let (gathered, proposed, applying) = Default::default();
+        Proposals { entry_bytes_max, gathered, proposed, applying, handed_over_until_ms: None }
     }
 
     /// Returns whether no requester waits for a write.
@@ -128,9 +131,26 @@ impl Proposals {
     /// Answers the writes that are not committed, because this node is no longer the leader: those
     /// that were proposed may or may not survive. Committed writes are answered when they are
     /// applied.
-    pub fn lose_leadership(&mut self, answers: &mut Vec<Answer>) {
+    ///
+    /// A transferee has all entries, and soon commits them. So after a transfer, proposed writes
+    /// wait for that until `handed_over_until_ms`.
+    pub fn lose_leadership(&mut self, handed_over_until_ms: Option<u64>, answers: &mut Vec<Answer>) {
         let gathered = self.gathered.drain(..).flat_map(|gathered| gathered.waiters);
         answers.extend(gathered.map(|waiter| (waiter, Err(Error::NoLeader))));
+        self.handed_over_until_ms = handed_over_until_ms;
+        if handed_over_until_ms.is_none() {
+            self.give_up(answers);
+        }
+    }
+
+    /// Answers the writes that wait for the next leader, if their time has passed at `now_ms`.
+    pub fn end_hand_over(&mut self, now_ms: u64, answers: &mut Vec<Answer>) {
+        if self.handed_over_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
+            self.give_up(answers);
+        }
+    }
+
+    fn give_up(&mut self, answers: &mut Vec<Answer>) {
         let proposed = self.proposed.drain(..).flat_map(|proposed| proposed.waiters);
         let error = if is_on(Mutation::NoLeaderForProposed) { Error::NoLeader } else { Error::OutcomeUnknown };
         answers.extend(proposed.map(|waiter| (waiter, Err(error.clone()))));

@@ -108,6 +108,8 @@ impl Replica {
         }
         if !ready.entries.is_empty() {
             self.see_stamps(&ready.entries, turn.now);
+            let normal = ready.entries.iter().filter(|entry| entry.is_normal());
+            turn.appended.extend(normal.map(|entry| (self.group, entry.data.clone())));
             self.log.write(Record::Append(self.group, ready.entries), turn.log);
         }
         if let Some(hard_state) = ready.hard_state_behind {

@@ -12,6 +12,8 @@ pub(super) struct Role {
     followed: Option<(Term, Option<NodeId>)>,
     last_leader: Option<NodeId>,
     leader_changes: u64,
+    /// As a leader: the last term in which it told a transferee to campaign.
+    handed_over: Option<Term>,
 }
 
 #[derive(Clone, Copy)]
@@ -21,6 +23,11 @@ struct Leadership {
 }
 
 impl Role {
+    /// Notes that this leader has told a transferee to campaign.
+    pub(super) fn hand_over(&mut self, term: Term) {
+        self.handed_over = Some(term);
+    }
+
     /// Counts a change of the group's leader.
     fn see_leader(&mut self, leader: NodeId) {
         if self.last_leader != Some(leader) {
@@ -46,11 +53,17 @@ impl Replica {
         let leads = self.raft.is_leader() && self.log.durable_term() == self.raft.term();
         let led_term = leads.then(|| self.raft.term());
         let last_led_term = self.role.leadership.map(|leadership| leadership.term);
+        // A leader's new entries can take the places of those that wait.
+        self.proposals.end_hand_over(if self.raft.is_leader() { u64::MAX } else { turn.now.mono_ms }, turn.answers);
         if last_led_term == led_term {
             return;
         }
         if last_led_term.is_some() {
-            self.proposals.lose_leadership(turn.answers);
+            // With a stalled log, it would not learn the outcome in time.
+            let is_succeeded =
+                self.role.handed_over == last_led_term && !self.raft.is_leader() && !turn.is_log_stalled();
+            let until_ms = is_succeeded.then(|| turn.now.mono_ms + turn.config.timing.election_ms());
+            self.proposals.lose_leadership(until_ms, turn.answers);
             self.clock.stand_down();
             self.scrub.stand_down();
             self.abort_snapshots(turn);
@@ -95,6 +108,13 @@ impl Replica {
     /// Returns whether this replica leads other members.
     pub fn leads_others(&self) -> bool {
         self.raft.is_leader() && self.raft.voters().len() > 1
+    }
+
+    /// Returns whether the other members need this replica: it leads them, owes them replies, or
+    /// has no successor yet, so that they may still send it writes.
+    pub fn is_needed(&self) -> bool {
+        let awaits_successor = self.role.handed_over.is_some_and(|term| self.raft.last_term() <= term);
+        self.leads_others() || !self.proposals.is_idle() || awaits_successor
     }
 
     /// How often the group's leader has changed since the start.

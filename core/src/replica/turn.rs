@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
@@ -10,7 +12,7 @@ use crate::output::{Output, ReadRound};
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
-use crate::types::{NodeId, Tick, Ticket};
+use crate::types::{GroupId, NodeId, Tick, Ticket};
 
 pub(crate) struct Turn<'a> {
     pub now: Tick,
@@ -24,6 +26,7 @@ pub(crate) struct Turn<'a> {
     pub answers: &'a mut Vec<Answer>,
     pub reads_for_leaders: &'a mut Vec<ReadForLeader>,
     pub read_rounds: &'a mut Vec<ReadRound>,
+    pub appended: &'a mut Vec<(GroupId, Bytes)>,
     /// The number of the last ticket.
     pub tickets: &'a mut u64,
     /// How long the oldest write of the log has been waiting for its sync.

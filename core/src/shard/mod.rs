@@ -41,6 +41,8 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::error::Error;
@@ -107,6 +109,8 @@ pub struct Shard {
     answers: Vec<Answer>,
     reads_for_leaders: Vec<ReadForLeader>,
     read_rounds: Vec<ReadRound>,
+    /// The commands of the entries that the last turn has appended to the log.
+    appended: Vec<(GroupId, Bytes)>,
 }
 
 impl Shard {
@@ -152,6 +156,7 @@ impl Shard {
         if self.failed.is_some() {
             return;
         }
+        self.appended.clear();
         let has_ticked = self.tick(now);
         // A write that is answered as not proposed must not be proposed in the same turn.
         self.send_answers(out);
@@ -216,6 +221,7 @@ impl Shard {
             answers: &mut self.answers,
             reads_for_leaders: &mut self.reads_for_leaders,
             read_rounds: &mut self.read_rounds,
+            appended: &mut self.appended,
             tickets: &mut self.tickets,
             log_sync_wait_ms: self.log_disk.wait_ms(now),
             disk_spaces: &mut self.disk_spaces,

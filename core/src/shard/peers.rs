@@ -52,6 +52,12 @@ impl Shard {
         }
     }
 
+    /// Returns whether no request waits for a message that this shard sends.
+    pub(super) fn can_wait(&self, envelope: &Envelope) -> bool {
+        let Body::Raft(message) = &envelope.body else { return false };
+        self.replicas.get(&envelope.group).is_some_and(|replica| replica.raft.can_wait(message))
+    }
+
     /// There is a new link to a peer.
     pub(super) fn peer_up(&mut self, now: Tick, peer: NodeId, format: u16, out: &mut Vec<Output>) {
         self.formats.insert(peer, format);

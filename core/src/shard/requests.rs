@@ -53,7 +53,8 @@ impl Stage {
 /// The unanswered requests of a shard.
 #[derive(Default)]
 pub(super) struct Requests {
-    pending: BTreeMap<RequestId, Pending>,
+    /// They are boxed, because the map moves its values whenever the oldest one is removed.
+    pending: BTreeMap<RequestId, Box<Pending>>,
     /// The requests that were sent to peers, by the number of the message.
     forwards: BTreeMap<u64, RequestId>,
     /// The requests in `Stage::Leader`, and maybe some that no longer are.
@@ -90,7 +91,7 @@ impl Requests {
             self.leaderless.push(id);
         }
         self.watching += usize::from(matches!(pending.stage, Stage::Watching { .. }));
-        let replaced = self.pending.insert(id, pending);
+        let replaced = self.pending.insert(id, Box::new(pending));
         assert!(replaced.is_none(), "request ids are unique among the unanswered");
     }
 
@@ -103,11 +104,11 @@ impl Requests {
     }
 
     pub fn get(&self, id: RequestId) -> Option<&Pending> {
-        self.pending.get(&id)
+        self.pending.get(&id).map(|pending| &**pending)
     }
 
     pub fn get_mut(&mut self, id: RequestId) -> Option<&mut Pending> {
-        self.pending.get_mut(&id)
+        self.pending.get_mut(&id).map(|pending| &mut **pending)
     }
 
     /// Lets a request wait for a leader again. If the leader itself has refused it, it waits until
@@ -151,7 +152,7 @@ impl Requests {
             self.forwards.remove(&forward);
         }
         self.watching -= usize::from(matches!(pending.stage, Stage::Watching { .. }));
-        Some(pending)
+        Some(*pending)
     }
 
     /// Takes a request back from a peer. Returns its former stage.
@@ -195,7 +196,7 @@ impl Requests {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
-        self.pending.iter().map(|(&id, pending)| (id, pending))
+        self.pending.iter().map(|(&id, pending)| (id, &**pending))
     }
 
     pub fn all(&self) -> Vec<RequestId> {

@@ -168,6 +168,7 @@ impl Shard {
             answers: Vec::new(),
             reads_for_leaders: Vec::new(),
             read_rounds: Vec::new(),
+            appended: Vec::new(),
             config,
         })
     }

@@ -12,7 +12,7 @@ impl Shard {
     /// Returns whether this shard still has something to do before the node stops: it leads other
     /// members, or has unanswered requests.
     pub fn is_needed(&self) -> bool {
-        self.failed.is_none() && (self.requests.len() > 0 || self.replicas.values().any(Replica::leads_others))
+        self.failed.is_none() && (self.requests.len() > 0 || self.replicas.values().any(Replica::is_needed))
     }
 
     /// Returns why the shard has stopped, if it has.

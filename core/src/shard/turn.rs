@@ -57,6 +57,10 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     shard.finish(now, out);
     shard.read_rounds.drain(..).for_each(|round| effects.observe(round));
     for output in out.drain(..) {
-        effects.perform(output);
+        match output {
+            Output::Send(peer, envelope) if shard.can_wait(&envelope) => effects.send_lazily(peer, envelope),
+            output => effects.perform(output),
+        }
     }
+    shard.appended.drain(..).for_each(|(group, commands)| effects.announce(group, commands));
 }

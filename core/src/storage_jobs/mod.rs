@@ -1,25 +1,31 @@
 //! The jobs that a shard gives to its storage thread, and their results.
 //!
 //! [`StorageWorker::run`] does one job after the other, strictly in order. `drey-io` calls it on a
-//! thread, `drey-sim` from a queue with delays.
+//! thread, `drey-sim` from a queue with delays. Both take reads out of that order, so that reads
+//! and writes do not wait for each other.
 //!
-//! - `worker` does the jobs: applying entries, reads, purges, digests.
-//! - `inline` does those that need no disk, for a shard that does not want to wait.
+//! - `worker` does the jobs: applying entries, purges, receiving snapshots.
+//! - `inline` applies entries that need no disk, for a shard that does not want to wait.
+//! - `view` is the state that the worker publishes, and `reader` answers reads from it.
+//! - `background` has the jobs whose reads another thread can do.
 //! - `watches` has the reads that wait for a change.
 //! - `scans` has the views of scans that have more than one page.
 //! - `snapshot_reader` reads a snapshot in chunks, `staging` writes received chunks, and `chunk`
 //!   has their bytes.
 //! - `divergent_data` keeps what a replica has and its leader does not.
 
+mod background;
 mod chunk;
 mod divergent_data;
 mod inline;
+mod reader;
 mod scans;
 mod snapshot_reader;
 mod staging;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod view;
 mod watches;
 mod worker;
 
@@ -27,8 +33,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use background::BackgroundRead;
 pub(crate) use chunk::is_chunk_of;
 pub use divergent_data::{DivergentData, visit_divergent_data};
+pub use reader::{FinishedRead, Reader, SlowRead, Started};
+pub use view::StateView;
 pub use worker::StorageWorker;
 
 use crate::error::Error;
@@ -115,7 +124,7 @@ pub enum StorageJob {
         /// Consecutive entries. Those that were applied before are skipped.
         entries: Vec<Committed>,
     },
-    /// Reads from the present state.
+    /// Reads from a state that has all entries that the shard knows as applied.
     Read {
         /// The group.
         group: GroupId,

@@ -1,111 +1,112 @@
-//! The views of scans that have more than one page. Their number is limited, and idle views are
-//! closed.
+//! The scans that have more than one page. Each keeps the view of its first page. Their number is
+//! limited, and idle ones are closed.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
-use crate::machine::{Machine, Scan, ScanEnd};
-use crate::name::{BucketName, KeyRange};
-use crate::operation::{Entry, Page, Reply};
-use crate::store::{Read, Store, StoreError};
+use crate::machine::{Scan, ScanEnd};
+use crate::operation::{Page, Reply};
+use crate::storage_jobs::StateView;
+use crate::store::StoreError;
 use crate::types::{GroupId, ViewId};
-
-/// The reply to a read. The outer error means that the shard must stop.
-type Answer = Result<Result<Reply, Error>, StoreError>;
 
 /// How many closed views are remembered, to tell their readers at which key to resume.
 const CLOSED_MAX: usize = VIEWS_MAX;
 
-/// The parameters of a scan.
-pub(super) struct ScanRequest<'a> {
-    pub(super) bucket: &'a BucketName,
-    pub(super) range: &'a KeyRange,
-    pub(super) limit: u64,
-    pub(super) reverse: bool,
-    pub(super) keys_only: bool,
+/// A position in a view.
+#[derive(Clone)]
+pub(super) struct Cursor {
+    pub(super) view: Arc<StateView>,
+    pub(super) scan: Scan,
 }
 
-struct OpenScan<V> {
-    view: V,
-    scan: Scan,
-    used_ms: u64,
-    /// The last key that was returned.
-    last_key: Bytes,
+/// A page, and the position of the next one if there is one.
+pub(super) struct ReadPage {
+    page: Page,
+    rest: Option<Cursor>,
 }
 
-impl<V> OpenScan<V> {
-    fn is_expired(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.used_ms) > VIEW_IDLE_MS_MAX
+impl Cursor {
+    pub(super) fn page(mut self, clock_ms: u64) -> Result<ReadPage, StoreError> {
+        let (entries, end) = self.scan.page(&*self.view.store, clock_ms)?;
+        let page = Page { entries, version: self.scan.version(), next: None, more: end == ScanEnd::Limited };
+        Ok(ReadPage { page, rest: (end == ScanEnd::More).then_some(self) })
     }
 }
 
+struct OpenScan {
+    cursor: Cursor,
+    used_ms: u64,
+    /// The last key that was returned. Empty if there was none.
+    last_key: Bytes,
+}
+
 /// All scans in progress of a shard.
-pub(super) struct Scans<V> {
-    open: BTreeMap<ViewId, OpenScan<V>>,
+pub(super) struct Scans {
+    open: BTreeMap<ViewId, OpenScan>,
     /// The views that were closed before their last page, oldest first, each with the last key that
     /// was returned.
     closed: VecDeque<(ViewId, Bytes)>,
+    /// The views of these scans, until the caller takes them.
+    unused_views: Vec<Arc<StateView>>,
     last_id: u64,
     refused: u64,
 }
 
-impl<V: Read> Scans<V> {
+impl Scans {
     /// `epoch` must be another one after each restart. It is a part of the views' numbers, so that
     /// a reader that continues an earlier view does not get the pages of another scan.
-    pub(super) fn new(epoch: u32) -> Scans<V> {
+    pub(super) fn new(epoch: u32) -> Scans {
         let last_id = u64::from(epoch) << 32;
-        Scans { open: BTreeMap::new(), closed: VecDeque::new(), last_id, refused: 0 }
+        Scans { open: BTreeMap::new(), closed: VecDeque::new(), unused_views: Vec::new(), last_id, refused: 0 }
     }
 
-    /// Returns the first page. Only a scan with more pages needs a view.
-    pub(super) fn start<S: Store<View = V>>(
-        &mut self,
-        store: &S,
-        machine: &Machine,
-        request: ScanRequest<'_>,
-        now_ms: u64,
-        clock_ms: u64,
-    ) -> Answer {
-        let ScanRequest { bucket, range, limit, reverse, keys_only } = request;
-        let mut scan = match machine.scan(bucket, range, limit, reverse, keys_only) {
-            Ok(scan) => scan,
-            Err(error) => return Ok(Err(error)),
-        };
-        let (entries, end) = scan.page(store, clock_ms)?;
-        if end != ScanEnd::More {
-            return Ok(Ok(page(&scan, entries, None, end)));
-        }
+    /// Returns the reply for a first page. Only a scan with more pages keeps its view.
+    pub(super) fn open(&mut self, ReadPage { mut page, rest }: ReadPage, now_ms: u64) -> Result<Reply, Error> {
+        let Some(cursor) = rest else { return Ok(Reply::Page(page)) };
         if self.open.len() >= VIEWS_MAX && !self.close_most_idle(now_ms) {
             self.refused += 1;
-            return Ok(Err(Error::Overloaded(format!(
+            return Err(Error::Overloaded(format!(
                 "{VIEWS_MAX} scans are in progress, the maximum: try again when one has ended"
-            ))));
+            )));
         }
         self.last_id += 1;
         let id = ViewId::here(self.last_id);
-        let reply = page(&scan, entries, Some(id), end);
-        self.open.insert(id, OpenScan { view: store.view(), scan, used_ms: now_ms, last_key: last_key(&reply) });
-        Ok(Ok(reply))
+        page.next = Some(id);
+        self.open.insert(id, OpenScan { cursor, used_ms: now_ms, last_key: last_key(&page).unwrap_or_default() });
+        Ok(Reply::Page(page))
     }
 
-    /// Returns the next page.
-    pub(super) fn next(&mut self, id: ViewId, now_ms: u64, clock_ms: u64) -> Answer {
-        let Some(open) = self.open.get_mut(&id) else {
-            return Ok(Err(self.expired(id)));
-        };
-        let (entries, end) = open.scan.page(&open.view, clock_ms)?;
+    /// Returns the position of a scan's next page.
+    pub(super) fn next(&mut self, id: ViewId, now_ms: u64) -> Result<Cursor, Error> {
+        let Some(open) = self.open.get_mut(&id) else { return Err(self.expired(id)) };
         open.used_ms = now_ms;
-        let next = (end == ScanEnd::More).then_some(id);
-        let reply = page(&open.scan, entries, next, end);
-        if next.is_none() {
-            self.open.remove(&id);
-        } else if !last_key(&reply).is_empty() {
-            open.last_key = last_key(&reply);
+        Ok(open.cursor.clone())
+    }
+
+    /// Returns the reply for a later page. If the scan was closed meanwhile, the request for the
+    /// page after it fails.
+    pub(super) fn advance(&mut self, id: ViewId, ReadPage { mut page, rest }: ReadPage, now_ms: u64) -> Reply {
+        let Some(cursor) = rest else {
+            self.end(id);
+            return Reply::Page(page);
+        };
+        page.next = Some(id);
+        let known_key = match self.open.get_mut(&id) {
+            Some(open) => {
+                (open.cursor, open.used_ms) = (cursor, now_ms);
+                Some(&mut open.last_key)
+            }
+            None => self.closed.iter_mut().find(|(closed, _)| *closed == id).map(|(_, key)| key),
+        };
+        if let (Some(known_key), Some(key)) = (known_key, last_key(&page)) {
+            *known_key = key;
         }
-        Ok(Ok(reply))
+        Reply::Page(page)
     }
 
     /// Returns how many views are open, and how many were refused.
@@ -115,24 +116,23 @@ impl<V: Read> Scans<V> {
 
     /// Closes a view. It is no error if the view is closed already.
     pub(super) fn end(&mut self, id: ViewId) {
-        self.open.remove(&id);
+        self.unused_views.extend(self.open.remove(&id).map(|open| open.cursor.view));
     }
 
     /// Closes the views that were idle for too long.
     pub(super) fn close_idle(&mut self, now_ms: u64) {
-        self.close(|_, open| open.is_expired(now_ms));
+        self.close(|_, open| now_ms.saturating_sub(open.used_ms) > VIEW_IDLE_MS_MAX);
     }
 
-    /// Returns whether [`Scans::close_idle`] would close a view.
-    pub(super) fn has_idle(&self, now_ms: u64) -> bool {
-        self.open.values().any(|open| open.is_expired(now_ms))
+    pub(super) fn take_unused_views(&mut self) -> Vec<Arc<StateView>> {
+        std::mem::take(&mut self.unused_views)
     }
 
     /// Closes the view that was idle for the longest time, to make space for another one. Returns
     /// false if all views were read recently.
     fn close_most_idle(&mut self, now_ms: u64) -> bool {
         let most_idle = self.open.iter().min_by_key(|(id, open)| (open.used_ms, **id));
-        let is_idle = |open: &OpenScan<V>| now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN;
+        let is_idle = |open: &OpenScan| now_ms.saturating_sub(open.used_ms) >= VIEW_IDLE_MS_MIN;
         let Some((&id, _)) = most_idle.filter(|(_, open)| is_idle(open)) else { return false };
         self.close(|other, _| other == id);
         true
@@ -140,25 +140,21 @@ impl<V: Read> Scans<V> {
 
     /// Closes the views of a group, because its state is replaced.
     pub(super) fn close_group(&mut self, group: GroupId) {
-        self.close(|_, open| open.scan.group() == group);
+        self.close(|_, open| open.cursor.scan.group() == group);
     }
 
-    fn close(&mut self, which: impl Fn(ViewId, &OpenScan<V>) -> bool) {
-        let closed = &mut self.closed;
-        self.open.retain(|id, open| {
-            if !which(*id, open) {
-                return true;
+    fn close(&mut self, which: impl Fn(ViewId, &OpenScan) -> bool) {
+        for (id, open) in self.open.extract_if(.., |id, open| which(*id, open)) {
+            if self.closed.len() >= CLOSED_MAX {
+                self.closed.pop_front();
             }
-            if closed.len() >= CLOSED_MAX {
-                closed.pop_front();
-            }
-            closed.push_back((*id, std::mem::take(&mut open.last_key)));
-            false
-        });
+            self.closed.push_back((id, open.last_key));
+            self.unused_views.push(open.cursor.view);
+        }
     }
 
     fn expired(&self, id: ViewId) -> Error {
-        match self.closed.iter().find(|(closed, _)| *closed == id) {
+        match self.closed.iter().find(|(closed, key)| *closed == id && !key.is_empty()) {
             Some((_, key)) => Error::Compacted(format!(
                 "the scan has expired, because it was idle or the node replaced its data: start a new scan after key \
                  {key:?}"
@@ -168,15 +164,7 @@ impl<V: Read> Scans<V> {
     }
 }
 
-fn page(scan: &Scan, entries: Vec<Entry>, next: Option<ViewId>, end: ScanEnd) -> Reply {
-    Reply::Page(Page { entries, version: scan.version(), next, more: end == ScanEnd::Limited })
-}
-
-/// Returns a copy of a page's last key, because the key itself can share a large buffer of the
-/// store.
-fn last_key(reply: &Reply) -> Bytes {
-    match reply {
-        Reply::Page(page) => page.entries.last().map(|entry| Bytes::copy_from_slice(&entry.key)).unwrap_or_default(),
-        _ => Bytes::new(),
-    }
+/// Returns a copy of a page's last key, because the key itself shares the buffer of its page.
+fn last_key(page: &Page) -> Option<Bytes> {
+    page.entries.last().map(|entry| Bytes::copy_from_slice(&entry.key))
 }

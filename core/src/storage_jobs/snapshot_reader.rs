@@ -47,13 +47,13 @@ impl<V: Read> SnapshotReader<V> {
         let generation = Generation::new(self.group, self.meta.generation);
         while let Some((start, end)) = self.ranges.front() {
             let mut next = None;
-            self.view.scan(start, end, false, &mut |key, value| {
-                let suffix = generation.suffix(&key);
+            self.view.scan_borrowed(start, end, false, &mut |key, value| {
+                let suffix = generation.suffix(key);
                 if records > 0 && chunk.len() + suffix.len() + value.len() > bytes_max {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
-                chunk.push(suffix, &value);
+                chunk.push(suffix, value);
                 records += 1;
                 ControlFlow::Continue(())
             })?;

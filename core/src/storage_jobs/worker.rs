@@ -7,23 +7,21 @@
 //! - A failure of the store is final: every job after [`StorageDone::Failed`] fails, too.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::error::Error;
 use crate::machine::{BucketBounds, Machine, Meta, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::{ReadOp, Reply};
+use crate::operation::ReadOp;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
-use crate::storage_jobs::scans::{ScanRequest, Scans};
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::watches::Watches;
-use crate::storage_jobs::{Committed, Origin, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
+use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
 
@@ -43,9 +41,11 @@ pub struct StorageWorker<S: Store> {
     pub(super) watches: Watches,
     /// The memory for recent changes of all groups.
     changes_bytes_max: usize,
-    pub(super) scans: Scans<S::View>,
+    /// For a caller that has no reader of its own.
+    reader: Reader,
+    epoch: u32,
     /// The snapshots that are being sent.
-    snapshots: BTreeMap<Ticket, SnapshotReader<S::View>>,
+    pub(super) snapshots: BTreeMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
     /// The snapshots that are being received.
     pub(super) staging: BTreeMap<GroupId, Staging>,
     pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
@@ -67,7 +67,8 @@ impl<S: Store> StorageWorker<S> {
             machines: machines.into_iter().map(|machine| (machine.group(), machine)).collect(),
             watches: Watches::default(),
             changes_bytes_max: CHANGES_BYTES_DEFAULT,
-            scans: Scans::new(epoch),
+            reader: Reader::new(epoch),
+            epoch,
             snapshots: BTreeMap::new(),
             staging: BTreeMap::new(),
             divergent_searches: BTreeMap::new(),
@@ -81,6 +82,12 @@ impl<S: Store> StorageWorker<S> {
     #[must_use]
     pub fn with_changes_bytes_max(self, bytes: usize) -> StorageWorker<S> {
         StorageWorker { changes_bytes_max: bytes, ..self }
+    }
+
+    /// Returns a reader for this worker's [views](StorageWorker::view). A shard has at most one.
+    /// The worker must then only get the reads that [need it](ReadOp::needs_worker).
+    pub fn new_reader(&self) -> Reader {
+        Reader::new(self.epoch)
     }
 
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
@@ -101,7 +108,7 @@ impl<S: Store> StorageWorker<S> {
 
     /// Closes the views of abandoned scans, which keep the space of old data. A read does so, too.
     pub fn close_idle_views(&mut self, now_ms: u64) {
-        self.scans.close_idle(now_ms);
+        drop(self.reader.close_idle_views(now_ms));
     }
 
     /// Does work unless earlier work has failed or panicked.
@@ -121,12 +128,14 @@ impl<S: Store> StorageWorker<S> {
             StorageJob::Persist => self.persist(),
             StorageJob::Purge { group, limit } => self.purge(group, limit),
             StorageJob::SnapshotOpen { group, ticket } => self.snapshot_open(group, ticket),
-            StorageJob::SnapshotRead { ticket, bytes_max } => self.snapshot_read(ticket, bytes_max),
+            StorageJob::SnapshotRead { ticket, bytes_max } => self.snapshot_read(ticket, bytes_max)?.try_run(),
             StorageJob::SnapshotClose { ticket } => {
                 self.snapshots.remove(&ticket);
                 Ok(StorageDone::SnapshotClosed)
             }
-            StorageJob::Scrub { group, index, position, bytes_max } => self.scrub(group, index, &position, bytes_max),
+            StorageJob::Scrub { group, index, position, bytes_max } => {
+                self.scrub(group, index, position, bytes_max)?.try_run()
+            }
             StorageJob::SnapshotStage { group, origin, chunk, data } => {
                 let refused = self.snapshot_stage(group, &origin, chunk, data);
                 refused.map(|refused| StorageDone::SnapshotStaged { group, chunk, refused: refused.err() })
@@ -163,7 +172,7 @@ impl<S: Store> StorageWorker<S> {
     /// a snapshot.
     pub fn wipe(&mut self, group: GroupId) -> Result<(), StoreError> {
         self.staging.remove(&group);
-        self.scans.close_group(group);
+        self.reader.close_group(group);
         let generation = self.machine(group)?.free_generation(&self.store)?;
         let mut writes = self.machine_mut(group)?.wipe(generation);
         writes.changes.insert(keys::staged(group), None);
@@ -259,58 +268,24 @@ impl<S: Store> StorageWorker<S> {
         now_ms: u64,
         clock_ms: u64,
     ) -> Result<StorageDone, StoreError> {
-        self.scans.close_idle(now_ms);
-        let mut results = Vec::with_capacity(reads.len());
+        self.close_idle_views(now_ms);
+        let (mut results, mut view) = (Vec::with_capacity(reads.len()), None);
         for (ticket, read) in reads {
-            let answer = match &read {
-                ReadOp::Changes(read) => self.read_changes(group, ticket, read, clock_ms)?,
-                ReadOp::ChangesEnd => {
-                    self.watches.remove(ticket);
-                    continue;
+            match read {
+                ReadOp::Changes(read) => results.push((ticket, self.read_changes(group, ticket, &read, clock_ms)?)),
+                ReadOp::ChangesEnd => drop(self.watches.remove(ticket)),
+                read => {
+                    let view = view.get_or_insert_with(|| Arc::new(self.own_view()));
+                    let started = self.reader.start(view, group, vec![(ticket, read)], (now_ms, clock_ms))?;
+                    results.extend(started.results);
+                    for slow in started.slow {
+                        results.push(self.reader.finish(slow.run(view), now_ms)?);
+                    }
                 }
-                _ => self.read_one(group, &read, now_ms, clock_ms)?,
-            };
-            results.push((ticket, answer.map(|reply| read.bound(reply))));
-        }
-        Ok(StorageDone::Read { results, views: self.scans.counts() })
-    }
-
-    fn read_one(
-        &mut self,
-        group: GroupId,
-        read: &ReadOp,
-        now_ms: u64,
-        clock_ms: u64,
-    ) -> Result<Result<Reply, Error>, StoreError> {
-        match read {
-            ReadOp::ScanNext { view } => return self.scans.next(*view, now_ms, clock_ms),
-            ReadOp::ScanEnd { view } => {
-                self.scans.end(*view);
-                return Ok(Ok(Reply::Done));
-            }
-            _ => {}
-        }
-        let Some(machine) = self.machines.get(&group) else {
-            return Err(StoreError::Failed(format!("group {group} is not on this shard")));
-        };
-        match read {
-            ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
-                machine.get(&self.store, bucket, key, clock_ms)
-            }
-            ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-                machine.get_many(&self.store, bucket, keys, clock_ms)
-            }
-            ReadOp::Scan { bucket, range, limit, reverse, keys_only } => {
-                let request = ScanRequest { bucket, range, limit: *limit, reverse: *reverse, keys_only: *keys_only };
-                self.scans.start(&self.store, machine, request, now_ms, clock_ms)
-            }
-            ReadOp::ListBuckets { prefix } => machine.list_buckets(&self.store, prefix),
-            ReadOp::Members => Ok(machine.read_members()),
-            ReadOp::DescribeBucket { bucket } => machine.describe_bucket(&self.store, bucket),
-            ReadOp::ScanNext { .. } | ReadOp::ScanEnd { .. } | ReadOp::Changes(_) | ReadOp::ChangesEnd => {
-                unreachable!("answered above")
             }
         }
+        self.close_idle_views(now_ms);
+        Ok(self.reader.done(results))
     }
 
     /// Forgets the oldest changes of the groups that have most of them, if there are too many.
@@ -372,29 +347,8 @@ impl<S: Store> StorageWorker<S> {
     fn snapshot_open(&mut self, group: GroupId, ticket: Ticket) -> Result<StorageDone, StoreError> {
         let snapshot = SnapshotReader::new(self.machine(group)?, self.store.view());
         let meta = snapshot.meta();
-        self.snapshots.insert(ticket, snapshot);
+        self.snapshots.insert(ticket, Arc::new(Mutex::new(snapshot)));
         Ok(StorageDone::SnapshotOpened { group, ticket, meta })
-    }
-
-    fn snapshot_read(&mut self, ticket: Ticket, bytes_max: usize) -> Result<StorageDone, StoreError> {
-        let Some(snapshot) = self.snapshots.get_mut(&ticket) else {
-            return Err(StoreError::Failed(format!("no snapshot is open under ticket {ticket}")));
-        };
-        let (data, last) = snapshot.read(bytes_max)?;
-        Ok(StorageDone::SnapshotChunk { ticket, data, last })
-    }
-
-    fn scrub(
-        &mut self,
-        group: GroupId,
-        index: LogIndex,
-        position: &[u8],
-        bytes_max: u64,
-    ) -> Result<StorageDone, StoreError> {
-        let machine = self.machine(group)?;
-        let is_there = machine.applied() == index && !machine.is_lost();
-        let digest = is_there.then(|| machine.digest(&self.store, position, bytes_max)).transpose()?;
-        Ok(StorageDone::Scrubbed { group, index, digest })
     }
 
     fn snapshot_stage(
@@ -457,7 +411,7 @@ impl<S: Store> StorageWorker<S> {
                 "another snapshot of group {group} is there than is to be installed"
             )));
         }
-        self.scans.close_group(group);
+        self.reader.close_group(group);
         self.watches.remove_group(group);
         let staged = Meta { configuration: meta.configuration.clone(), ..staged };
         let mut writes = self.machine_mut(group)?.replace(staged, buckets);

@@ -153,7 +153,7 @@ fn random_batches_match_a_map(mut store: impl Store, seed: u64) {
         compare(&store, &model, &mut random, seed, round);
         for key in &changed {
             let is_right = |known: Option<Bytes>| known.as_ref() == model.get(key);
-            assert!(store.peek(key).is_none_or(is_right), "seed {seed}, round {round}");
+            assert!(store.get_from_memory(key).is_none_or(is_right), "seed {seed}, round {round}");
             assert!(is_right(store.get(key).expect("get")), "seed {seed}, round {round}");
         }
         for (view, model) in &views {
@@ -175,6 +175,8 @@ fn compare(store: &impl Read, model: &Model, random: &mut Random, seed: u64, rou
     }
     assert_eq!(pairs(store, &start, &end, reverse), expected, "seed {seed}, round {round}");
     assert_eq!(store.get(&start).expect("get").as_ref(), model.get(&start), "seed {seed}, round {round}");
+    let is_right = |known: Option<Bytes>| known.as_ref() == model.get(&end);
+    assert!(store.get_from_memory(&end).is_none_or(is_right), "seed {seed}, round {round}");
 }
 
 fn random_batch(random: &mut Random) -> WriteSet {
@@ -210,6 +212,14 @@ fn pairs(store: &impl Read, start: &[u8], end: &[u8], reverse: bool) -> Vec<(Byt
             ControlFlow::Continue(())
         })
         .expect("scan");
+    let mut expected = pairs.iter().map(|(key, value)| (&key[..], &value[..]));
+    store
+        .scan_borrowed(start, end, reverse, &mut |key, value| {
+            assert!(expected.next() == Some((key, value)), "both kinds of scans visit the same pairs");
+            ControlFlow::Continue(())
+        })
+        .expect("scan");
+    assert_eq!(expected.next(), None, "both kinds of scans visit the same pairs");
     pairs
 }
 

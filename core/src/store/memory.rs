@@ -99,6 +99,10 @@ impl Read for MemoryView {
         scan(&self.0, start, end, reverse, visit);
         Ok(())
     }
+
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Some(self.0.get(key).cloned())
+    }
 }
 
 impl Read for MemoryStore {
@@ -115,6 +119,10 @@ impl Read for MemoryStore {
     ) -> Result<(), StoreError> {
         scan(&self.map, start, end, reverse, visit);
         Ok(())
+    }
+
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Some(self.map.get(key).cloned())
     }
 }
 
@@ -136,10 +144,6 @@ impl Store for MemoryStore {
 
     fn writes_at_once(&self) -> bool {
         true
-    }
-
-    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        Some(self.map.get(key).cloned())
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {

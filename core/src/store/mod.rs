@@ -16,7 +16,7 @@ mod memory;
 mod overlay;
 
 pub use memory::{MemoryStore, MemoryView};
-pub use overlay::scan_with_changes;
+pub use overlay::{scan_borrowed_with_changes, scan_with_changes};
 
 /// A failure of the storage engine. It is never retried: the shard stops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
@@ -64,7 +64,21 @@ pub trait Read {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError>;
+
+    /// Like [`Read::scan`], for a visitor that keeps nothing. An engine need not copy the pairs.
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.scan(start, end, reverse, &mut |key, value| visit(&key, &value))
+    }
+
+    /// Returns the result of [`Read::get`], if the engine has it in its own memory. Never waits for
+    /// a disk.
+    fn get_from_memory(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
 }
+
+/// The visitor of [`Read::scan_borrowed`].
+pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// A storage engine.
 pub trait Store: Read + Send + 'static {
@@ -82,9 +96,16 @@ pub trait Store: Read + Send + 'static {
         false
     }
 
-    /// Returns the result of [`Read::get`], if the engine knows it without the disk.
-    fn peek(&self, _key: &[u8]) -> Option<Option<Bytes>> {
-        None
+    /// The former name of [`Read::get_from_memory`].
+    #[doc(hidden)]
+    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.get_from_memory(key)
+    }
+
+    /// Returns how often a [`Read::get`] of this handle has waited for the disk, as far as the
+    /// engine knows.
+    fn waits_for_disk(&self) -> u64 {
+        0
     }
 
     /// Makes all earlier batches durable. A failure is final.

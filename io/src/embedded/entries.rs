@@ -141,6 +141,6 @@ impl Drop for Entries {
         let Some(view) = self.view else { return };
         let end = Operation::Read(self.group, ReadMode::Local, ReadOp::ScanEnd { view });
         let shard = shard_of(self.group, self.node.shared.shards);
-        drop(self.node.send_call(shard, end, whole_ms(self.node.timeout()), reply().0));
+        drop(self.node.send_call(crate::ClientId::default(), shard, end, whole_ms(self.node.timeout()), reply().0));
     }
 }

@@ -2,7 +2,7 @@
 //! hyper's tasks, and timers.
 //!
 //! A spawned task is queued and does not run at once. So the task of a connection can write the
-//! responses of a whole turn with one `send`.
+//! responses of a whole turn in one poll, and [`super::coalesce`] sends them together.
 
 use std::{
     cell::Cell,

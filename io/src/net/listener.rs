@@ -1,9 +1,8 @@
 //! Accepts connections on a separate thread, which passes each one to a callback.
 //!
-//! The executors do not accept connections themselves, for two reasons. glommio's `accept` leaks a
-//! descriptor and loses a connection whenever it is cancelled. And executors can only share a port
-//! with `SO_REUSEPORT`, which would also let a second process take half of the connections
-//! unnoticed. Here, a second process gets an error.
+//! The executors do not accept connections themselves. They could only share a port with
+//! `SO_REUSEPORT`, which would also let a second process take half of the connections unnoticed.
+//! Here, a second process gets an error.
 
 use std::{
     fmt, io,

@@ -2,6 +2,7 @@
 //! resolves names, and adapts streams for TLS and HTTP.
 
 pub mod admission;
+pub mod coalesce;
 pub mod hyper_io;
 pub mod listener;
 pub mod open_files;

@@ -15,6 +15,7 @@ use super::quorum_error;
 use super::shared::Shared;
 use crate::metrics::Measured;
 use crate::metrics::activity::ActivityStep;
+use crate::read_pool::ClientId;
 use crate::settings::LiveSettings;
 use crate::shard::mail::Mail;
 use crate::status::NodeStatus;
@@ -134,18 +135,19 @@ impl NodeHandle {
         timeout_ms: u64,
     ) -> Result<Reply, Error> {
         let (sender, answer) = reply();
-        let unanswered = unanswered(&operation);
-        self.send_call(shard, operation, timeout_ms, sender)?;
+        let is_write = matches!(operation, Operation::Write(_));
+        self.send_call(ClientId::default(), shard, operation, timeout_ms, sender)?;
         // The shard has ended. It may have answered before, and otherwise never will.
         if self.mailboxes.get(shard.0 as usize).is_some_and(Sender::is_closed) {
-            return poll_once(answer).await.and_then(Result::ok).unwrap_or(Err(unanswered));
+            return poll_once(answer).await.and_then(Result::ok).unwrap_or_else(|| Err(unanswered(is_write)));
         }
-        answer.await.unwrap_or(Err(unanswered))
+        answer.await.unwrap_or_else(|_| Err(unanswered(is_write)))
     }
 
     /// Sends an operation to a shard. The reply goes to `sender`.
     pub(crate) fn send_call(
         &self,
+        client: ClientId,
         shard: ShardId,
         operation: Operation,
         timeout_ms: u64,
@@ -155,7 +157,7 @@ impl NodeHandle {
             .mailboxes
             .get(shard.0 as usize)
             .ok_or_else(|| Error::NotReady(format!("there is no shard {shard} on this node")))?;
-        mailbox.send(Mail::Call(operation, timeout_ms, sender)).map_err(|error| match error {
+        mailbox.send(Mail::Call(client, operation, timeout_ms, sender)).map_err(|error| match error {
             SendError::Full(_) => {
                 self.shared.inbox_refused.fetch_add(1, Ordering::Relaxed);
                 Error::Overloaded("the shard's mailbox is full".into())
@@ -173,13 +175,8 @@ impl fmt::Debug for NodeHandle {
 
 /// Returns the error of an operation that the node accepted, but did not answer before it stopped.
 /// A write may have been proposed.
-pub(crate) fn unanswered(operation: &Operation) -> Error {
-    match operation {
-        Operation::Write(_) => Error::OutcomeUnknown,
-        Operation::Read(..) | Operation::Transfer(..) | Operation::Status | Operation::PauseWrites(_) => {
-            Error::NotReady("the node is stopping".into())
-        }
-    }
+pub(crate) fn unanswered(is_write: bool) -> Error {
+    if is_write { Error::OutcomeUnknown } else { Error::NotReady("the node is stopping".into()) }
 }
 
 /// Stops an executor's main loop.

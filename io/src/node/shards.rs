@@ -24,18 +24,20 @@ use crate::error::{EndError, StartError};
 use crate::files::identity::{Identity, random_u64};
 use crate::files::log_files::LogDirectory;
 use crate::files::positions::PositionsFile;
-use crate::metrics::{ExecutorMetrics, ReadRounds};
+use crate::metrics::ReadRounds;
 use crate::peers::address_updates::update_own_address;
 use crate::peers::cluster_id;
+use crate::read_pool::ReadPool;
 use crate::runtime::{self, ExecutorContext};
 use crate::shard::catch_up::CatchUp;
 use crate::shard::effects::ShardEffects;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
 use crate::shard::storage_jobs::StorageJobs;
+use crate::shard::storage_thread::Surroundings;
 use crate::shard::{main_loop, storage_thread};
 use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
-use crate::threads::mailbox::{Mailbox, Sender};
+use crate::threads::mailbox::Mailbox;
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
 pub(super) struct ReadyShard {
@@ -50,8 +52,8 @@ pub(super) struct ReadyShard {
     tick_ms: u64,
 }
 
-/// Opens the store, and starts the storage threads of all shards. Returns the shards and these
-/// threads.
+/// Opens the store, and starts the storage threads of all shards and the pool of their reads.
+/// Returns the shards and these threads.
 pub(super) fn prepare(
     config: &Config,
     node: &NodeHandle,
@@ -61,7 +63,9 @@ pub(super) fn prepare(
 ) -> Result<(Vec<ReadyShard>, Vec<JoinHandle<()>>), StartError> {
     let shared = &node.shared;
     let mut shards = Vec::new();
-    let mut storage_threads = Vec::new();
+    let (pool, thread) = ReadPool::start(std::thread::available_parallelism().map_or(1, usize::from))
+        .map_err(|source| StartError::Io { operation: "start the threads that read".to_owned(), source })?;
+    let (pool, mut storage_threads) = (Arc::new(pool), vec![thread]);
     let store = match &shared.directories {
         Some(directories) => {
             let lsm = LsmOptions::for_handles(shared.shards);
@@ -79,16 +83,16 @@ pub(super) fn prepare(
     for (shard, mailbox) in (0..shared.shards).map(ShardId).zip(mailboxes) {
         let core_config = core_config(config, shared, shard);
         let log_config = core_config.log_config();
-        let own = node.mailboxes[shard.0 as usize].clone();
-        let metrics = Arc::clone(&shared.metrics[shard.0 as usize]);
+        let around = Surroundings {
+            mailbox: node.mailboxes[shard.0 as usize].clone(),
+            pool: Arc::clone(&pool),
+            metrics: Arc::clone(&shared.metrics[shard.0 as usize]),
+            positions: positions.clone(),
+        };
         let (shard, storage, thread) = match &store {
-            AnyStore::Lsm(store) => {
-                start_storage(core_config, &log, store.handle(), own, (metrics, positions.clone()))?
-            }
-            AnyStore::Btree(store) => {
-                start_storage(core_config, &log, store.clone(), own, (metrics, positions.clone()))?
-            }
-            AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), own, (metrics, None))
+            AnyStore::Lsm(store) => start_storage(core_config, &log, store.handle(), around)?,
+            AnyStore::Btree(store) => start_storage(core_config, &log, store.clone(), around)?,
+            AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), around)
                 .map_err(|error| memory_only(error, &shared.identity))?,
         };
         storage_threads.push(thread);
@@ -151,12 +155,11 @@ fn memory_only(error: StartError, identity: &Identity) -> StartError {
     }
 }
 
-fn start_storage<S: Store>(
+fn start_storage<S: Store<View: Sync>>(
     config: drey_core::Config,
     log: &RecoveredLog,
     store: S,
-    done: Sender<Mail>,
-    (metrics, positions): (Arc<ExecutorMetrics>, Option<Arc<PositionsFile>>),
+    around: Surroundings,
 ) -> Result<(Shard, StorageJobs, JoinHandle<()>), StartError> {
     let name = format!("drey-store-{}", config.shard);
     let seed = random_u64()?;
@@ -164,10 +167,10 @@ fn start_storage<S: Store>(
     let started = without_panic(|| start_shard(config, seed, now, log, store));
     let (shard, worker): (Shard, StorageWorker<S>) =
         started.map_err(|error| RecoverError::Damaged(error.to_string()))??;
-    if let Some(positions) = positions.as_ref().filter(|_| Positions::are_due_at_start(log)) {
+    if let Some(positions) = around.positions.as_ref().filter(|_| Positions::are_due_at_start(log)) {
         positions.start_with(worker.positions());
     }
-    let (jobs, thread) = storage_thread::start(&name, worker, done, metrics, positions)
+    let (jobs, thread) = storage_thread::start(&name, worker, around)
         .map_err(|source| StartError::Io { operation: format!("start the thread {name}"), source })?;
     Ok((shard, jobs, thread))
 }
@@ -190,6 +193,7 @@ pub(super) fn run(
                 earlier_segments: ready.earlier_segments,
                 read_rounds: ReadRounds::default(),
                 catch_up: CatchUp::new(handle.node.shared.node()),
+                now_ms: 0,
             };
             effects.link(&handle.node.shared.roster.members());
             if shard.0 == 0 {

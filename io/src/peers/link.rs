@@ -1,7 +1,8 @@
 //! Links to peers. Each shard connects to each peer, and sends messages on this link. It receives
 //! messages on the links that the peers open.
 //!
-//! A link sends one frame per turn. Messages are dropped while there is no link, or while too many
+//! A link sends one frame per turn. If no request waits for any message in it, the frame waits a
+//! moment for those of later turns. Messages are dropped while there is no link, or while too many
 //! wait for a slow one. Core decides when ([`Outbox`]), and when to connect again ([`Redial`]).
 
 use std::cell::{Cell, RefCell};
@@ -49,9 +50,21 @@ const READS_MAX: u32 = 8;
 /// in memory for as long.
 const LARGE_FRAME_BYTES: usize = 64 << 10;
 
+/// The longest wait of a message with [`Urgency::Soon`].
+const SOON: Duration = Duration::from_millis(1);
+
+/// When a message must leave.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    Soon,
+    Now,
+}
+
 /// The sending side of a link.
 pub(crate) struct PeerLink {
     outbox: RefCell<Outbox>,
+    /// The highest urgency of a message in the outbox.
+    urgency: Cell<Urgency>,
     wake: Notify,
     peer: Member,
     dialing: RefCell<Option<TaskHandle>>,
@@ -60,8 +73,8 @@ pub(crate) struct PeerLink {
 impl PeerLink {
     /// Connects to a peer, and reconnects for as long as the executor runs.
     pub fn start(handle: Rc<ShardHandle>, peer: Member) -> Rc<PeerLink> {
-        let link =
-            Rc::new(PeerLink { outbox: RefCell::default(), wake: Notify::new(), peer, dialing: RefCell::default() });
+        let (outbox, wake, dialing) = Default::default();
+        let link = Rc::new(PeerLink { outbox, urgency: Cell::new(Urgency::Soon), wake, peer, dialing });
         let dialing = runtime::spawn(dial(Rc::clone(&link), handle));
         *link.dialing.borrow_mut() = Some(dialing);
         link
@@ -84,7 +97,8 @@ impl PeerLink {
     }
 
     /// Adds a message to the frame of this turn. Returns whether there was a link with room for it.
-    pub fn send(&self, envelope: &Envelope, shared: &Shared) -> bool {
+    pub fn send(&self, envelope: &Envelope, urgency: Urgency, shared: &Shared) -> bool {
+        self.urgency.set(self.urgency.get().max(urgency));
         let sent = self.outbox.borrow_mut().push(envelope).map(drop);
         if sent == Err(SendError::Full) {
             shared.link_refused.fetch_add(1, Ordering::Relaxed);
@@ -272,6 +286,17 @@ async fn send_frames(link: &PeerLink, stream: Stream) -> String {
     let mut bytes = Vec::new();
     loop {
         link.wake.notified().await;
+        let can_wait = || link.urgency.get() == Urgency::Soon && !closed.get();
+        if can_wait() {
+            let urgent = async {
+                while can_wait() {
+                    link.wake.notified().await;
+                }
+            };
+            futures_lite::future::or(urgent, runtime::sleep(SOON)).await;
+        }
+        link.urgency.set(Urgency::Soon);
+        link.wake.lower();
         if closed.get() {
             break "closed by the peer".to_owned();
         }

@@ -1,9 +1,7 @@
 //! Starts executors, each on its own thread, and joins them.
 //!
 //! Each thread first creates its executor, and reports the outcome. It gets its work only after all
-//! have reported, so a failure leaves no executor at work. glommio can also park an executor before
-//! its first task has run, where the watchdog cannot wake it yet. Such an executor is given up, and
-//! replaced.
+//! have reported, so a failure leaves no executor at work.
 
 use std::{
     any::Any,
@@ -33,10 +31,7 @@ use super::{
 use crate::threads::cpus;
 
 /// How long an executor may take to run its first task before it is given up.
-const FIRST_TURN_WAIT: Duration = Duration::from_secs(3);
-
-/// How many executors in a row may be lost before their first task.
-const LOST_MAX: usize = 4;
+const FIRST_TURN_WAIT: Duration = Duration::from_secs(12);
 
 /// How long an executor waits at its end, so that its last cancellations and closed files reach the
 /// kernel.
@@ -69,10 +64,7 @@ pub struct ExecutorConfig {
     /// The maximum number of connections of one executor, incoming and outgoing. It determines the
     /// size of the rings.
     pub connections_max: usize,
-    /// [`uring::PREEMPT_TIMER`], except in tests that provoke the fault it avoids.
-    pub(super) preempt_timer: Duration,
-    /// `None`, which derives it from the connections, except in tests that provoke the fault this
-    /// avoids.
+    /// `None`, which derives it from the connections, except in tests of a ring that overflows.
     pub(super) ring_depth: Option<usize>,
 }
 
@@ -84,7 +76,6 @@ impl ExecutorConfig {
             runtime,
             pinning: Pinning::default(),
             connections_max: uring::CONNECTIONS_DEFAULT,
-            preempt_timer: uring::PREEMPT_TIMER,
             ring_depth: None,
         }
     }
@@ -265,36 +256,24 @@ where
     T: Send + 'static,
 {
     let executor = format!("{}-{}", config.name, context.index);
-    for _ in 0..LOST_MAX {
-        let (report, reported) = mpsc::channel();
-        let (go, body) = oneshot::channel();
-        let (finish, result) = oneshot::channel();
-        let thread = Thread { config: config.clone(), executor: executor.clone(), cpu: context.cpu };
-        let thread = thread::Builder::new()
-            .name(executor.clone())
-            .spawn(move || {
-                let result = thread.run(body, report);
-                let _ = finish.send(result);
-            })
-            .map_err(|source| StartError::Thread { name: executor.clone(), source })?;
-        match wait_for_first_turn(&reported) {
-            Some(Ok(())) => return Ok((Running { executor, thread, result, ended: None }, go)),
-            Some(Err(reason)) => return Err(StartError::Executor { name: executor, reason }),
-            None => tracing::warn!(executor, "gave up an executor that parked before its first task"),
-        }
-    }
-    Err(StartError::Stuck(executor))
-}
-
-/// Waits for the first task of an executor. Returns `None` if the executor was created, but did not
-/// run it.
-fn wait_for_first_turn(reported: &mpsc::Receiver<StartReport>) -> Option<Result<(), String>> {
-    match reported.recv_timeout(FIRST_TURN_WAIT) {
-        Ok(StartReport::Failed(reason)) => Some(Err(reason)),
-        Ok(StartReport::FirstTurn) => Some(Ok(())),
-        Err(mpsc::RecvTimeoutError::Timeout) => None,
-        Err(mpsc::RecvTimeoutError::Disconnected) => Some(Err("its thread panicked".to_owned())),
-    }
+    let (report, reported) = mpsc::channel();
+    let (go, body) = oneshot::channel();
+    let (finish, result) = oneshot::channel();
+    let thread = Thread { config: config.clone(), executor: executor.clone(), cpu: context.cpu };
+    let thread = thread::Builder::new()
+        .name(executor.clone())
+        .spawn(move || {
+            let result = thread.run(body, report);
+            let _ = finish.send(result);
+        })
+        .map_err(|source| StartError::Thread { name: executor.clone(), source })?;
+    let reason = match reported.recv_timeout(FIRST_TURN_WAIT) {
+        Ok(StartReport::FirstTurn) => return Ok((Running { executor, thread, result, ended: None }, go)),
+        Err(mpsc::RecvTimeoutError::Timeout) => return Err(StartError::Stuck(executor)),
+        Ok(StartReport::Failed(reason)) => reason,
+        Err(mpsc::RecvTimeoutError::Disconnected) => "its thread panicked".to_owned(),
+    };
+    Err(StartError::Executor { name: executor, reason })
 }
 
 enum StartReport {

@@ -53,7 +53,7 @@ impl TcpStream {
         let peer = socket.peer_addr()?;
         socket.set_nodelay(true)?;
         let stream = match kind::current() {
-            RuntimeKind::IoUring => Socket::IoUring(uring::Socket::from_std(socket)),
+            RuntimeKind::IoUring => Socket::IoUring(uring::Socket::from_std(socket)?),
             RuntimeKind::Epoll => Socket::Epoll(epoll::Socket::from_std(socket)?),
         };
         Ok(TcpStream { stream, peer, ahead: Vec::new(), _attached: None })

@@ -13,7 +13,6 @@ use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::ExecutorConfig;
 
-pub(super) const PREEMPT_TIMER: Duration = Duration::ZERO;
 pub(super) const CONNECTIONS_MAX: usize = 1 << 20;
 pub(super) const CONNECTIONS_DEFAULT: usize = 1_536;
 
@@ -51,10 +50,6 @@ pub(super) fn queue(_future: impl Future<Output = ()> + 'static) {
     unreachable!("{ProbeError}")
 }
 
-pub(super) fn take_tasks_run() -> u64 {
-    0
-}
-
 #[derive(Debug)]
 pub(super) enum Timer {}
 
@@ -80,8 +75,8 @@ impl Future for Timer {
 pub(super) enum Socket {}
 
 impl Socket {
-    pub(super) fn from_std(_socket: std::net::TcpStream) -> Socket {
-        unreachable!("{ProbeError}")
+    pub(super) fn from_std(_socket: std::net::TcpStream) -> io::Result<Socket> {
+        unsupported()
     }
 }
 

@@ -1,5 +1,4 @@
-//! Tests of both runtimes, as far as this machine supports them. Some tests provoke a fault of
-//! glommio, and check that it does no harm.
+//! Tests of both runtimes, as far as this machine supports them.
 
 use std::{
     cell::{Cell, RefCell},
@@ -54,37 +53,44 @@ fn join<T: Send + 'static>(executors: Executors<T>) -> Vec<Result<T, ExecutorErr
 }
 
 #[test]
-fn an_executor_that_parks_with_runnable_tasks_is_woken() {
-    on_io_uring("parks", |mut config| {
-        const RUN: Duration = Duration::from_secs(3);
-        const WORK: Duration = Duration::from_micros(30);
-        // 25 times shorter than usual, so that it often fires before the scheduler's first check.
-        config.preempt_timer = Duration::from_micros(200);
-        let hogging = Arc::new(AtomicBool::new(true));
-        let hogs: Vec<_> = (0..2 * crate::threads::cpus::allowed().unwrap().len())
-            .map(|_| {
-                let hogging = Arc::clone(&hogging);
-                thread::spawn(move || while hogging.load(Ordering::Relaxed) {})
-            })
-            .collect();
-        let body = |_| async {
-            let started = Instant::now();
-            // The task is always ready and busy, so the other threads can take the core away at any
-            // point. Only the watchdog wakes the executor from outside.
-            while started.elapsed() < RUN {
-                let turn = Instant::now();
-                while turn.elapsed() < WORK {}
-                yield_now().await;
+fn no_wake_of_another_thread_is_lost() {
+    each("wakes", |config| {
+        const ROUNDS: u32 = 5_000;
+        let (ask, mut asked) = mailbox::<u32>(1);
+        let (answer, mut answered) = mailbox::<u32>(1);
+        let echo = one(config, |_| async move {
+            while let Some(number) = asked.receive().await {
+                answer.send(number).unwrap();
             }
-        };
-        // In such a run, the fault stops one executor in several, and for good: without the
-        // watchdog, most runs of six executors hang. The test does not check how long a turn takes,
-        // because that depends on the machine.
-        let executors = start(&config, vec![body; 6]).unwrap();
-        let ended = join(executors);
-        hogging.store(false, Ordering::Relaxed);
-        hogs.into_iter().for_each(|hog| hog.join().unwrap());
-        assert!(ended.iter().all(Result::is_ok), "{ended:?}");
+        });
+        // The watchdog would end a sleep that misses its wake, but not often enough for the time
+        // limit.
+        let asker = one(config, |_| async move {
+            for number in 0..ROUNDS {
+                ask.send(number).unwrap();
+                assert_eq!(answered.receive().await, Some(number));
+            }
+        });
+        join(asker).remove(0).unwrap();
+        join(echo).remove(0).unwrap();
+    });
+}
+
+#[test]
+fn a_task_that_is_always_runnable_starves_no_timer() {
+    each("starves", |config| {
+        let executors = one(config, |_| async {
+            spawn(async {
+                loop {
+                    yield_now().await;
+                }
+            });
+            let mut timer = sleep(10 * PATIENCE);
+            assert!(futures_lite::future::poll_once(&mut timer).await.is_none());
+            timer.reset(Duration::from_millis(1));
+            timer.await;
+        });
+        join(executors).remove(0).unwrap();
     });
 }
 
@@ -140,11 +146,11 @@ fn drop_sockets_during_syncs(config: &ExecutorConfig) -> u64 {
                     let mut stream = connections.receive().await.unwrap().into_stream().unwrap();
                     // This leaves a pending read, as on every idle connection.
                     assert_eq!(stream.sniff(1).await.unwrap(), [7]);
+                    assert!(futures_lite::future::poll_once(stream.sniff(2)).await.is_none());
                     open.push(stream);
                 }
                 // The clients close their side during this turn. So each read is already complete
-                // when it is cancelled, and another operation can get its id before the
-                // cancellation is sent.
+                // when it is cancelled.
                 end_clients.send(()).unwrap();
                 clients_ended.recv_timeout(PATIENCE).unwrap();
                 let before = made();
@@ -202,7 +208,7 @@ fn many_sockets_dropped_at_once_disturb_no_log_write() {
         assert!(made >= 1_000, "{made}");
     });
     on_io_uring("late-drops", |mut config| {
-        // Too small for so many cancellations, which are then sent late and hit other operations.
+        // Too small for so many completions, which the kernel must then keep.
         config.ring_depth = Some(128);
         drop_sockets_during_syncs(&config);
     });

@@ -70,7 +70,7 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         match &mut self.timer {
-            Timer::IoUring(timer) => Pin::new(timer).poll(context).map(|_| ()),
+            Timer::IoUring(timer) => Pin::new(timer).poll(context),
             Timer::Epoll(timer) => Pin::new(timer).poll(context),
         }
     }

@@ -1,12 +1,5 @@
-//! A thread that periodically wakes all executors of the process, so that none sleeps for long
-//! while it has work.
-//!
-//! glommio 0.9.0 can park an executor that has runnable tasks (see [`super::uring`]). Nothing
-//! inside the executor can correct that, because its tasks and timers sleep as well. A wake from
-//! another thread does, because it uses a descriptor that the executor watches while it is parked.
-//! So each executor has a heartbeat task that never finishes, and this thread wakes it. It does so
-//! even if the last wake is still pending: a wake that is skipped for that reason may be the one
-//! that is needed.
+//! A thread that watches all executors of the process. Each has a heartbeat task that never
+//! finishes, and this thread wakes it periodically.
 //!
 //! An executor that has started no task for [`STUCK_PERIODS_MAX`] periods is lost: a task blocks or
 //! spins, or the kernel does not return. The process then logs a message and aborts, because a node
@@ -25,35 +18,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{RuntimeKind, kind, uring};
 use crate::threads::critical;
 
-/// How long a busy executor can sleep while it has work. Waking a sleeping executor costs about 75
-/// us of CPU time, half of it on each thread (on an idle virtual machine with 2 cores). For 1 and
-/// for 2 idle executors, this is the following part of a core: 1.3 % and 3.4 % with a wake every 5
-/// ms, 1.0 % and 2.0 % every 10 ms, 0.6 % and 1.4 % every 20 ms, 0.4 % and 0.8 % every 40 ms.
-///
-/// Busy executors are woken too. Waking only those in which no task has run for this long lowers
-/// the puts of 64 clients to 0.86 times.
-const PERIOD: Duration = Duration::from_millis(5);
-
-/// The same for a calm executor. An idle node should use less than 2 % of a core for everything,
-/// including the ticks of its groups.
-const CALM_PERIOD: Duration = Duration::from_millis(40);
-
-/// An executor is calm while it runs at most this number of tasks in a millisecond. That is enough
-/// for ticks and a few requests.
-const CALM_TASKS_PER_MS: u64 = 1;
-
-/// The number of wakes in a row for which this must hold.
-const CALM_AFTER: u32 = 8;
+/// How often executors are woken. That costs about 0.4 % of a core for an idle one.
+const PERIOD: Duration = Duration::from_millis(40);
 
 /// The number of periods without progress after which the process aborts: 5 s.
-const STUCK_PERIODS_MAX: u32 = 1_000;
-
-/// Beyond this number of unserved wakes, an executor is only woken after each second without
-/// progress. Each wake holds a reference to the heartbeat's task, which can have 32,767 of them.
-const UNSERVED_MAX: u32 = 1_000;
+const STUCK_PERIODS_MAX: u32 = 125;
 
 static WATCHDOG: Watchdog =
     Watchdog { watched: Mutex::new(Watched { heartbeats: Vec::new(), running: false }), changed: Condvar::new() };
@@ -78,7 +49,6 @@ struct Heartbeat {
     has_progressed: AtomicBool,
     /// For how many periods it has started none, although a wake is unserved.
     stuck_periods: AtomicU32,
-    calm: AtomicBool,
     /// When the oldest unserved wake was sent, in microseconds since `started`.
     woken_at_us: AtomicU64,
     /// The longest time that a wake had to wait, since this was last read.
@@ -100,9 +70,6 @@ impl Heartbeat {
         self.stuck_periods.store(stuck_periods, Ordering::Relaxed);
         if stuck_periods >= STUCK_PERIODS_MAX {
             abort(&self.executor);
-        }
-        if unserved >= UNSERVED_MAX && !(stuck_periods + 1).is_multiple_of(STUCK_PERIODS_MAX / 5) {
-            return;
         }
         if self.unserved.fetch_add(1, Ordering::AcqRel) == 0 {
             self.woken_at_us.store(self.now_us(), Ordering::Release);
@@ -150,7 +117,6 @@ impl Watch {
             unserved: AtomicU32::new(0),
             has_progressed: AtomicBool::new(false),
             stuck_periods: AtomicU32::new(0),
-            calm: AtomicBool::new(false),
             woken_at_us: AtomicU64::new(0),
             stall_max_us: AtomicU64::new(0),
             started: Instant::now(),
@@ -161,7 +127,6 @@ impl Watch {
             watched.running = true;
         }
         watched.heartbeats.push(Arc::clone(&heart));
-        WATCHDOG.changed.notify_all();
         Ok(Watch { heart })
     }
 
@@ -176,8 +141,6 @@ impl Watch {
     /// executor's first task queues.
     pub(super) fn heartbeat(&self) -> impl Future<Output = ()> + 'static {
         let heart = Arc::clone(&self.heart);
-        let mut calm_beats = 0;
-        let mut beaten_us = heart.now_us();
         let mut first = true;
         poll_fn(move |context| {
             if std::mem::take(&mut first) {
@@ -185,21 +148,11 @@ impl Watch {
                 drop(before);
             }
             heart.beat();
-            let since_ms = (heart.now_us() - std::mem::replace(&mut beaten_us, heart.now_us())) / 1_000;
-            let is_calm = match kind::current() {
-                RuntimeKind::IoUring => uring::take_tasks_run() <= since_ms * CALM_TASKS_PER_MS,
-                // tokio never parks with runnable tasks, so this executor is only watched.
-                RuntimeKind::Epoll => true,
-            };
-            calm_beats = if is_calm { calm_beats + 1 } else { 0 };
-            heart.calm.store(calm_beats >= CALM_AFTER, Ordering::Relaxed);
             Poll::Pending
         })
     }
 
-    /// Ends the wakes. Called in the last turn of the executor's first task. The executor still
-    /// runs then, so the waker is dropped on the thread of its task, and the executor does not park
-    /// any more.
+    /// Ends the wakes.
     pub(super) fn end(&self) {
         let mut watched = lock(&WATCHDOG.watched);
         watched.heartbeats.retain(|heart| !Arc::ptr_eq(heart, &self.heart));
@@ -233,25 +186,11 @@ pub(super) fn note_progress() {
 /// The watchdog's thread.
 fn watch() {
     let mut watched = lock(&WATCHDOG.watched);
-    let mut calm_since = Instant::now();
     while !watched.heartbeats.is_empty() {
-        // The calm executors are woken together, because waking this thread costs as much as waking
-        // an executor.
-        let calm_turn = calm_since.elapsed() >= CALM_PERIOD;
-        if calm_turn {
-            calm_since = Instant::now();
-        }
-        let mut all_calm = true;
-        for heart in &watched.heartbeats {
-            // An executor that does not respond is not calm, whatever it reported last.
-            let calm = heart.calm.load(Ordering::Relaxed) && heart.unserved.load(Ordering::Relaxed) == 0;
-            all_calm &= calm;
-            if calm_turn || !calm {
-                heart.wake();
-            }
-        }
-        let wait = if all_calm { CALM_PERIOD.saturating_sub(calm_since.elapsed()) } else { PERIOD };
-        watched = WATCHDOG.changed.wait_timeout(watched, wait).unwrap_or_else(PoisonError::into_inner).0;
+        watched.heartbeats.iter().for_each(|heart| heart.wake());
+        let has_executors = |watched: &mut Watched| !watched.heartbeats.is_empty();
+        let waited = WATCHDOG.changed.wait_timeout_while(watched, PERIOD, has_executors);
+        watched = waited.unwrap_or_else(PoisonError::into_inner).0;
     }
     watched.running = false;
 }

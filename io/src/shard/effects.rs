@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::operation::{Command, Operation};
 use drey_core::system::Members;
-use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, Input, NodeId, Output, ReadRound, Ticket};
+use drey_core::wire::Envelope;
+use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, GroupId, Input, NodeId, Output, ReadRound, Ticket};
 
 use super::catch_up::CatchUp;
 use super::handle::ShardHandle;
@@ -20,7 +22,7 @@ use super::storage_jobs::StorageJobs;
 use crate::files::log_files::{LogDirectory, LogFileError, Segment};
 use crate::metrics::ReadRounds;
 use crate::node::shared::StopReason;
-use crate::peers::link::PeerLink;
+use crate::peers::link::{PeerLink, Urgency};
 use crate::runtime;
 
 /// The pause before a log segment that could not be created is tried again, for instance on a full
@@ -43,6 +45,8 @@ pub(crate) struct ShardEffects {
     pub earlier_segments: Vec<SegmentId>,
     pub read_rounds: ReadRounds,
     pub catch_up: CatchUp,
+    /// The time of the current turn.
+    pub now_ms: u64,
 }
 
 impl Effects for ShardEffects {
@@ -58,7 +62,7 @@ impl Effects for ShardEffects {
             }
             Output::Send(peer, envelope) => {
                 if let Some(link) = self.links.get(&peer)
-                    && link.send(&envelope, &self.handle.node.shared)
+                    && link.send(&envelope, Urgency::Now, &self.handle.node.shared)
                 {
                     self.handle.round_trips.sent(peer, &envelope, &self.handle.metrics);
                 }
@@ -82,6 +86,16 @@ impl Effects for ShardEffects {
         }
     }
 
+    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
+        if let Some(link) = self.links.get(&peer) {
+            link.send(&envelope, Urgency::Soon, &self.handle.node.shared);
+        }
+    }
+
+    fn announce(&mut self, group: GroupId, commands: Bytes) {
+        self.storage.prefetch(group, commands, self.now_ms);
+    }
+
     fn observe(&mut self, round: ReadRound) {
         self.read_rounds.observe(round, &self.handle.metrics);
         if let ReadRound::Confirmed(group, committed) = round {
@@ -91,10 +105,20 @@ impl Effects for ShardEffects {
 }
 
 impl ShardEffects {
-    /// Starts the storage jobs of the turn that has ended, and sends its messages.
+    /// Passes the results of other threads to the inbox.
+    pub fn begin_turn(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        for stored in self.handle.stored.borrow_mut().drain(..) {
+            self.storage.take(stored, now_ms, &self.handle);
+        }
+        // This turn takes all that has arrived.
+        self.handle.arrived.lower();
+    }
+
+    /// Sends the messages of the turn that has ended, and starts its storage jobs.
     pub fn flush(&mut self) {
-        self.storage.flush(&self.handle.jobs_in_thread, |done| self.handle.push(Input::Storage(done)));
         self.links.values().for_each(|link| link.flush(&self.handle.node.shared));
+        self.storage.flush(self.now_ms, &self.handle);
     }
 
     /// Passes a new list of members to all shards.

@@ -2,10 +2,11 @@
 //! those to others go through their mailboxes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 
 use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, Request};
 use drey_core::placement::{SYSTEM_GROUP, shard_of};
@@ -13,14 +14,17 @@ use drey_core::system::Members;
 use drey_core::wire::Envelope;
 use drey_core::{Error, GroupId, Inbox, Input, NodeId, RequestId, ShardId};
 
+use super::storage_jobs::Stored;
+use super::waiting::Waiting;
 use crate::auth::access::AccessRules;
 use crate::metrics::{ExecutorMetrics, Measured, RoundTrips};
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
 use crate::node::readiness::Readiness;
+use crate::read_pool::ClientId;
 use crate::runtime;
 use crate::status::NodeStatus;
-use crate::threads::mailbox::{ReplySender, reply};
+use crate::threads::mailbox::{self, ReplySender, reply};
 use crate::threads::notify::Notify;
 
 /// The time limit of a request for a read index. Nothing waits for its result.
@@ -33,13 +37,13 @@ pub struct ShardHandle {
     pub(crate) inbox: RefCell<Inbox>,
     pub(crate) arrived: Notify,
     pub(crate) stopping: Cell<bool>,
-    /// The number of jobs that the storage thread got, and whose results are not in the inbox yet.
-    pub(crate) jobs_in_thread: Cell<usize>,
+    /// The results of other threads that the next turn takes.
+    pub(crate) stored: RefCell<Vec<Stored>>,
     /// The links that peers opened, each with the flag that ends it.
     pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
     pub(crate) metrics: Arc<ExecutorMetrics>,
     pub(crate) round_trips: RoundTrips,
-    waiting: RefCell<HashMap<RequestId, ReplySender<Result<Reply, Error>>>>,
+    waiting: RefCell<Waiting>,
     next_request: Cell<u64>,
     access: RefCell<Option<Rc<AccessRules>>>,
 }
@@ -54,7 +58,7 @@ impl ShardHandle {
             inbox: RefCell::default(),
             arrived: Notify::new(),
             stopping: Cell::new(false),
-            jobs_in_thread: Cell::new(0),
+            stored: RefCell::default(),
             incoming_links: RefCell::default(),
             waiting: RefCell::default(),
             next_request: Cell::new(0),
@@ -78,19 +82,28 @@ impl ShardHandle {
     ///
     /// The operation is sent at once, so that the future does not have to hold it.
     pub fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
+        self.call_for(ClientId::default(), operation, timeout_ms)
+    }
+
+    /// Like [`ShardHandle::call`], for a client whose reads of the disk take turns with those of
+    /// others.
+    pub fn call_for(
+        &self,
+        client: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
         let group = operation.group(self.groups());
         let shard = group.map_or(self.shard, |group| shard_of(group, self.node.shared.shards));
-        let asked = self.call_shard(shard, operation, timeout_ms);
+        let mut asked = self.send(client, shard, operation, timeout_ms);
         async move {
-            match (asked.await, group) {
-                (Err(error), Some(group)) => {
-                    let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
-                    // Boxed, because it is rare, and would otherwise make the future of every call
-                    // larger.
-                    Err(Box::pin(quorum_error::explain(&self.node.shared, group, error, ask)).await)
-                }
-                (answer, _) => answer,
-            }
+            let (error, group) = match ((&mut asked).await, group) {
+                (Err(error), Some(group)) => (error, group),
+                (answer, _) => return answer,
+            };
+            let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
+            // Boxed, because it is rare, and would otherwise make the future of every call larger.
+            Err(Box::pin(quorum_error::explain(&self.node.shared, group, error, ask)).await)
         }
     }
 
@@ -162,18 +175,20 @@ impl ShardHandle {
         operation: Operation,
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> + use<> {
+        self.send(ClientId::default(), shard, operation, timeout_ms)
+    }
+
+    fn send(&self, client: ClientId, shard: ShardId, operation: Operation, timeout_ms: u64) -> Asked {
         let (sender, answer) = reply();
-        let unanswered = unanswered(&operation);
-        let sent = if shard == self.shard {
-            self.accept(operation, timeout_ms, sender);
-            Ok(())
-        } else {
-            self.node.send_call(shard, operation, timeout_ms, sender)
-        };
-        async move {
-            sent?;
-            answer.await.unwrap_or(Err(unanswered))
+        let is_write = matches!(operation, Operation::Write(_));
+        if shard == self.shard {
+            self.accept(client, operation, timeout_ms, sender);
+        } else if let Err(error) = self.node.send_call(client, shard, operation, timeout_ms, sender) {
+            let (sender, answer) = reply();
+            drop(sender.send(Err(error)));
+            return Asked { answer, is_write };
         }
+        Asked { answer, is_write }
     }
 
     /// Returns the current status of this node and its groups.
@@ -182,12 +197,18 @@ impl ShardHandle {
     }
 
     /// Adds a request of a client to this shard's next turn.
-    pub(crate) fn accept(&self, operation: Operation, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+    pub(crate) fn accept(
+        &self,
+        client: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+        sender: ReplySender<Result<Reply, Error>>,
+    ) {
         let has_served = &self.node.shared.has_served;
         if !has_served.load(Ordering::Relaxed) && !matches!(operation, Operation::Status) {
             has_served.store(true, Ordering::Relaxed);
         }
-        self.enqueue(operation, timeout_ms, sender);
+        self.enqueue(client, operation, timeout_ms, sender);
     }
 
     /// Requests the read index of a group, by a read whose result is ignored. It does not count as
@@ -195,16 +216,23 @@ impl ShardHandle {
     pub(crate) fn ask_for_read_index(&self, group: GroupId) {
         // No bucket has a name with this prefix.
         let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
-        self.enqueue(Operation::Read(group, ReadMode::Linearizable, nothing), READ_INDEX_TIMEOUT_MS, reply().0);
+        let read = Operation::Read(group, ReadMode::Linearizable, nothing);
+        self.enqueue(ClientId::default(), read, READ_INDEX_TIMEOUT_MS, reply().0);
     }
 
-    fn enqueue(&self, operation: Operation, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+    fn enqueue(
+        &self,
+        client: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+        sender: ReplySender<Result<Reply, Error>>,
+    ) {
         let id = RequestId(self.next_request.get());
         self.next_request.set(id.0 + 1);
         let request = Request { deadline_ms: runtime::now().mono_ms.saturating_add(timeout_ms), operation };
         match self.inbox.borrow_mut().request(id, request) {
             Ok(()) => {
-                self.waiting.borrow_mut().insert(id, sender);
+                self.waiting.borrow_mut().insert(id, client, sender);
                 self.arrived.notify();
             }
             // The caller may no longer wait.
@@ -216,10 +244,20 @@ impl ShardHandle {
     }
 
     pub(crate) fn answer(&self, id: RequestId, answer: Result<Reply, Error>) {
-        if let Some(sender) = self.waiting.borrow_mut().remove(&id) {
+        if let Some(sender) = self.waiting.borrow_mut().remove(id) {
             // The caller may no longer wait.
             let _ = sender.send(answer);
         }
+    }
+
+    /// See [`Waiting::note_slow_read`].
+    pub(crate) fn note_slow_read(&self, id: RequestId) -> ClientId {
+        self.waiting.borrow_mut().note_slow_read(id)
+    }
+
+    /// See [`Waiting::take_has_bystander`].
+    pub(crate) fn take_has_bystander(&self) -> bool {
+        self.waiting.borrow_mut().take_has_bystander()
     }
 
     /// Adds a peer's message to the next turn.
@@ -231,5 +269,19 @@ impl ShardHandle {
     pub(crate) fn push(&self, input: Input) {
         self.inbox.borrow_mut().push(input);
         self.arrived.notify();
+    }
+}
+
+/// The reply to an operation that was sent. Each call holds one, so it is small.
+struct Asked {
+    answer: mailbox::Reply<Result<Reply, Error>>,
+    is_write: bool,
+}
+
+impl Future for Asked {
+    type Output = Result<Reply, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.answer).poll(context).map(|answer| answer.unwrap_or_else(|_| Err(unanswered(self.is_write))))
     }
 }

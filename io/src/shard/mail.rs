@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::operation::{Operation, Reply};
-use drey_core::storage_jobs::StorageDone;
 use drey_core::system::Members;
 use drey_core::wire::Envelope;
 use drey_core::{DiskSpace, Error, NodeId};
 
+use super::storage_jobs::Stored;
 use crate::net::listener::Connection;
+use crate::read_pool::ClientId;
 use crate::threads::mailbox::ReplySender;
 
 /// The capacity of an executor's mailbox. When it is full, requests are refused; completed jobs and
@@ -21,13 +22,13 @@ pub(crate) enum Mail {
     /// A new connection.
     Connection(Connection),
     /// A request from another executor or another runtime, with its time limit in milliseconds.
-    Call(Operation, u64, ReplySender<Result<Reply, Error>>),
+    Call(ClientId, Operation, u64, ReplySender<Result<Reply, Error>>),
     /// Messages from a peer for replicas of this shard, which another shard received.
     Peer(NodeId, Vec<Envelope>),
     /// The current members, from the shard of the system group.
     Members(Arc<Members>),
-    /// Jobs that the storage thread has completed.
-    Stored(Vec<StorageDone>),
+    /// A result of the storage thread or of the pool.
+    Stored(Stored),
     /// The free space on the disks.
     DiskSpace(DiskSpace),
     /// Settings that the operator has changed.

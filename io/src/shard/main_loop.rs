@@ -17,6 +17,8 @@ use crate::threads::mailbox::Mailbox;
 
 /// How long a node that stops waits until others lead its groups, and all requests are answered.
 const HAND_OVER_MS_MAX: u64 = 1_000;
+/// How long links and connections keep running after the last turn.
+const LAST_REPLIES_WITHIN: Duration = Duration::from_millis(5);
 /// How often a shard reports which groups it can serve.
 const REPORT_EVERY_MS: u64 = 100;
 
@@ -40,6 +42,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
     let mut stop_by_ms = None;
     loop {
         let now = now();
+        effects.begin_turn(now.mono_ms);
         // Effects may push into the inbox, so it must not be borrowed while they are performed.
         std::mem::swap(&mut inbox, &mut handle.inbox.borrow_mut());
         turn(&mut shard, now, &mut inbox, &mut out, &mut effects);
@@ -68,6 +71,8 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
                 handle.push(Input::HandOver);
             } else if !shard.is_needed() || stop_by_ms.is_some_and(|by_ms| now.mono_ms >= by_ms) {
                 ticker.cancel();
+                // The replies of this turn are not sent yet.
+                runtime::sleep(LAST_REPLIES_WITHIN).await;
                 return None;
             }
         }
@@ -92,15 +97,14 @@ pub(crate) async fn take_mail(
             Mail::Connection(connection) => {
                 runtime::spawn(incoming::serve(Rc::clone(&handle), connection, on_connection.clone()));
             }
-            Mail::Call(operation, timeout_ms, sender) => handle.accept(operation, timeout_ms, sender),
+            Mail::Call(client, operation, timeout_ms, sender) => handle.accept(client, operation, timeout_ms, sender),
             Mail::Peer(from, envelopes) => {
                 envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
             }
             Mail::Members(members) => handle.push(Input::Members(members)),
-            Mail::Stored(finished) => {
-                // A failure can come without a job.
-                handle.jobs_in_thread.update(|jobs| jobs.saturating_sub(finished.len()));
-                finished.into_iter().for_each(|done| handle.push(Input::Storage(done)));
+            Mail::Stored(stored) => {
+                handle.stored.borrow_mut().push(stored);
+                handle.arrived.notify();
             }
             Mail::DiskSpace(space) => handle.push(Input::DiskSpace(space)),
             Mail::Settings(settings) => handle.push(Input::Settings(settings)),

@@ -1,5 +1,6 @@
 //! A shard on its executor: [`main_loop`] passes inputs to core's `Shard`, and [`effects`] performs
-//! the outputs. Its storage jobs run inline, or on its [`storage_thread`].
+//! the outputs. Its storage jobs run inline, or on its [`storage_thread`]. Its [`reads`] use the
+//! view that is [`published`] after each batch.
 
 pub(crate) mod catch_up;
 pub(crate) mod effects;
@@ -7,5 +8,8 @@ pub(crate) mod handle;
 pub(crate) mod incoming;
 pub(crate) mod mail;
 pub(crate) mod main_loop;
+pub(crate) mod published;
+pub(crate) mod reads;
 pub(crate) mod storage_jobs;
 pub(crate) mod storage_thread;
+mod waiting;

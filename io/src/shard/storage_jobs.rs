@@ -1,13 +1,22 @@
-//! Passes the storage jobs of a turn to the storage thread, unless the shard can do them inline.
+//! Divides the storage jobs of a turn between the shard, its storage thread, and its [`Reads`].
 //!
-//! A handover wakes two threads, which takes longer than a few puts or gets. So the shard does the
-//! jobs of a turn if they are small and need no disk, and if the thread has none that come first.
-//! Under a high load, the thread gets all jobs, and works on another core.
+//! A handover wakes two threads, which takes longer than a few puts. So the shard applies the
+//! entries of a turn if they are small and need no disk, and if the thread has no jobs that come
+//! first. Under a high load, the thread gets all entries, and works on another core.
 
-use std::cell::Cell;
+use std::collections::VecDeque;
+use std::mem;
 use std::sync::{Arc, mpsc};
 
-use drey_core::storage_jobs::{StorageDone, StorageJob};
+use bytes::Bytes;
+use drey_core::limits::REQUESTS_PENDING_MAX;
+use drey_core::storage_jobs::{FinishedRead, StorageDone, StorageJob};
+use drey_core::store::StoreError;
+use drey_core::{GroupId, Input};
+
+use super::handle::ShardHandle;
+use super::published::{Latest, Published};
+use super::reads::{Admitted, Reads};
 
 /// The estimated time of all jobs in a turn up to which the shard does them.
 const INLINE_US_MAX: usize = 300;
@@ -16,92 +25,214 @@ const INLINE_US_MAX: usize = 300;
 pub(crate) trait InlineWorker: Send + Sync {
     /// Does a job if that needs neither the disk nor a wait for the thread. Otherwise, returns it.
     fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob>;
+
+    /// Returns the place of the worker's view.
+    fn published(&self) -> &Published;
+
+    /// Returns whether writes have had to wait for the disk lately.
+    fn wants_prefetch(&self, now_ms: u64) -> bool;
 }
 
-/// The shard's side of its storage thread.
+/// A request to the storage thread.
+#[derive(Debug, PartialEq)]
+pub(crate) enum ToThread {
+    Job(StorageJob),
+    /// Answered by [`Stored::View`].
+    Publish,
+}
+
+/// A result from another thread.
+pub(crate) enum Stored {
+    /// The results of jobs, and the number of jobs that the storage thread is done with. It
+    /// finishes some in the pool, and a failure can come without a job.
+    Jobs(Vec<StorageDone>, usize),
+    /// The view that was asked for.
+    View(Arc<Latest>),
+    /// The result of a read in the pool.
+    Read(Result<FinishedRead, StoreError>),
+}
+
+/// The shard's side of its store.
 pub(crate) struct StorageJobs {
+    reads: Reads,
+    /// The reads that wait for a view.
+    admitted: VecDeque<Admitted>,
+    admitted_reads: usize,
+    has_asked_for_view: bool,
+    ordered: OrderedJobs,
+}
+
+/// The jobs that run one after the other.
+struct OrderedJobs {
     /// This is dropped before `thread`, so that the thread closes the store.
     worker: Arc<dyn InlineWorker>,
-    thread: mpsc::Sender<StorageJob>,
+    thread: mpsc::Sender<ToThread>,
     of_turn: Vec<StorageJob>,
+    /// The number of requests that the thread got, and whose results are not in the inbox yet.
+    in_thread: usize,
 }
 
 impl StorageJobs {
-    pub fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<StorageJob>) -> StorageJobs {
-        StorageJobs { worker, thread, of_turn: Vec::new() }
+    pub fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<ToThread>, reads: Reads) -> StorageJobs {
+        let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0 };
+        StorageJobs { reads, admitted: VecDeque::new(), admitted_reads: 0, has_asked_for_view: false, ordered }
     }
 
     /// Adds a job of this turn.
     pub fn push(&mut self, job: StorageJob) {
-        self.of_turn.push(job);
+        let StorageJob::Read { group, mut reads, now_ms, clock_ms } = job else {
+            return self.ordered.of_turn.push(job);
+        };
+        let of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
+        if !of_worker.is_empty() {
+            self.ordered.of_turn.push(StorageJob::Read { group, reads: of_worker, now_ms, clock_ms });
+        }
+        if !reads.is_empty() {
+            self.admitted_reads += reads.len();
+            self.admitted.push_back(Admitted { group, reads, clock_ms });
+        }
     }
 
-    /// Starts the jobs of the turn that has ended. Reports those that are done inline, and
-    /// counts the others in `in_thread`.
-    pub fn flush(&mut self, in_thread: &Cell<usize>, mut report: impl FnMut(StorageDone)) {
-        let cost_us = || self.of_turn.iter().map(StorageJob::cost_us).sum::<Option<usize>>();
-        let are_small = in_thread.get() == 0 && cost_us().is_some_and(|cost_us| cost_us <= INLINE_US_MAX);
-        for job in self.of_turn.drain(..) {
-            let done = if are_small && in_thread.get() == 0 { self.worker.run_inline(job) } else { Err(job) };
-            match done {
-                Ok(done) => report(done),
-                Err(job) => {
-                    in_thread.set(in_thread.get() + 1);
-                    // The storage thread ends before the executor only when the node stops.
-                    let _ = self.thread.send(job);
+    /// Fetches the keys that an entry will read, if that is likely to help.
+    pub fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
+        if self.ordered.worker.wants_prefetch(now_ms)
+            && let Some(latest) = self.view()
+        {
+            self.reads.prefetch(&latest, group, commands);
+        }
+    }
+
+    /// Starts the jobs of the turn that has ended.
+    pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
+        if !self.admitted.is_empty()
+            && let Some(latest) = self.view()
+        {
+            self.start_reads(&latest, now_ms, handle);
+        }
+        // The storage thread does not answer. The oldest reads have timed out by now.
+        while let Some(oldest) = self.admitted.pop_front_if(|_| self.admitted_reads > REQUESTS_PENDING_MAX) {
+            self.admitted_reads -= oldest.reads.len();
+            self.reads.refuse(oldest, handle);
+        }
+        self.reads.flush(now_ms, handle);
+        self.ordered.flush(|done| handle.push(Input::Storage(done)));
+    }
+
+    /// Passes a result from another thread on to the shard.
+    pub fn take(&mut self, stored: Stored, now_ms: u64, handle: &ShardHandle) {
+        match stored {
+            Stored::Jobs(finished, count) => {
+                self.ordered.in_thread -= count;
+                for mut done in finished {
+                    self.reads.follow(&mut done);
+                    handle.push(Input::Storage(done));
                 }
             }
+            // The shard has learned of no later batch: those of the thread are reported after this,
+            // and it has applied none itself while the thread had this request.
+            Stored::View(latest) => {
+                self.ordered.in_thread -= 1;
+                self.has_asked_for_view = false;
+                self.start_reads(&latest, now_ms, handle);
+            }
+            Stored::Read(read) => self.reads.finish(read, now_ms, handle),
         }
+    }
+
+    fn start_reads(&mut self, latest: &Arc<Latest>, now_ms: u64, handle: &ShardHandle) {
+        self.admitted_reads = 0;
+        for admitted in self.admitted.drain(..) {
+            self.reads.start(latest, admitted, now_ms, handle);
+        }
+    }
+
+    /// Returns the published view. If there is none, asks for one.
+    fn view(&mut self) -> Option<Arc<Latest>> {
+        let latest = self.ordered.worker.published().use_latest();
+        if latest.is_none() && !mem::replace(&mut self.has_asked_for_view, true) {
+            self.ordered.send(ToThread::Publish);
+        }
+        latest
+    }
+}
+
+impl OrderedJobs {
+    /// Starts the jobs of the turn that has ended. Reports those that are done inline.
+    fn flush(&mut self, mut report: impl FnMut(StorageDone)) {
+        let cost_us = || self.of_turn.iter().map(StorageJob::cost_us).sum::<Option<usize>>();
+        let are_small = self.in_thread == 0 && cost_us().is_some_and(|cost_us| cost_us <= INLINE_US_MAX);
+        for job in mem::take(&mut self.of_turn) {
+            let done = if are_small && self.in_thread == 0 { self.worker.run_inline(job) } else { Err(job) };
+            match done {
+                Ok(done) => report(done),
+                Err(job) => self.send(ToThread::Job(job)),
+            }
+        }
+    }
+
+    fn send(&mut self, request: ToThread) {
+        self.in_thread += 1;
+        // The storage thread ends before the executor only when the node stops.
+        let _ = self.thread.send(request);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use drey_core::name::{BucketName, Key};
-    use drey_core::operation::ReadOp;
-    use drey_core::{GroupId, Ticket};
+    use drey_core::storage_jobs::Committed;
+    use drey_core::{LogIndex, Term};
 
     use super::*;
 
     /// Does all jobs except those of this group.
-    struct Refusing(GroupId);
+    struct Refusing(GroupId, Published);
 
     impl InlineWorker for Refusing {
         fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
             match job {
-                StorageJob::Read { group, .. } if group == self.0 => Err(job),
+                StorageJob::Apply { group, .. } if group == self.0 => Err(job),
                 _ => Ok(StorageDone::SnapshotClosed),
             }
         }
+
+        fn published(&self) -> &Published {
+            &self.1
+        }
+
+        fn wants_prefetch(&self, _: u64) -> bool {
+            false
+        }
     }
 
-    fn gets(group: u32, count: usize) -> StorageJob {
-        let get = ReadOp::Get { bucket: BucketName::DEFAULT, key: Key::new("k").expect("a valid key") };
-        StorageJob::Read { group: GroupId(group), reads: vec![(Ticket(1), get); count], now_ms: 0, clock_ms: 0 }
+    fn apply(group: u32, count: usize) -> StorageJob {
+        let (index, term, commands) = (LogIndex(1), Term(1), Bytes::new());
+        let entry = Committed { index, term, commands, wants_replies: false, configuration: None };
+        StorageJob::Apply { group: GroupId(group), entries: vec![entry; count] }
     }
 
     /// Returns how many jobs of a turn are done inline. The thread must get the rest, in order.
     fn done_inline(earlier: usize, turn: &[StorageJob]) -> usize {
         let (sender, thread) = mpsc::channel();
-        let mut jobs = StorageJobs::new(Arc::new(Refusing(GroupId(2))), sender);
-        turn.iter().for_each(|job| jobs.push(job.clone()));
-        let (in_thread, mut done) = (Cell::new(earlier), 0);
-        jobs.flush(&in_thread, |_| done += 1);
-        assert_eq!(thread.try_iter().collect::<Vec<_>>(), turn[done..]);
-        assert_eq!(in_thread.get(), earlier + turn.len() - done);
+        let worker = Arc::new(Refusing(GroupId(2), Published::default()));
+        let mut jobs = OrderedJobs { worker, thread: sender, of_turn: turn.to_vec(), in_thread: earlier };
+        let mut done = 0;
+        jobs.flush(|_| done += 1);
+        assert!(thread.try_iter().eq(turn[done..].iter().cloned().map(ToThread::Job)));
+        assert_eq!(jobs.in_thread, earlier + turn.len() - done);
         done
     }
 
     #[test]
     fn no_job_overtakes_one_of_the_thread() {
-        assert_eq!(done_inline(0, &[gets(1, 1), gets(2, 1), gets(1, 1)]), 1);
-        assert_eq!(done_inline(1, &[gets(1, 1)]), 0);
+        assert_eq!(done_inline(0, &[apply(1, 1), apply(2, 1), apply(1, 1)]), 1);
+        assert_eq!(done_inline(1, &[apply(1, 1)]), 0);
     }
 
     #[test]
     fn the_thread_gets_all_jobs_of_a_large_turn() {
-        assert_eq!(done_inline(0, &[gets(1, INLINE_US_MAX - 1), gets(1, 1)]), 2);
-        assert_eq!(done_inline(0, &[gets(1, INLINE_US_MAX), gets(1, 1)]), 0);
-        assert_eq!(done_inline(0, &[gets(1, 1), StorageJob::Persist]), 0);
+        let fitting = INLINE_US_MAX / apply(1, 1).cost_us().unwrap();
+        assert_eq!(done_inline(0, &[apply(1, fitting - 1), apply(1, 1)]), 2);
+        assert_eq!(done_inline(0, &[apply(1, fitting), apply(1, 1)]), 0);
+        assert_eq!(done_inline(0, &[apply(1, 1), StorageJob::Persist]), 0);
     }
 }

@@ -1,8 +1,10 @@
 //! The thread of a shard's store, so that the executor never waits for a disk.
 //!
 //! The jobs run in order. All jobs that are completed while the executor is busy are reported in
-//! one message, because waking the executor costs more than a small job.
+//! one message, because waking the executor costs more than a small job. The thread publishes a
+//! view after each job that changes the state, and leaves all long reads to the [`ReadPool`].
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -13,9 +15,12 @@ use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{Store, StoreError};
 
 use super::mail::Mail;
-use super::storage_jobs::{InlineWorker, StorageJobs};
+use super::published::Published;
+use super::reads::Reads;
+use super::storage_jobs::{InlineWorker, StorageJobs, Stored, ToThread};
 use crate::files::positions::PositionsFile;
 use crate::metrics::ExecutorMetrics;
+use crate::read_pool::{ClientId, Job, Lane, ReadPool};
 use crate::runtime;
 use crate::store::without_panic;
 use crate::threads;
@@ -24,51 +29,76 @@ use crate::threads::mailbox::Sender;
 /// The maximum number of completed jobs in one message.
 const DONE_PER_MESSAGE_MAX: usize = 64;
 /// How often the store can do work that is due by time.
-const MAINTAIN_EVERY: Duration = Duration::from_secs(5);
+const MAINTAIN_EVERY_MS: u64 = 5_000;
+/// How often the view of a shard without writes is renewed. It keeps the engine from freeing what
+/// other shards replace.
+const RENEW_EVERY_MS: u64 = 50;
+/// How long keys are fetched for writes after the applier has waited for the disk.
+const PREFETCH_FOR_MS: u64 = 1_000;
+
+/// The parts of a node that a storage thread works with.
+pub(crate) struct Surroundings {
+    /// The mailbox of its shard.
+    pub mailbox: Sender<Mail>,
+    pub pool: Arc<ReadPool>,
+    pub metrics: Arc<ExecutorMetrics>,
+    pub positions: Option<Arc<PositionsFile>>,
+}
 
 /// Starts the thread. When its [`StorageJobs`] are dropped, the thread syncs the store and ends.
-pub(crate) fn start<S: Store>(
+pub(crate) fn start<S: Store<View: Sync>>(
     name: &str,
     worker: StorageWorker<S>,
-    done: Sender<Mail>,
-    metrics: Arc<ExecutorMetrics>,
-    positions: Option<Arc<PositionsFile>>,
+    node: Surroundings,
 ) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
-    let storage = Arc::new(Storage { worker: Mutex::new(worker), metrics, positions });
-    let (sender, jobs) = mpsc::channel();
-    let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender);
-    let thread = threads::spawn(name, move || storage.serve(&jobs, &done))?;
+    let reads = Reads::new(worker.new_reader(), Arc::clone(&node.pool), node.mailbox.clone());
+    let (published, prefetch_until_ms) = Default::default();
+    let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
+    let (sender, requests) = mpsc::channel();
+    let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads);
+    let thread = threads::spawn(name, move || storage.serve(&requests))?;
     Ok((of_shard, thread))
 }
 
 /// The state that the thread shares with its shard.
 struct Storage<S: Store> {
+    published: Published,
     /// The shard never waits for this lock.
     worker: Mutex<StorageWorker<S>>,
-    metrics: Arc<ExecutorMetrics>,
-    positions: Option<Arc<PositionsFile>>,
+    prefetch_until_ms: AtomicU64,
+    node: Surroundings,
 }
 
-impl<S: Store> Storage<S> {
-    fn serve(&self, jobs: &mpsc::Receiver<StorageJob>, done: &Sender<Mail>) {
-        let mut maintain_at = Instant::now() + MAINTAIN_EVERY;
+impl<S: Store<View: Sync>> Storage<S> {
+    fn serve(&self, requests: &mpsc::Receiver<ToThread>) {
+        // All shards maintain at the same time, because an engine may need all their views closed.
+        let next_maintenance_ms = || (runtime::now().mono_ms + 1).next_multiple_of(MAINTAIN_EVERY_MS);
+        let mut maintain_at_ms = next_maintenance_ms();
         loop {
-            let mail = match maintain_at.checked_duration_since(Instant::now()).map(|left| jobs.recv_timeout(left)) {
-                Some(Ok(first)) => {
-                    let jobs = std::iter::once(first).chain(jobs.try_iter()).take(DONE_PER_MESSAGE_MAX);
-                    Some(Mail::Stored(jobs.map(|job| self.run(job)).collect()))
-                }
+            let left_ms = maintain_at_ms.checked_sub(runtime::now().mono_ms).filter(|left_ms| *left_ms > 0);
+            let left_ms =
+                left_ms.map(|left_ms| if self.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
+            let is_heard = match left_ms.map(|left_ms| requests.recv_timeout(Duration::from_millis(left_ms))) {
+                Some(Ok(first)) => self.answer(std::iter::once(first).chain(requests.try_iter())),
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
-                Some(Err(RecvTimeoutError::Timeout)) | None => {
-                    maintain_at = Instant::now() + MAINTAIN_EVERY;
-                    let failure = without_panic(|| self.maintain()).flatten().err();
-                    failure.map(|error| Mail::Stored(vec![StorageDone::Failed(error)]))
+                Some(Err(RecvTimeoutError::Timeout)) => {
+                    // With the lock, the shard cannot publish a newer view meanwhile.
+                    let worker = self.worker();
+                    self.published.renew(|| without_panic(|| worker.view()).ok()?);
+                    continue;
+                }
+                None => {
+                    self.published.withdraw();
+                    let failure = without_panic(|| self.worker().maintain()).flatten().err();
+                    maintain_at_ms = next_maintenance_ms();
+                    failure.is_none_or(|error| self.report(Stored::Jobs(vec![StorageDone::Failed(error)], 0)))
                 }
             };
-            if mail.is_some_and(|mail| done.send_blocking(mail).is_err()) {
+            if !is_heard {
                 break;
             }
         }
+        self.published.withdraw();
         // The next start is faster with a synced store, because it applies fewer entries of the
         // log.
         let persisted = without_panic(|| self.worker().persist_and_wait()).unwrap_or_else(StorageDone::Failed);
@@ -77,23 +107,71 @@ impl<S: Store> Storage<S> {
         }
     }
 
-    fn maintain(&self) -> Result<(), StoreError> {
-        let mut worker = self.worker();
-        worker.close_idle_views(runtime::now().mono_ms);
-        worker.maintain()
+    /// Does the requests that wait. Returns whether the shard still listens.
+    fn answer(&self, requests: impl Iterator<Item = ToThread>) -> bool {
+        let (mut finished, mut count, mut wants_view) = (Vec::new(), 0, false);
+        for request in requests.take(DONE_PER_MESSAGE_MAX) {
+            let ToThread::Job(job) = request else {
+                wants_view = true;
+                break;
+            };
+            finished.extend(self.run(job));
+            count += 1;
+        }
+        (count == 0 || self.report(Stored::Jobs(finished, count))) && (!wants_view || self.report(self.publish()))
     }
 
-    fn run(&self, job: StorageJob) -> StorageDone {
+    fn publish(&self) -> Stored {
+        let failed = || StoreError::Failed("an earlier job has failed".to_owned());
+        let published = without_panic(|| self.worker().view().map(|view| self.published.publish(view)));
+        match published.and_then(|published| published.ok_or_else(failed)) {
+            Ok(latest) => Stored::View(latest),
+            Err(error) => Stored::Jobs(vec![StorageDone::Failed(error)], 1),
+        }
+    }
+
+    fn report(&self, stored: Stored) -> bool {
+        self.node.mailbox.send_blocking(Mail::Stored(stored)).is_ok()
+    }
+
+    /// Returns the result of a job, unless the pool will report it.
+    fn run(&self, job: StorageJob) -> Option<StorageDone> {
         let began = Instant::now();
-        let done = without_panic(|| self.worker().run(job));
-        self.keep_positions(self.finish(done, began))
+        let done = without_panic(|| {
+            let mut worker = self.worker();
+            if let Some(read) = worker.begin_in_background(&job) {
+                let mailbox = self.node.mailbox.clone();
+                let finish = move || {
+                    let done = without_panic(|| read.run()).unwrap_or_else(StorageDone::Failed);
+                    // A closed mailbox means that the node is stopping.
+                    let _ = mailbox.send_blocking(Mail::Stored(Stored::Jobs(vec![done], 0)));
+                };
+                self.node.pool.submit([(Lane::Background, ClientId::default(), Box::new(finish) as Job)]);
+                return None;
+            }
+            let waits = worker.store().waits_for_disk();
+            let done = worker.run(job);
+            if worker.store().waits_for_disk() > waits {
+                self.prefetch_until_ms.store(runtime::now().mono_ms + PREFETCH_FOR_MS, Ordering::Relaxed);
+            }
+            Some(self.renew_view(&worker, done))
+        });
+        Some(self.keep_positions(self.finish(done.transpose()?, began)))
+    }
+
+    /// Publishes the effects of a job, before the shard learns of them.
+    fn renew_view(&self, worker: &StorageWorker<S>, done: StorageDone) -> StorageDone {
+        if done.outdates_views() {
+            self.published.renew(|| worker.view());
+        }
+        done
     }
 
     /// Measures a job that has applied entries. A panic of the store is returned as a failure,
     /// which ends the shard. A leader that only waited for its store would block its groups.
     fn finish(&self, done: Result<StorageDone, StoreError>, began: Instant) -> StorageDone {
         if let Ok(StorageDone::Applied { .. }) = done {
-            self.metrics.applies.record(began.elapsed());
+            self.node.metrics.applies.record(began.elapsed());
         }
         done.unwrap_or_else(StorageDone::Failed)
     }
@@ -101,7 +179,7 @@ impl<S: Store> Storage<S> {
     /// Updates the file of positions before the job is reported as done, because the log may be
     /// truncated after that.
     fn keep_positions(&self, done: StorageDone) -> StorageDone {
-        let Some(file) = &self.positions else { return done };
+        let Some(file) = &self.node.positions else { return done };
         match &done {
             StorageDone::Persisted { applied } => file.persisted(applied),
             StorageDone::SnapshotInstalled { group, meta, .. } => file.persisted(&[(*group, meta.index)]),
@@ -119,14 +197,22 @@ impl<S: Store> Storage<S> {
     }
 }
 
-impl<S: Store> InlineWorker for Storage<S> {
+impl<S: Store<View: Sync>> InlineWorker for Storage<S> {
     fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         let Ok(mut worker) = self.worker.try_lock() else { return Err(job) };
         let began = Instant::now();
-        let done = match without_panic(|| worker.run_inline(job)) {
+        let done = match without_panic(|| worker.run_inline(job).map(|done| self.renew_view(&worker, done))) {
             Ok(done) => Ok(done?),
             Err(panic) => Err(panic),
         };
         Ok(self.finish(done, began))
+    }
+
+    fn published(&self) -> &Published {
+        &self.published
+    }
+
+    fn wants_prefetch(&self, now_ms: u64) -> bool {
+        now_ms < self.prefetch_until_ms.load(Ordering::Relaxed)
     }
 }

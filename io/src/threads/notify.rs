@@ -43,6 +43,11 @@ impl Notify {
         }
     }
 
+    /// Lowers the flag.
+    pub(crate) fn lower(&self) {
+        self.inner.raised.set(false);
+    }
+
     /// Waits until the flag is raised, and lowers it. A second waiter would replace the first one.
     pub async fn notified(&self) {
         poll_fn(|context| self.poll_notified(context)).await;

@@ -32,12 +32,78 @@ fn a_value_is_in_memory_after_it_was_written_or_read() {
     let mut store = Lsm::open(directory.path()).unwrap();
     for value in ["old", "new"] {
         store.write(one("k", value)).unwrap();
-        assert_eq!(store.peek(b"k"), Some(Some(value.into())));
+        assert_eq!(store.get_from_memory(b"k"), Some(Some(value.into())));
         store.persist().unwrap();
-        assert_eq!(store.peek(b"k"), None);
+        assert_eq!(store.get_from_memory(b"k"), None);
         assert_eq!(store.get(b"k").unwrap(), Some(value.into()));
-        assert_eq!(store.peek(b"k"), Some(Some(value.into())));
+        assert_eq!(store.get_from_memory(b"k"), Some(Some(value.into())));
     }
+}
+
+/// Each batch sets a few keys to its own number, and removes others. Readers of old and new views
+/// race with the writer, which reads as the applier does.
+#[test]
+fn no_cache_serves_a_stale_value_to_racing_threads() {
+    use std::collections::BTreeMap;
+    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+    use std::sync::{Arc, Mutex};
+
+    const KEYS: u64 = 23;
+    const BATCHES_MIN: u64 = 2_000;
+    const READS_MIN: u64 = 300;
+    let key = |number: u64| Bytes::from(format!("k{:02}", number % KEYS));
+    let directory = TempDir::new().unwrap();
+    let options = LsmOptions { buffer_bytes: 256 << 10, ..LsmOptions::default() };
+    let mut store = LsmStore::open(directory.path(), options).unwrap();
+    let mut model = BTreeMap::<Bytes, Bytes>::new();
+    let published = Mutex::new(Arc::new((store.view(), model.clone())));
+    let (has_ended, reads) = (AtomicBool::new(false), AtomicU64::new(0));
+    std::thread::scope(|scope| {
+        let read = |passes: u64| {
+            while !has_ended.load(Ordering::Relaxed) {
+                let state = Arc::clone(&published.lock().unwrap());
+                let (view, model) = &*state;
+                for key in (0..passes * KEYS).map(key) {
+                    assert_eq!(view.get(&key).unwrap().as_ref(), model.get(&key), "{key:?} of a view");
+                }
+                assert_eq!(&pairs(view), model);
+                reads.fetch_add(1, Ordering::Relaxed);
+                std::thread::yield_now();
+            }
+        };
+        let readers = [1, 3, 30].map(|passes| scope.spawn(move || read(passes)));
+        let writer = scope.spawn(|| {
+            let readers = readers;
+            let goes_on = |batch: &u64| {
+                let is_enough = *batch >= BATCHES_MIN && reads.load(Ordering::Relaxed) >= READS_MIN;
+                !is_enough && !readers.iter().any(|reader| reader.is_finished())
+            };
+            for batch in (0..).take_while(goes_on) {
+                let value = Some(Bytes::from(batch.to_string()));
+                let changes = [(key(batch * 7), None), (key(batch * 3), value.clone()), (key(batch), value)];
+                let writes = WriteSet { changes: changes.into() };
+                for (key, change) in writes.changes.clone() {
+                    match change {
+                        Some(value) => model.insert(key, value),
+                        None => model.remove(&key),
+                    };
+                }
+                store.write(writes).unwrap();
+                match batch % 100 {
+                    0 => store.begin_persist().unwrap(),
+                    50 => store.persist().unwrap(),
+                    _ => {}
+                }
+                *published.lock().unwrap() = Arc::new((store.view(), model.clone()));
+                for key in (batch..batch + 5).map(key) {
+                    assert_eq!(store.get(&key).unwrap().as_ref(), model.get(&key), "{key:?} after batch {batch}");
+                }
+            }
+        });
+        let written = writer.join();
+        has_ended.store(true, Ordering::Relaxed);
+        written.unwrap();
+    });
 }
 
 #[test]

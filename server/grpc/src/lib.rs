@@ -4,7 +4,7 @@
 //! hyper serves the HTTP/2 connections. tonic's own server needs tokio and `Send`, but here, a
 //! connection stays on the executor that accepted it. Calls on keys are the most frequent, and must
 //! cost little: they are matched by their path, decoded from the frame in which they arrived, and
-//! answered from one buffer, without a boxed future or a stack of services. Errors are tonic's
+//! answered from one buffer, without a stack of services. Errors are tonic's
 //! statuses.
 //!
 //! - [`calls`] has the table of calls, and [`refusal`] the table of errors;
@@ -45,10 +45,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use drey_client::MEMBERS_METADATA_KEY;
+use drey_io::coalesce::coalesce;
 use drey_io::hyper_io::{HyperExecutor, HyperIo, HyperTimer};
 use drey_service::{AnyBackend, Backend, BoxedBody, Call, Caller, Client, Protocol, Socket};
 use futures_lite::future::BoxedLocal;
-use futures_util::future;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -91,18 +91,20 @@ pub fn serve(
     let service = service_fn(move |request: Request<Incoming>| {
         if !dispatch::is_grpc(&request) {
             let response = answer_other(backend.clone(), Rc::clone(&client), &caller, request);
-            return future::Either::Right(async { Ok(response.await.map(Either::Right)) });
+            return Box::pin(async { Ok(response.await.map(Either::Right)) }) as BoxedLocal<_>;
         }
         let caller = caller.of_request(request.headers());
         let call = Call::new(backend.clone(), Rc::clone(&client), caller, Protocol::Grpc);
         let reported_changes = Rc::clone(&reported_changes);
-        future::Either::Left(async move {
+        // hyper and the executor move this future several times, which costs more than a box.
+        Box::pin(async move {
             let mut response = dispatch::answer(&call, request).await;
             report_member_changes(call.backend().member_changes(), &reported_changes, response.headers_mut());
             Ok::<_, Infallible>(response.map(Either::Left))
         })
     });
-    let connection = http2::Builder::new(HyperExecutor)
+    let mut builder = http2::Builder::new(HyperExecutor);
+    builder
         .timer(HyperTimer)
         .max_concurrent_streams(calls_max)
         // A client can cancel all its calls at once, for example because its own caller
@@ -116,9 +118,10 @@ pub fn serve(
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         // gRPC clients do not use it.
-        .auto_date_header(false)
-        .serve_connection(HyperIo::new(stream), service);
-    Box::pin(connection)
+        .auto_date_header(false);
+    let connection = coalesce(stream, move |stream| builder.serve_connection(HyperIo::new(stream), service));
+    // Only a client that is gone cannot be sent to.
+    Box::pin(async { connection.await.unwrap_or(Ok(())) })
 }
 
 /// Sends the number of membership changes if it is new on the connection, so that the client

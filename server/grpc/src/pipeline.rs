@@ -16,9 +16,8 @@ use drey_client::proto::pipeline_request::Call as Asked;
 use drey_client::proto::pipeline_response::Result as Answer;
 use drey_client::proto::{PipelineRequest, PipelineResponse};
 use drey_io::runtime;
-use drey_service::budgets::budget::Permit;
 use drey_service::budgets::client::SMALL_REPLY_BYTES_MAX;
-use drey_service::budgets::in_transit::CallGuard;
+use drey_service::budgets::in_transit::{CallGuard, PipelineGuard};
 use drey_service::{Backend, Call, Outgoing, TIMEOUT_MAX_MS};
 use futures_lite::Stream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -36,7 +35,7 @@ type Finished = Result<Outgoing, Refusal>;
 
 /// `Kv.Pipeline`.
 pub(crate) fn pipeline(call: &Call, body: RequestBody) -> Result<Messages, Refusal> {
-    let permit = call.client().begin_watch()?;
+    let guard = call.client().begin_pipeline()?;
     let (sender, finished) = unbounded_channel();
     let stream = call.new_part(TIMEOUT_MAX_MS);
     runtime::spawn(async move {
@@ -50,13 +49,7 @@ pub(crate) fn pipeline(call: &Call, body: RequestBody) -> Result<Messages, Refus
             let _ = sender.send(Err(refusal));
         }
     });
-    Ok(Box::pin(Replies {
-        call: Box::new(call.new_part(0)),
-        finished,
-        left_over: None,
-        refusal: None,
-        _permit: permit,
-    }))
+    Ok(Box::pin(Replies { call: Box::new(call.new_part(0)), finished, left_over: None, refusal: None, _guard: guard }))
 }
 
 /// Starts each call as it arrives, as long as the client reads the replies.
@@ -118,8 +111,7 @@ struct Replies {
     left_over: Option<Outgoing>,
     /// The error that follows the last reply.
     refusal: Option<Refusal>,
-    /// Counts the pipeline among the endless calls of its client.
-    _permit: Permit,
+    _guard: PipelineGuard,
 }
 
 impl Replies {

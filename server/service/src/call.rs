@@ -220,7 +220,7 @@ impl<B: Backend> Call<B> {
                 self.reserve_and_ask(operation, left_ms).await
             }))
         } else {
-            Ok(self.backend.call(operation, left_ms))
+            Ok(self.backend.call_for(self.client.id(), operation, left_ms))
         };
         async move {
             let answer = match asked {
@@ -352,9 +352,9 @@ impl<B: Backend> Call<B> {
             _ => Error::NotReady("the node is stopping".to_owned()),
         };
         let (sender, answer) = mailbox::reply();
-        let backend = self.backend.clone();
+        let (backend, client) = (self.backend.clone(), self.client.id());
         runtime::spawn(async move {
-            let answer = backend.call(operation, left_ms).await;
+            let answer = backend.call_for(client, operation, left_ms).await;
             drop((request, queued));
             // If the caller is gone, this drops the answer and then its reservation.
             let _ = sender.send((answer, reserved));

@@ -164,6 +164,11 @@ impl Read for View {
         count_read()?;
         self.0.scan(start, end, reverse, visit)
     }
+
+    /// Half of the keys are in memory.
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        key.last().filter(|last| last.is_multiple_of(2)).and_then(|_| self.0.get_from_memory(key))
+    }
 }
 
 impl Store for SharedStore {
@@ -181,11 +186,6 @@ impl Store for SharedStore {
 
     fn writes_at_once(&self) -> bool {
         true
-    }
-
-    /// Half of the keys are in memory.
-    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        key.last().filter(|last| last.is_multiple_of(2)).and_then(|_| self.lock().peek(key))
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {

@@ -60,6 +60,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::RetryCountsAsBlind, "no shard waits for its store's disk", 0),
     bug(Mutation::ChunksDoNotRenew, "what is used does not time out", 14),
     bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),
+    bug(Mutation::ViewOnlyWithReplies, "a read uses no view below its index", 0),
 ];
 
 #[cfg(test)]

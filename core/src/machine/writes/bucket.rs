@@ -95,7 +95,7 @@ impl Applier<'_> {
         self.machine.meta.version = created_version;
         self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
         self.machine.sizes.add_empty(&bucket);
-        self.machine.buckets.insert(name.unshared(), bucket);
+        self.machine.buckets_mut().insert(name.unshared(), bucket);
         Ok(Reply::Created { bucket: bucket.describe(name, group), created: true })
     }
 
@@ -114,7 +114,7 @@ impl Applier<'_> {
         let version = self.next_version();
         self.machine.meta.version = version;
         self.note_bucket_change(name, RecentKind::Drop, version);
-        self.machine.buckets.remove(name);
+        self.machine.buckets_mut().remove(name);
         self.leave_to_purge(data_version);
         Ok(Reply::Dropped { existed: true })
     }

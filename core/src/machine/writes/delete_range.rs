@@ -204,7 +204,7 @@ impl Applier<'_> {
         self.note_bucket_change(name, RecentKind::Clear, version);
         self.leave_to_purge(target.data_version);
         self.machine.sizes.add_empty(&bucket);
-        self.machine.buckets.insert(name.clone(), bucket);
+        self.machine.buckets_mut().insert(name.clone(), bucket);
         Ok(reply(None, version))
     }
 }

@@ -29,6 +29,7 @@ mod condition;
 mod delete;
 mod delete_range;
 mod expire;
+mod keys_read;
 mod limits;
 mod members;
 mod put;

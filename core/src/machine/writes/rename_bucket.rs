@@ -80,8 +80,8 @@ impl Applier<'_> {
         let generation = self.machine.generation();
         self.writes.changes.insert(generation.bucket(name), None);
         self.writes.changes.insert(generation.bucket(to), Some(bucket.encode()));
-        self.machine.buckets.remove(name);
-        self.machine.buckets.insert(to.unshared(), bucket);
+        self.machine.buckets_mut().remove(name);
+        self.machine.buckets_mut().insert(to.unshared(), bucket);
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
             self.leave_to_purge(replaced.data_version());
         }

@@ -196,8 +196,9 @@ impl GroupClock {
         match (&self.role, &self.counted) {
             (Role::Stamping(..), _) => true,
             (Role::Collecting(..), _) => false,
+            (Role::Follower, _) if self.logged.reading.clock_ms == 0 => true,
             (Role::Follower, Some(counted)) => leads_in.is_none_or(|term| counted.reading.term >= term),
-            (Role::Follower, None) => self.logged.reading.clock_ms == 0,
+            (Role::Follower, None) => false,
         }
     }
 

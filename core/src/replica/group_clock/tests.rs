@@ -89,6 +89,14 @@ fn missing_reports_are_requested_again_each_tick() {
     assert_eq!(clock.ask(&peers, at(100), 100), [NodeId(3)]);
 }
 
+/// Without a stamp, a replica with a wrong wall clock would refuse each report, and ask for ever.
+#[test]
+fn a_count_of_an_earlier_leader_needs_no_report_while_the_log_has_no_stamp() {
+    let clock = follower(3, 5_000, at(0));
+    assert!(clock.report(at(0)).counted.is_some());
+    assert!(clock.is_known(Some(Term(4))));
+}
+
 #[test]
 fn a_restarted_replica_asks_until_it_gets_a_count() {
     let peers = [NodeId(2), NodeId(3)];

@@ -4,13 +4,12 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use super::*;
-use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::name::KeyRange;
 use crate::operation::{ChangesRead, Condition, ReadOp, Reply, WriteId};
 use crate::store::{MemoryView, Read, Store, StoreError, WriteSet};
 use crate::types::Version;
 
-/// A store that counts its reads, and has only some keys in memory.
+/// A store that counts its reads.
 #[derive(Default)]
 struct DiskStore {
     data: MemoryStore,
@@ -51,10 +50,6 @@ impl Store for DiskStore {
         !self.is_full
     }
 
-    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.data.peek(key).filter(|_| !key.ends_with(b"cold"))
-    }
-
     fn persist(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -83,7 +78,7 @@ fn prepared() -> (StorageWorker<DiskStore>, u64) {
     };
     let Ok(Reply::SessionOpened { session, .. }) = replies[0].1[0] else { panic!("{replies:?}") };
     let first = in_session(session, 1, put("plain", "hot", "v"));
-    worker.run(apply_job(2, &[first, put("plain", "cold", "v"), put_for("plain", "short", EXPIRY_MS - 100)]));
+    worker.run(apply_job(2, &[first, put_for("plain", "short", EXPIRY_MS - 100)]));
     (worker, session)
 }
 
@@ -93,10 +88,6 @@ fn in_session(session: u64, sequence: u64, command: Command) -> Command {
 
 fn read_job(reads: impl IntoIterator<Item = ReadOp>, now_ms: u64) -> StorageJob {
     StorageJob::Read { group: GROUP, reads: (1..).map(Ticket).zip(reads).collect(), now_ms, clock_ms: 100 }
-}
-
-fn get(at: &str) -> ReadOp {
-    ReadOp::Get { bucket: name("plain"), key: key(at) }
 }
 
 /// Returns whether the job is done at once. In both cases, it must not read, and the worker must
@@ -163,26 +154,4 @@ fn a_put_is_left_to_the_thread_if_the_store_would_wait() {
     let (mut worker, _) = prepared();
     worker.store.is_full = true;
     assert!(worker.run_inline(apply_job(NEXT, &[put("plain", "k", "v")])).is_err());
-}
-
-#[test]
-fn reads_are_answered_inline_if_all_their_keys_are_in_memory() {
-    let many = |keys: [&str; 2]| ReadOp::GetMany { bucket: name("plain"), keys: keys.map(key).into() };
-    let too_large = ReadOp::GetUpTo { bucket: name("plain"), key: key("hot"), bytes_max: 1 };
-    assert!(is_done_inline(read_job([get("hot"), get("absent"), many(["short", "hot"]), too_large], 0)));
-    assert!(!is_done_inline(read_job([get("hot"), get("cold")], 0)));
-    assert!(!is_done_inline(read_job([many(["hot", "cold"])], 0)));
-    assert!(!is_done_inline(read_job([get("hot"), ReadOp::ListBuckets { prefix: String::new() }], 0)));
-}
-
-#[test]
-fn gets_do_not_keep_an_idle_view_open() {
-    let (mut worker, _) = prepared();
-    let (bucket, range) = (name("plain"), KeyRange::default());
-    let two_pages: Vec<_> = (0..SCAN_PAGE_ENTRIES_MAX).map(|at| put("plain", &at.to_string(), "v")).collect();
-    worker.run(apply_job(NEXT, &two_pages));
-    worker.run(read_job([ReadOp::Scan { bucket, range, limit: 0, reverse: false, keys_only: false }], 0));
-    assert!(matches!(worker.run_inline(read_job([get("hot")], 1)), Ok(StorageDone::Read { views: (1, _), .. })));
-    let late = worker.run_inline(read_job([get("hot")], u64::MAX)).unwrap_err();
-    assert!(matches!(worker.run(late), StorageDone::Read { views: (0, _), .. }));
 }

@@ -1,4 +1,4 @@
-//! Tests of the storage worker, which only use its jobs.
+//! Tests of the storage worker, which only use its jobs and its views.
 
 mod crashes;
 mod divergent_data;
@@ -8,6 +8,7 @@ mod persists;
 mod scans;
 mod scrubs;
 mod snapshots;
+mod views;
 
 use bytes::Bytes;
 

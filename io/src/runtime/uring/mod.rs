@@ -1,23 +1,13 @@
-//! Executors on glommio, which uses io_uring. This folder is the only one that uses glommio, so
-//! that its faults are worked around in one place.
+//! Executors on glommio, which wait for sockets and timers in an io_uring. This folder is the only
+//! one that uses glommio, so that its faults are worked around in one place.
 //!
-//! The faults of glommio 0.9.0, and how they are avoided:
+//! glommio schedules the tasks, but its own reactor is not used: it enters the kernel about ten
+//! times for each sleep, and can sleep although tasks are runnable. The [`reactor`] here is a task
+//! that is always runnable, and enters the kernel once. [`wakers`] tell it whether it may sleep.
 //!
-//! - **It can park with runnable tasks.** This happens when the preemption timer fires between its
-//!   arming and the scheduler's first check. The executor then assumes that there is nothing to do,
-//!   and sleeps with all its tasks, timers and sockets, until something from outside of the process
-//!   completes. [`super::watchdog`] wakes every executor periodically from another thread, and the
-//!   preemption timer is never below [`PREEMPT_TIMER`].
-//! - **A queue with its own latency disables the preemption of the others.** So each executor has
-//!   only one task queue.
-//! - **Cancellations beyond the ring's depth are sent late.** Their ids may then belong to other
-//!   operations, which fail with `ETIMEDOUT`. [`ring_depth`] makes the ring deep enough to drop
-//!   every admitted connection in one turn. Only waits for sockets can still be hit, and these are
-//!   repeated.
+//! The other faults of glommio 0.9.0, and how they are avoided:
+//!
 //! - **Each executor pins 30 MiB** by default ([`IO_MEMORY`] reduces this).
-//! - **A cancelled `accept` leaks a descriptor and loses a connection.** Listeners also set
-//!   `SO_REUSEPORT`, so a second process could share the port unnoticed. [`crate::net::listener`]
-//!   accepts on a plain thread instead.
 //! - **A spawned task runs at once**, inside the task that spawns it, which costs one `send` for
 //!   each HTTP/2 request. [`queue`] makes it wait for its turn.
 //! - **An executor that ends leaks its waiting tasks**, with their sockets and files.
@@ -31,32 +21,33 @@
 
 mod net;
 mod probe;
+mod reactor;
+mod timer;
+mod wakers;
 
 use std::{future::Future, io, time::Duration};
 
-pub(super) use glommio::timer::Timer;
-
 pub(super) use net::{Socket, connect};
 pub use probe::ProbeError;
+pub(super) use timer::Timer;
 
 use super::ExecutorConfig;
 
-/// How long a task may run before the executor checks its sockets. Below 2 ms, the parking fault
-/// becomes frequent.
-pub(super) const PREEMPT_TIMER: Duration = Duration::from_millis(5);
+/// How often glommio's own reactor runs. It has nothing to do.
+const PREEMPT_TIMER: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// The memory that is registered with io_uring for files. There are none, so it is as small as
 /// possible.
 const IO_MEMORY: usize = 64 << 10;
 
-/// The number of rings of an executor.
-const RINGS: usize = 3;
+/// The depth of each of glommio's three rings.
+const UNUSED_RING_DEPTH: usize = 32;
 
 /// How often, and after which pause, to ask again for the memory of closed rings.
 const FREED_ATTEMPTS: usize = 10;
 const FREED_PAUSE: Duration = Duration::from_millis(100);
 
-/// The minimum depth of a ring.
+/// The minimum depth of a ring: the number of completions that it holds.
 const RING_DEPTH_MIN: usize = 4_096;
 
 /// The kernel's limit on the depth of a ring.
@@ -71,7 +62,7 @@ pub(super) const CONNECTIONS_MAX: usize = (RING_DEPTH_MAX - OPERATIONS_MAX) / 2;
 /// The number of connections that the smallest ring supports.
 pub(super) const CONNECTIONS_DEFAULT: usize = (RING_DEPTH_MIN - OPERATIONS_MAX) / 2;
 
-/// Returns the ring depth for this number of connections. Each needs two operations: a read and a
+/// Returns the ring depth for this number of connections. Each needs two operations: a wait and its
 /// cancellation.
 fn ring_depth(connections_max: usize) -> usize {
     (2 * connections_max + OPERATIONS_MAX).next_power_of_two().clamp(RING_DEPTH_MIN, RING_DEPTH_MAX)
@@ -83,9 +74,10 @@ pub(super) fn probe(connections_max: usize) -> Result<(), ProbeError> {
     while_rings_are_freed(probe, |error| matches!(error, ProbeError::MemoryLock { .. }))
 }
 
-/// Checks that io_uring supports this many such executors at once.
+/// Checks that io_uring supports this many such executors at once. A ring of the probe takes more
+/// memory than all rings of an executor.
 pub(super) fn probe_executors(count: usize, connections_max: usize) -> Result<(), ProbeError> {
-    probe::rings(RINGS * count, ring_depth(connections_max)).and_then(|()| probe(connections_max))
+    probe::rings(count, ring_depth(connections_max)).and_then(|()| probe(connections_max))
 }
 
 /// Repeats an attempt for a while if it lacks memory. The kernel frees the rings of a probe some
@@ -112,8 +104,8 @@ impl Executor {
             glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
                 .name(name)
                 .io_memory(IO_MEMORY)
-                .ring_depth(config.ring_depth.unwrap_or_else(|| ring_depth(config.connections_max)))
-                .preempt_timer(config.preempt_timer)
+                .ring_depth(UNUSED_RING_DEPTH)
+                .preempt_timer(PREEMPT_TIMER)
                 .make()
         };
         let executor = while_rings_are_freed(
@@ -121,24 +113,36 @@ impl Executor {
             |error| matches!(error, glommio::GlommioError::IoError(error) if error.kind() == io::ErrorKind::OutOfMemory),
         );
         let executor = executor.map_err(|error| io::Error::other(error.to_string()))?;
+        let depth = config.ring_depth.unwrap_or_else(|| ring_depth(config.connections_max));
+        while_rings_are_freed(|| reactor::start(depth), |error| error.kind() == io::ErrorKind::OutOfMemory)?;
         Ok(Executor { executor })
     }
 
     /// Runs a future to the end. If a task panics, panics with the same message.
     pub(super) fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        self.executor.run(future)
+        self.executor.run(async {
+            spawn(reactor::run());
+            let output = wakers::Wakeable::new(future).await;
+            reactor::stop();
+            output
+        })
+    }
+}
+
+impl Drop for Executor {
+    fn drop(&mut self) {
+        reactor::stop();
+        wakers::stop();
     }
 }
 
 /// Queues a task behind those that are ready now.
 pub(super) fn queue(future: impl Future<Output = ()> + 'static) {
-    let queue = glommio::executor().current_task_queue();
-    glommio::spawn_local_into(future, queue).expect("the queue of the running task exists").detach();
+    spawn(wakers::Wakeable::new(future));
 }
 
-/// Returns how many tasks have run since the last call.
-pub(super) fn take_tasks_run() -> u64 {
-    glommio::executor().executor_stats().tasks_executed()
+fn spawn(future: impl Future<Output = ()> + 'static) {
+    glommio::spawn_local_into(future, glommio::TaskQueueHandle::default()).expect("the default queue exists").detach();
 }
 
 #[cfg(test)]

@@ -23,12 +23,13 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use drey_core::store::{Read, Store, StoreError, WriteSet};
+use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::files::io_errors;
 use crate::store::create::make_if_absent;
+use crate::store::scan_copies;
 use unused_pages::UnusedSpace;
 
 /// All data of a node is in one table.
@@ -162,7 +163,7 @@ impl BtreeView {
 impl Read for BtreeView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let value = ReadableTable::get(self.table()?, key).map_err(failed)?;
-        value.map(|value| checked(key, value.value())).transpose()
+        value.map(|value| checked(key, value.value()).map(Bytes::copy_from_slice)).transpose()
     }
 
     fn scan(
@@ -172,13 +173,17 @@ impl Read for BtreeView {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
+        scan_copies(self, start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         if start >= end {
             return Ok(());
         }
         let mut pairs = ReadableTable::range::<&[u8]>(self.table()?, start..end).map_err(failed)?;
         while let Some(pair) = if reverse { pairs.next_back() } else { pairs.next() } {
             let (key, value) = pair.map_err(failed)?;
-            if visit(Bytes::copy_from_slice(key.value()), checked(key.value(), value.value())?).is_break() {
+            if visit(key.value(), checked(key.value(), value.value())?).is_break() {
                 return Ok(());
             }
         }
@@ -246,9 +251,9 @@ fn check_of(key: &[u8], value: &[u8]) -> [u8; CHECK_BYTES] {
 }
 
 /// Returns a value without its checksum, if that matches.
-fn checked(key: &[u8], found: &[u8]) -> Result<Bytes, StoreError> {
+fn checked<'a>(key: &[u8], found: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match found.split_last_chunk() {
-        Some((value, check)) if *check == check_of(key, value) => Ok(Bytes::copy_from_slice(value)),
+        Some((value, check)) if *check == check_of(key, value) => Ok(value),
         _ => Err(StoreError::Damaged(format!(
             "the checksum of the value of key {:?} does not match",
             Bytes::copy_from_slice(key)

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use redb::{CompactionError, Database, ReadableDatabase, ReadableTableMetadata};
 
@@ -20,6 +21,8 @@ const UNUSED_BYTES_MIN: u64 = 4 << 20;
 const UNUSED_ONE_IN: u64 = 3;
 /// Pages are half empty at times, so new data may take this many times its size.
 const GROWTH_FACTOR: u64 = 3;
+/// How long a compaction waits for the views of reads in progress. It holds back new ones.
+const READS_END_WITHIN: Duration = Duration::from_millis(20);
 
 /// Estimates how much of the file is unused, without reading it.
 pub(super) struct UnusedSpace {
@@ -76,10 +79,15 @@ impl UnusedSpace {
         if self.unused_bytes() < UNUSED_BYTES_MIN {
             return Ok(());
         }
-        match database.compact() {
-            Err(CompactionError::TransactionInProgress) => return Ok(()),
-            compacted => compacted?,
-        };
+        let began = Instant::now();
+        loop {
+            match database.compact() {
+                Err(CompactionError::TransactionInProgress) if began.elapsed() >= READS_END_WITHIN => return Ok(()),
+                Err(CompactionError::TransactionInProgress) => std::thread::sleep(READS_END_WITHIN / 20),
+                Err(error) => return Err(error.into()),
+                Ok(_) => break,
+            }
+        }
         self.know(self.stored_bytes.load(Ordering::Relaxed), self.file_bytes());
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! does not wait for a long compaction. Both sleep while they have no work.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -20,17 +20,28 @@ use crate::threads;
 const UNCOMPACTED_MAX: usize = 16;
 /// How often a flush that waits for disk space looks again.
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often a rewrite that waits for the views from before a flush looks again.
+const VIEWS_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// A job of the thread that flushes. Each handle has at most one of each kind in the queue.
+/// A job of the thread that flushes. Each handle has at most one flush in the queue.
 enum Job {
     Flush(Buffer, Arc<Progress>),
     Free(Buffer),
 }
 
+/// Frees buffers on the thread that flushes, as long as that runs.
+pub(super) struct Freeing(Weak<mpsc::Sender<Job>>);
+
+impl Freeing {
+    pub fn free(&self, buffer: Buffer) {
+        let _ = self.0.upgrade().map(|jobs| jobs.send(Job::Free(buffer)));
+    }
+}
+
 /// Owns the threads. Dropping it ends them, and waits for that.
 pub(super) struct Background {
     shared: Arc<Shared>,
-    jobs: Option<mpsc::Sender<Job>>,
+    jobs: Option<Arc<mpsc::Sender<Job>>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -41,7 +52,7 @@ impl Background {
         tree.budget().note_uncompacted(tree.uncompacted_flushes());
         let compactions = Mutex::new(Compactions { is_wanted: true, ..Compactions::default() });
         let shared = Shared { tree: Arc::clone(tree), compactions, changed: Condvar::new(), failure: OnceLock::new() };
-        let mut background = Background { shared: Arc::new(shared), jobs: Some(sender), threads: Vec::new() };
+        let mut background = Background { shared: Arc::new(shared), jobs: Some(Arc::new(sender)), threads: Vec::new() };
         background.spawn("drey-flush", move |shared| shared.run_flushes(jobs))?;
         background.spawn("drey-compact", Shared::run_compactions)?;
         Ok(background)
@@ -57,12 +68,7 @@ impl Background {
     pub fn flush(&self, buffer: Buffer) -> Flush {
         let progress = Arc::default();
         self.send(Job::Flush(buffer.clone(), Arc::clone(&progress)));
-        Flush::new(buffer, progress)
-    }
-
-    /// Frees the buffer of a flush in the background, because that takes milliseconds.
-    pub fn free(&self, flush: Flush) {
-        self.send(Job::Free(flush.into_buffer()));
+        Flush::new(buffer, Freeing(self.jobs.as_ref().map_or_else(Weak::new, Arc::downgrade)), progress)
     }
 
     /// Lets the compaction thread look for work.
@@ -139,6 +145,7 @@ impl Shared {
             }
             (compactions.is_wanted, compactions.is_running) = (false, true);
             drop(compactions);
+            let had_old_views = self.tree.has_old_views();
             let compacted = self.work(|tree| compactor.work(tree));
             self.update(|compactions| {
                 compactions.is_running = false;
@@ -146,6 +153,11 @@ impl Shared {
                 compactions.is_wanted |= compacted == Ok(true);
                 compactions.has_ended |= compacted.is_err();
             });
+            if had_old_views || self.tree.has_old_views() {
+                let is_idle = |compactions: &mut Compactions| !(compactions.is_wanted || compactions.has_ended);
+                let waited = self.changed.wait_timeout_while(self.compactions(), VIEWS_CHECK_EVERY, is_idle);
+                waited.unwrap_or_else(PoisonError::into_inner).0.is_wanted = true;
+            }
         }
     }
 

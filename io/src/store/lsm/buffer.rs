@@ -6,9 +6,11 @@
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use drey_core::store::{Read, StoreError, scan_with_changes};
+use drey_core::store::{Read, StoreError, Visit, scan_borrowed_with_changes};
 use imbl::OrdMap;
 use smallvec::SmallVec;
+
+use crate::store::scan_copies;
 
 /// Most keys lie in the nodes of the tree, so that a search follows no pointers to them.
 pub(super) type Key = SmallVec<[u8; 40]>;
@@ -68,13 +70,19 @@ impl<R: Read> Read for Layered<'_, R> {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
+        scan_copies(self, start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         let Layered(buffer, below) = self;
-        let Some(buffer) = buffer.filter(|_| start < end) else { return below.scan(start, end, reverse, visit) };
+        let Some(buffer) = buffer.filter(|buffer| start < end && !buffer.changes.is_empty()) else {
+            return below.scan_borrowed(start, end, reverse, visit);
+        };
         let changes = buffer.changes.range::<_, [u8]>((Bound::Included(start), Bound::Excluded(end)));
         let changes = changes.map(|(key, change)| (&key[..], change));
         match reverse {
-            true => scan_with_changes(below, changes.rev(), (start, end), reverse, visit),
-            false => scan_with_changes(below, changes, (start, end), reverse, visit),
+            true => scan_borrowed_with_changes(below, changes.rev(), (start, end), reverse, visit),
+            false => scan_borrowed_with_changes(below, changes, (start, end), reverse, visit),
         }
     }
 }

@@ -5,14 +5,34 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use drey_core::store::StoreError;
 
+use super::background::Freeing;
 use super::buffer::Buffer;
 use super::cpu_budget::{CpuBudget, FullSpeed};
 
 /// A buffer on its way into the tree.
 pub(super) struct Flush {
-    buffer: Buffer,
+    frozen: Arc<Frozen>,
     progress: Arc<Progress>,
     is_at_full_speed: bool,
+}
+
+/// The buffer of a flush, which views share. Dropping a buffer takes milliseconds, so its last user
+/// leaves that to the background.
+pub(super) struct Frozen {
+    buffer: Buffer,
+    freeing: Freeing,
+}
+
+impl Frozen {
+    pub fn buffer(&self) -> &Buffer {
+        &self.buffer
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        self.freeing.free(std::mem::take(&mut self.buffer));
+    }
 }
 
 /// The state of a flush that its handle shares with the thread.
@@ -43,16 +63,16 @@ impl Progress {
 }
 
 impl Flush {
-    pub fn new(buffer: Buffer, progress: Arc<Progress>) -> Flush {
-        Flush { buffer, progress, is_at_full_speed: false }
+    pub fn new(buffer: Buffer, freeing: Freeing, progress: Arc<Progress>) -> Flush {
+        Flush { frozen: Arc::new(Frozen { buffer, freeing }), progress, is_at_full_speed: false }
     }
 
-    pub fn into_buffer(self) -> Buffer {
-        self.buffer
+    pub fn share(&self) -> Arc<Frozen> {
+        Arc::clone(&self.frozen)
     }
 
     pub fn buffer(&self) -> &Buffer {
-        &self.buffer
+        &self.frozen.buffer
     }
 
     pub fn has_ended(&self) -> bool {

@@ -8,6 +8,8 @@
 //! | --- | --- |
 //! | [`buffer`] | the changes in memory |
 //! | [`cache`] | the values that were read |
+//! | [`gaps`] | the ranges of deleted keys that scans skip |
+//! | [`view`] | reads of one state, from any thread |
 //! | [`tree`] | the tables on disk, and views of them |
 //! | [`open`] | creates and opens the files |
 //! | [`layout`] | their names; leftovers, and the files of other programs |
@@ -32,6 +34,7 @@ mod cpu_budget;
 mod disk_budget;
 mod error;
 mod flush;
+mod gaps;
 mod garbage;
 mod hidden_api;
 mod journal;
@@ -47,25 +50,32 @@ mod small_disk_tests;
 mod throttle;
 mod tree;
 mod verify;
+mod view;
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::store::{Read, Store, StoreError, WriteSet};
+use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
 use background::Background;
 use buffer::{Buffer, Layered};
 use cache::ValueCache;
 use disk_budget::DiskBudget;
 use flush::Flush;
+use gaps::Gaps;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
 pub(crate) use layout::is_own;
 pub(crate) use open::remove_leftovers;
-use tree::{Tree, TreeView};
+use tree::Tree;
 pub(crate) use verify::Verify;
+use view::Learned;
+pub use view::LsmView;
+
+use super::scan_copies;
 
 /// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -73,6 +83,8 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const BUFFER_BYTES_MIN: usize = 16 << 20;
 /// The log needs up to a block for a batch, in addition to its changes.
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
+/// A get that takes longer has not found its blocks in the page cache.
+const DISK_WAIT_MIN: Duration = Duration::from_micros(60);
 
 /// The limits of the engine's memory and open files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +111,7 @@ impl Default for LsmOptions {
             buffer_age: Duration::from_secs(30),
             reserve_bytes: 0,
             cache_bytes: 32 << 20,
-            value_cache_bytes: 32 << 20,
+            value_cache_bytes: 48 << 20,
             open_files: 900,
         }
     }
@@ -134,8 +146,10 @@ pub struct LsmStore {
     flush: Option<Flush>,
     /// The number of flushes that must end before the last persist is complete.
     flushes_awaited: u8,
-    /// It has no key that is in a buffer.
-    cache: ValueCache,
+    learned: Arc<Learned>,
+    /// The number of batches so far.
+    batch: u64,
+    waits_for_disk: Cell<u64>,
 }
 
 impl LsmStore {
@@ -180,7 +194,9 @@ impl LsmStore {
             written_bytes: 0,
             flush: None,
             flushes_awaited: 0,
-            cache: ValueCache::new(options.value_cache_bytes),
+            learned: Arc::new(Learned { values: ValueCache::new(options.value_cache_bytes), gaps: Gaps::default() }),
+            batch: 0,
+            waits_for_disk: Cell::new(0),
         }
     }
 
@@ -210,8 +226,7 @@ impl LsmStore {
     fn wait_for_flush(&mut self) -> Result<(), StoreError> {
         // After a failure, the flush stays, and fails all later ones.
         self.flush.as_mut().map_or(Ok(()), |flush| flush.wait(self.tree.budget()))?;
-        if let Some(flush) = self.flush.take() {
-            self.background.free(flush);
+        if self.flush.take().is_some() {
             self.flushes_awaited = self.flushes_awaited.saturating_sub(1);
         }
         Ok(())
@@ -229,19 +244,18 @@ impl LsmStore {
     fn is_half_full(&self) -> bool {
         2 * self.buffer.bytes() >= self.buffer_bytes_max || self.written_bytes >= self.options.buffer_bytes
     }
-
-    fn layers(&self) -> impl Read {
-        self.tree.budget().note_use();
-        Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()))
-    }
 }
 
 impl Read for LsmStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(known) = self.peek(key) {
+        if let Some(known) = self.get_from_memory(key) {
             return Ok(known);
         }
-        Ok(self.tree.latest().get(key)?.inspect(|value| self.cache.insert(key, value.clone())))
+        let began = Instant::now();
+        let value = self.tree.latest().get(key)?;
+        self.waits_for_disk.update(|waits| waits + u64::from(began.elapsed() >= DISK_WAIT_MIN));
+        self.learned.values.insert(key, value.clone(), self.batch);
+        Ok(value)
     }
 
     fn scan(
@@ -251,7 +265,19 @@ impl Read for LsmStore {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.layers().scan(start, end, reverse, visit)
+        scan_copies(self, start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.tree.budget().note_use();
+        let layers = Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()));
+        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+    }
+
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.tree.budget().note_use();
+        let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
+        self.learned.values.get(key, self.batch).or_else(buffered)
     }
 }
 
@@ -259,8 +285,13 @@ impl Store for LsmStore {
     type View = LsmView;
 
     fn view(&self) -> LsmView {
-        let flushing = self.flush.as_ref().map(|flush| flush.buffer().clone());
-        LsmView { buffer: self.buffer.clone(), flushing, tree: self.tree.view() }
+        LsmView {
+            buffer: self.buffer.clone(),
+            flushing: self.flush.as_ref().map(Flush::share),
+            tree: self.tree.view(),
+            learned: Arc::clone(&self.learned),
+            batch: self.batch,
+        }
     }
 
     fn write(&mut self, writes: WriteSet) -> Result<(), StoreError> {
@@ -269,9 +300,11 @@ impl Store for LsmStore {
             return Err(StoreError::Failed(format!("a key of {} bytes cannot be kept", key.len())));
         }
         self.written_bytes += BATCH_BYTES;
+        self.batch += 1;
+        self.learned.gaps.note(&writes, self.batch);
         for (key, change) in writes.changes {
             self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
-            self.cache.remove(&key);
+            self.learned.values.remove(&key, self.batch);
             self.buffer.insert(&key, change);
             self.buffer_since.get_or_insert_with(Instant::now);
         }
@@ -294,10 +327,8 @@ impl Store for LsmStore {
         self.flush.is_none() || !self.is_half_full()
     }
 
-    fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.tree.budget().note_use();
-        let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
-        self.cache.get(key).map(Some).or_else(buffered)
+    fn waits_for_disk(&self) -> u64 {
+        self.waits_for_disk.get()
     }
 
     fn persist(&mut self) -> Result<(), StoreError> {
@@ -321,6 +352,7 @@ impl Store for LsmStore {
     fn maintain(&mut self) -> Result<(), StoreError> {
         self.poll()?;
         self.tree.note_maintained();
+        self.learned.gaps.age();
         // This deletes the tables of views that have closed, and looks for garbage.
         self.background.compact();
         // A delete frees space only after its flush.
@@ -328,34 +360,5 @@ impl Store for LsmStore {
         self.adapt_buffer();
         let is_due = self.flush.is_none() && self.buffer_since.is_some_and(|since| since.elapsed() >= age_max);
         if is_due && self.tree.space().allows_early_flush(self.buffer.bytes()) { self.begin_flush() } else { Ok(()) }
-    }
-}
-
-/// A view of the store, which later writes do not change.
-pub struct LsmView {
-    buffer: Buffer,
-    flushing: Option<Buffer>,
-    tree: TreeView,
-}
-
-impl LsmView {
-    fn layers(&self) -> impl Read {
-        Layered(Some(&self.buffer), Layered(self.flushing.as_ref(), self.tree.reader()))
-    }
-}
-
-impl Read for LsmView {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.layers().get(key)
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        self.layers().scan(start, end, reverse, visit)
     }
 }

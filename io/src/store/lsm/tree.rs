@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWri
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::store::{Read, StoreError};
+use drey_core::store::{Read, StoreError, Visit};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
@@ -25,6 +25,7 @@ use super::manifest::Manifest;
 use super::open::Opener;
 use super::rewrite::{Edit, Rewrite};
 use super::throttle::Throttle;
+use crate::store::scan_copies;
 
 /// The size of the first level below the flushed tables.
 const FIRST_LEVEL_BYTES: u64 = 256 << 20;
@@ -372,6 +373,10 @@ pub(super) struct TreeView {
 }
 
 impl TreeView {
+    pub fn note_use(&self) {
+        self.tree.budget().note_use();
+    }
+
     pub fn reader(&self) -> Reader<'_> {
         Reader { seqno: *self.seqno, ..self.tree.latest() }
     }
@@ -400,6 +405,10 @@ impl Read for Reader<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
+        scan_copies(self, start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         if start >= end {
             return Ok(());
         }
@@ -408,7 +417,7 @@ impl Read for Reader<'_> {
         let mut pairs = files.range(start..end, self.seqno, None);
         while let Some(pair) = if reverse { pairs.next_back() } else { pairs.next() } {
             let (key, value) = pair.into_inner().map_err(|error| self.tree.failed(error))?;
-            if visit(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)).is_break() {
+            if visit(&key, &value).is_break() {
                 break;
             }
         }

@@ -8,7 +8,7 @@ use drey_core::Error;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
+use drey_io::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
 use futures_util::future::Either;
 
 use super::{Backend, Shards};
@@ -110,6 +110,7 @@ delegate! {
     fn reload() -> Option<Reload>;
     ---
     fn call(operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
+    fn call_for(client: ClientId, operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
     fn status() -> Result<NodeStatus, Error>;
     fn invite(offer: Invitation, timeout_ms: u64) -> Result<InvitedMember, Error>;
     fn accept_invitation(offer: Invitation) -> Result<(), Error>;

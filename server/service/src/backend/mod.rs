@@ -10,7 +10,7 @@ use drey_core::Error;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
+use drey_io::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
 
 use crate::Reload;
 pub use any::AnyBackend;
@@ -48,6 +48,16 @@ pub trait Backend: Clone + Unpin + 'static {
     /// Sends an operation to the shard that owns its group. The reply arrives within `timeout_ms`,
     /// with the precision of a tick, so that callers need no timer.
     fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>>;
+
+    /// Like [`Backend::call`], for a client whose reads of the disk take turns with those of others.
+    fn call_for(
+        &self,
+        _: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Reply, Error>> {
+        self.call(operation, timeout_ms)
+    }
 
     /// Returns the node's view of itself and its cluster. Never waits for another node.
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>>;

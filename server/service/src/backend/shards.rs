@@ -8,7 +8,7 @@ use drey_core::Error;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, ShardHandle};
+use drey_io::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, ShardHandle};
 
 use super::{AnyBackend, Backend};
 use crate::Reload;
@@ -71,6 +71,15 @@ impl Backend for Shards {
 
     fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>> {
         self.handle.call(operation, timeout_ms)
+    }
+
+    fn call_for(
+        &self,
+        client: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Reply, Error>> {
+        self.handle.call_for(client, operation, timeout_ms)
     }
 
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {

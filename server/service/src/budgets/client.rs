@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use drey_core::Error;
 use drey_core::limits::REPLY_BYTES_MAX;
-use drey_io::mailbox;
-use drey_io::runtime;
+use drey_io::{ClientId, mailbox, runtime};
 use tokio::sync::Notify;
 
 use super::Budgets;
 use super::budget::{Budget, Limit, Permit};
 use super::counts::{CALLS_GUARANTEED, CALLS_PER_LEASE, Counts, add};
-use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, Reserved, Waiting};
+use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, PipelineGuard, Reserved, Waiting};
 use super::settings::Limits;
 
 /// Replies up to this size need no reservation, so small reads have no extra cost.
@@ -46,6 +45,7 @@ pub struct Client {
     cors_origins: Arc<[String]>,
     /// The number of requests that wait for memory.
     pub(super) waiting: Cell<u32>,
+    pub(super) pipelines: Cell<u32>,
     /// The size to reserve for the next reply: about that of the larger replies before.
     reply_bytes: Cell<usize>,
     /// The number of unread bytes of replies without a reservation.
@@ -62,10 +62,15 @@ impl Client {
             number,
             cors_origins,
             waiting: Cell::new(0),
+            pipelines: Cell::new(0),
             reply_bytes: Cell::new(SMALL_REPLY_BYTES_MAX),
             free_reply_bytes: Cell::new(0),
             caught_up: Notify::new(),
         }
+    }
+
+    pub(crate) fn id(&self) -> ClientId {
+        ClientId::new(self.number)
     }
 
     /// Returns the limits for this client.
@@ -270,6 +275,14 @@ impl Client {
         let limit = &self.limits().client_watches;
         let held = self.counts.watches.try_take(1);
         held.ok_or_else(|| refuse(limit, "watches of this client are in progress", "end some of them"))
+    }
+
+    /// Counts a pipeline. The first one is free, because the client library opens one by itself.
+    /// Further ones count as watches.
+    pub fn begin_pipeline(self: &Rc<Self>) -> Result<PipelineGuard, Error> {
+        let _watch = (self.pipelines.get() > 0).then(|| self.begin_watch()).transpose()?;
+        self.pipelines.set(self.pipelines.get() + 1);
+        Ok(PipelineGuard { client: Rc::clone(self), _watch })
     }
 
     async fn reserve<'a>(

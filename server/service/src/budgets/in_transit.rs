@@ -25,6 +25,19 @@ impl Drop for CallGuard {
     }
 }
 
+/// Counts a pipeline until it is dropped.
+#[derive(Debug)]
+pub struct PipelineGuard {
+    pub(super) client: Rc<Client>,
+    pub(super) _watch: Option<Permit>,
+}
+
+impl Drop for PipelineGuard {
+    fn drop(&mut self) {
+        self.client.pipelines.set(self.client.pipelines.get() - 1);
+    }
+}
+
 /// Memory that is reserved for a request or a reply, in the client's budget and in the node's.
 #[derive(Debug)]
 pub struct Reserved {

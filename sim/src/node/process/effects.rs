@@ -88,15 +88,24 @@ pub struct EffectRunner<'a> {
 
 impl Effects for EffectRunner<'_> {
     fn perform(&mut self, output: Output) {
-        if self.died.is_some() || self.dies_before(&output) {
-            self.shared.trace.hash_only(&OutputFingerprint(&output));
-            return;
+        if self.begin(&output) {
+            self.start(output);
         }
-        self.shared.coverage.output(&output);
-        if let Some(work) = work_of(&output) {
+    }
+}
+
+impl EffectRunner<'_> {
+    /// Records an effect. Returns whether the process lives to start it.
+    pub(super) fn begin(&mut self, output: &Output) -> bool {
+        if self.died.is_some() || self.dies_before(output) {
+            self.shared.trace.hash_only(&OutputFingerprint(output));
+            return false;
+        }
+        self.shared.coverage.output(output);
+        if let Some(work) = work_of(output) {
             *self.last_work = (self.shared.now_ms, work);
         }
-        let fingerprint = (self.node, self.number, OutputFingerprint(&output));
+        let fingerprint = (self.node, self.number, OutputFingerprint(output));
         match output {
             // Replies, log writes and frames are recorded separately.
             Output::Send(..) | Output::WriteLog(..) | Output::Reply(..) => self.shared.trace.hash_only(&fingerprint),
@@ -106,7 +115,12 @@ impl Effects for EffectRunner<'_> {
             }
         }
         let host = self.host;
-        self.shared.trace.timeline_event(|| describe::output(host, &output));
+        self.shared.trace.timeline_event(|| describe::output(host, output));
+        true
+    }
+
+    pub(super) fn start(&mut self, output: Output) {
+        let host = self.host;
         let performed = match output {
             Output::WriteLog(ticket, write) => {
                 let mut bytes = vec![0; write.len()];
@@ -159,7 +173,7 @@ impl Effects for EffectRunner<'_> {
                     *limit = self.storage.purge_keys_max.min(*limit);
                 }
                 let start_ms = self.shared.now_ms.max(*self.busy_until_ms);
-                *self.busy_until_ms = start_ms + self.job_ms();
+                *self.busy_until_ms = start_ms + job_ms(self.storage, self.rng, self.shared);
                 self.jobs.push_back(job);
                 self.pending.push(*self.busy_until_ms, Completion::Job(self.number));
                 Ok(())
@@ -201,9 +215,7 @@ impl Effects for EffectRunner<'_> {
             self.shared.record_violation(Violation::new("the log's rules for its files", seen));
         }
     }
-}
 
-impl EffectRunner<'_> {
     /// Returns whether the process ends instead of performing this effect. If it is to end after
     /// this one, that is arranged.
     fn dies_before(&mut self, output: &Output) -> bool {
@@ -252,20 +264,7 @@ impl EffectRunner<'_> {
 
     fn sync_ms(&mut self) -> u64 {
         let StoragePlan { sync_ms_max, slow_sync, slow_ms_max, .. } = *self.storage;
-        self.delay_ms((sync_ms_max, slow_sync, slow_ms_max), Fault::SlowDisk)
-    }
-
-    fn job_ms(&mut self) -> u64 {
-        let StoragePlan { job_ms_max, slow_job, slow_ms_max, .. } = *self.storage;
-        self.delay_ms((job_ms_max, slow_job, slow_ms_max), Fault::SlowStore)
-    }
-
-    fn delay_ms(&mut self, (mostly_max, slow, slow_max): (u64, u32, u64), fault: Fault) -> u64 {
-        if !self.rng.chance(slow) {
-            return self.rng.between(0, mostly_max);
-        }
-        self.shared.faults.record(fault);
-        self.rng.between(SLOW_MS_MIN, slow_max)
+        delay_ms((sync_ms_max, slow_sync, slow_ms_max), Fault::SlowDisk, self.rng, self.shared)
     }
 
     /// Checks that a shard considers its log disk stalled only if no write was synced for an
@@ -317,4 +316,18 @@ impl EffectRunner<'_> {
             | Event::ClockJumped { .. } => {}
         }
     }
+}
+
+/// Draws the time that a storage job or a slow read takes.
+pub(super) fn job_ms(storage: &StoragePlan, rng: &mut Rng, shared: &mut Shared) -> u64 {
+    let StoragePlan { job_ms_max, slow_job, slow_ms_max, .. } = *storage;
+    delay_ms((job_ms_max, slow_job, slow_ms_max), Fault::SlowStore, rng, shared)
+}
+
+fn delay_ms((mostly_max, slow, slow_max): (u64, u32, u64), fault: Fault, rng: &mut Rng, shared: &mut Shared) -> u64 {
+    if !rng.chance(slow) {
+        return rng.between(0, mostly_max);
+    }
+    shared.faults.record(fault);
+    rng.between(SLOW_MS_MIN, slow_max)
 }

@@ -62,7 +62,8 @@ impl Process {
         self.shards.iter().find_map(|running| {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
             let viewed = || running.worker.has_open_snapshot().then(|| "the view of a snapshot".to_owned());
-            running.shard.unfinished().or_else(counted).or_else(viewed)
+            let reading = || (!running.reads.is_idle()).then(|| "reads in the pool".to_owned());
+            running.shard.unfinished().or_else(counted).or_else(viewed).or_else(reading)
         })
     }
 

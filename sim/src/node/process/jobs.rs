@@ -2,7 +2,8 @@
 
 use drey_core::storage_jobs::{StorageDone, StorageJob};
 
-use super::Process;
+use super::reads::PoolWork;
+use super::{Process, Running};
 use crate::checkers::Violation;
 use crate::faults::Fault;
 use crate::node::store::{failing_after, noting_reads};
@@ -14,17 +15,54 @@ const CALLS_BEFORE_FAILURE_MAX: u64 = 3;
 const INSTALLATION_FAILS_IN: u64 = 4;
 
 impl Process {
-    /// Runs a job of a shard. In some seeds, the store may fail in it.
-    pub(super) fn run_job(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
-        let fails_in = match job {
-            StorageJob::SnapshotInstall { .. } => self.storage.job_fails_in.min(INSTALLATION_FAILS_IN),
-            _ => self.storage.job_fails_in,
+    /// Runs a job of a shard. Returns its result, unless the pool will.
+    pub(super) fn run_job(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> Option<StorageDone> {
+        if let Some(read) = self.shards[number].worker.begin_in_background(&job) {
+            self.leave_to_pool(number, PoolWork::Background(read), shared);
+            return None;
+        }
+        let (fails_in_max, job) = match job {
+            StorageJob::Read { group, reads, now_ms, clock_ms }
+                if !reads.iter().any(|(_, read)| read.needs_worker()) =>
+            {
+                self.start_reads(number, (group, reads, (now_ms, clock_ms)), shared);
+                return None;
+            }
+            StorageJob::SnapshotInstall { .. } => (INSTALLATION_FAILS_IN, job),
+            _ => (u64::MAX, job),
         };
+        let mut read_inline = None;
+        let mut done = self.maybe_failing(number, fails_in_max, shared, |running, may_fail| {
+            if may_fail {
+                return running.worker.run(job);
+            }
+            // As a shard would try to. The delay of the job is the same in both cases.
+            let (done, has_read) = noting_reads(|| running.worker.run_inline(job));
+            read_inline = has_read.then(|| format!("{done:?}"));
+            done.unwrap_or_else(|job| running.worker.run(job))
+        });
+        if let Some(done) = read_inline {
+            let seen = format!("node {} shard {number}: {done}", self.node);
+            shared.record_violation(Violation::new("no shard waits for its store's disk", seen));
+        }
+        self.publish(number, &mut done);
+        Some(done)
+    }
+
+    /// Does work on the store of a shard, and checks its result. In some seeds, the store may fail
+    /// in it, at least once in `fails_in_max` times. `work` is told whether it may.
+    pub(super) fn maybe_failing(
+        &mut self,
+        number: usize,
+        fails_in_max: u64,
+        shared: &mut Shared,
+        work: impl FnOnce(&mut Running, bool) -> StorageDone,
+    ) -> StorageDone {
+        let (fails_in, running) = (self.storage.job_fails_in.min(fails_in_max), &mut self.shards[number]);
         let is_damage = shared.now_ms.is_multiple_of(2);
-        let worker = &mut self.shards[number].worker;
         let (done, failure) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
-            true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || worker.run(job)),
-            false => (self.run_inline_if_possible(number, job, shared), None),
+            true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || work(running, true)),
+            false => (work(running, false), None),
         };
         if failure.is_some() {
             self.disk_failed = true;
@@ -36,17 +74,6 @@ impl Process {
         }
         self.check_state(number, &done, shared);
         done
-    }
-
-    /// Runs a job as a shard would try to. The delay of the job is the same in both cases.
-    fn run_inline_if_possible(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> StorageDone {
-        let worker = &mut self.shards[number].worker;
-        let (done, has_read) = noting_reads(|| worker.run_inline(job));
-        if has_read {
-            let seen = format!("node {} shard {number}: {done:?}", self.node);
-            shared.record_violation(Violation::new("no shard waits for its store's disk", seen));
-        }
-        done.unwrap_or_else(|job| worker.run(job))
     }
 
     fn check_state(&self, number: usize, done: &StorageDone, shared: &mut Shared) {

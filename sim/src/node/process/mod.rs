@@ -6,6 +6,7 @@ mod inspection;
 mod jobs;
 mod messages;
 mod pending;
+mod reads;
 mod status;
 
 use std::cell::RefCell;
@@ -37,6 +38,7 @@ use crate::timeline::describe;
 use crate::trace::fingerprint::InputFingerprint;
 use crate::world::TICK_MS;
 use crate::world::shared::Shared;
+use reads::{KeepingReads, Reads};
 use status::StatusRequest;
 
 pub use pending::{Completion, Pending};
@@ -60,6 +62,9 @@ pub struct Running {
     shard: Shard,
     inbox: Inbox,
     worker: StorageWorker<SharedStore>,
+    reads: Reads,
+    /// No read of the store begins before this time.
+    stalled_until_ms: u64,
     /// The jobs of the storage thread.
     pub jobs: VecDeque<StorageJob>,
     /// When the storage thread will have finished all of them.
@@ -126,8 +131,10 @@ impl Process {
         links: Links,
         earlier_epochs: Vec<SegmentId>,
     ) -> Process {
-        let running = |(shard, worker)| Running {
+        let running = |(shard, worker): (Shard, StorageWorker<SharedStore>)| Running {
             shard,
+            reads: Reads::new(worker.new_reader()),
+            stalled_until_ms: 0,
             worker,
             inbox: Inbox::default(),
             jobs: VecDeque::new(),
@@ -214,7 +221,9 @@ impl Process {
 
     /// Lets its store begin no new job before this time.
     pub fn stall_store(&mut self, until_ms: u64) {
-        self.shards.iter_mut().for_each(|shard| shard.busy_until_ms = until_ms.max(shard.busy_until_ms));
+        for shard in &mut self.shards {
+            (shard.busy_until_ms, shard.stalled_until_ms) = (until_ms.max(shard.busy_until_ms), until_ms);
+        }
     }
 
     fn shard_of(&self, group: GroupId) -> usize {
@@ -320,7 +329,7 @@ impl Process {
                 }
                 Completion::Job(number) => {
                     let Some(job) = self.shards[number].jobs.pop_front() else { continue };
-                    let done = self.run_job(number, job, shared);
+                    let Some(done) = self.run_job(number, job, shared) else { continue };
                     if Positions::are_due(&done) {
                         disk.positions.update(self.shards[number].worker.positions());
                     }
@@ -332,16 +341,24 @@ impl Process {
                 }
                 Completion::Wake(number) => (number, Input::Tick),
             };
-            let synced = disk.synced_hash();
-            let fingerprint = (self.node, number, InputFingerprint(&input), synced);
-            shared
-                .trace
-                .event_hashed_as(&fingerprint, format_args!("n{}.{number} <- {input:?} disk {synced:016x}", self.node));
-            shared.coverage.input(&input);
-            let own = self.host;
-            shared.trace.timeline_event(|| describe::input(own, &input));
-            self.shards[number].inbox.push(input);
+            self.pass_on(number, input, disk, shared);
         }
+        while let Some((number, done)) = self.finish_read(shared) {
+            self.pass_on(number, Input::Storage(done), disk, shared);
+        }
+    }
+
+    /// Records a completion, and adds it to a shard's inbox.
+    fn pass_on(&mut self, number: usize, input: Input, disk: &mut Disk, shared: &mut Shared) {
+        let synced = disk.synced_hash();
+        let fingerprint = (self.node, number, InputFingerprint(&input), synced);
+        shared
+            .trace
+            .event_hashed_as(&fingerprint, format_args!("n{}.{number} <- {input:?} disk {synced:016x}", self.node));
+        shared.coverage.input(&input);
+        let own = self.host;
+        shared.trace.timeline_event(|| describe::input(own, &input));
+        self.shards[number].inbox.push(input);
     }
 
     /// Tries again to prepare a segment that could not be created for lack of disk space.
@@ -380,6 +397,7 @@ impl Process {
             running.last_turn_ms = shared.now_ms;
             any = true;
             shared.coverage.turns += 1;
+            let is_store_stalled = shared.now_ms < running.stalled_until_ms;
             let Running { shard, inbox, jobs, busy_until_ms, synced_ms, .. } = running;
             let mut runner = EffectRunner {
                 host: self.host,
@@ -407,8 +425,11 @@ impl Process {
                 submitted: Vec::new(),
                 carried: &mut self.carried,
             };
-            turn(shard, now, inbox, &mut self.outputs, &mut runner);
+            let mut effects = KeepingReads { runner: &mut runner, is_store_stalled, admitted: Vec::new() };
+            turn(shard, now, inbox, &mut self.outputs, &mut effects);
+            let admitted = effects.admitted;
             let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
+            admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }

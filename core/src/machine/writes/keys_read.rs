@@ -1,0 +1,52 @@
+//! The keys that writes read, so that they can be fetched while their entry replicates.
+//!
+//! A wrong answer only costs time.
+
+use bytes::Bytes;
+
+use crate::machine::entry::EntryCommands;
+use crate::machine::read::Catalog;
+use crate::machine::record::Bucket;
+use crate::name::Key;
+use crate::operation::{BatchOp, Write};
+
+impl Catalog {
+    /// Returns the keys of the store that the commands of an entry will probably read.
+    pub(crate) fn keys_read_by(&self, commands: Bytes) -> Vec<Bytes> {
+        let mut store_keys = Vec::new();
+        for command in EntryCommands::new(commands).into_iter().flatten().flatten() {
+            let Some(bucket) = self.buckets.get(&command.bucket) else { continue };
+            let data = self.generation.data(bucket.data_version());
+            visit_keys_read(&command.write, bucket, &mut |key| store_keys.push(data.key(key.as_bytes())));
+        }
+        store_keys
+    }
+}
+
+fn visit_keys_read(write: &Write, bucket: &Bucket, visit: &mut impl FnMut(&Key)) {
+    // A time to live needs the old expiry, and a bound needs the old size.
+    let puts_read = bucket.default_ttl_ms.is_some() || bucket.max_bytes.is_some();
+    let key_of = |op| key_read_by(op, puts_read);
+    match write {
+        Write::Put { ttl_ms: None, condition: None, return_previous: false, .. } if !puts_read => {}
+        Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => visit(key),
+        Write::Batch { ops } => ops.iter().filter_map(key_of).for_each(visit),
+        Write::Txn { compare, success, .. } => {
+            compare.iter().map(|(key, _)| key).chain(success.iter().filter_map(key_of)).for_each(visit);
+        }
+        _ => {}
+    }
+}
+
+fn key_read_by(op: &BatchOp, puts_read: bool) -> Option<&Key> {
+    match op {
+        BatchOp::Put { key, ttl_ms, .. } => (puts_read || ttl_ms.is_some()).then_some(key),
+        BatchOp::Delete { key }
+        | BatchOp::Get { key }
+        | BatchOp::Increment { key, .. }
+        | BatchOp::Append { key, .. }
+        | BatchOp::Replace { key, .. }
+        | BatchOp::Expire { key, .. } => Some(key),
+        BatchOp::DeleteRange { .. } => None,
+    }
+}

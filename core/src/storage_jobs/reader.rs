@@ -1,0 +1,237 @@
+//! Answers the reads that a shard has admitted, from views.
+//!
+//! [`Reader::start`] answers a read if all its keys are in memory. Any other read becomes a
+//! [`SlowRead`], which can run on any thread, at any later time, and in any order with others.
+//! [`Reader::finish`] takes its result.
+//!
+//! A read may use any view that has the applied index at which it was admitted.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::Error;
+use crate::machine::Catalog;
+use crate::operation::{ReadOp, Reply};
+use crate::storage_jobs::scans::{Cursor, ReadPage, Scans};
+use crate::storage_jobs::{StateView, StorageDone, TicketedRead};
+use crate::store::{Read, StoreError};
+use crate::types::{GroupId, Ticket, ViewId};
+
+/// The most keys of a read that [`Reader::start`] looks up. More would hold up the shard.
+const KEYS_AT_START_MAX: usize = 256;
+
+/// The reply to a read. The outer error means that the shard must stop.
+type Answer = Result<Result<Reply, Error>, StoreError>;
+
+impl ReadOp {
+    /// Returns whether only the [`StorageWorker`](super::StorageWorker) can answer this read, in
+    /// the order of its jobs. A view has no recent changes.
+    pub fn needs_worker(&self) -> bool {
+        matches!(self, ReadOp::Changes(_) | ReadOp::ChangesEnd)
+    }
+}
+
+/// The reading side of a shard. It has the scans in progress.
+pub struct Reader {
+    scans: Scans,
+}
+
+/// The result of [`Reader::start`].
+#[non_exhaustive]
+#[derive(Default)]
+pub struct Started {
+    /// The reads that are answered.
+    pub results: Vec<(Ticket, Result<Reply, Error>)>,
+    /// The reads that need the disk, or take long.
+    pub slow: Vec<SlowRead>,
+}
+
+/// A read that needs the disk, or takes long.
+pub struct SlowRead {
+    ticket: Ticket,
+    group: GroupId,
+    clock_ms: u64,
+    work: Work,
+}
+
+enum Work {
+    Read(ReadOp),
+    NextPage(ViewId, Cursor),
+}
+
+/// The result of a [`SlowRead`].
+pub struct FinishedRead {
+    ticket: Ticket,
+    outcome: Result<Outcome, StoreError>,
+}
+
+enum Outcome {
+    Answer(Result<Reply, Error>),
+    FirstPage(ReadPage),
+    NextPage(ViewId, ReadPage),
+}
+
+impl Reader {
+    /// `epoch` is the log's, which is another one after each start.
+    pub(super) fn new(epoch: u32) -> Reader {
+        Reader { scans: Scans::new(epoch) }
+    }
+
+    /// Starts the reads of a [`StorageJob::Read`](super::StorageJob::Read), of which none may
+    /// [need the worker](ReadOp::needs_worker). Never waits for a disk.
+    pub fn start(
+        &mut self,
+        view: &StateView,
+        group: GroupId,
+        reads: Vec<TicketedRead>,
+        (now_ms, clock_ms): (u64, u64),
+    ) -> Result<Started, StoreError> {
+        let catalog = view.catalog(group)?;
+        let mut started = Started { results: Vec::with_capacity(reads.len()), slow: Vec::new() };
+        for (ticket, read) in reads {
+            let answer = match &read {
+                ReadOp::ScanNext { view } => match self.scans.next(*view, now_ms) {
+                    Ok(cursor) => {
+                        started.slow.push(SlowRead { ticket, group, clock_ms, work: Work::NextPage(*view, cursor) });
+                        continue;
+                    }
+                    Err(error) => Some(Err(error)),
+                },
+                ReadOp::ScanEnd { view } => {
+                    self.scans.end(*view);
+                    Some(Ok(Reply::Done))
+                }
+                // The slow read finds a damaged record again, and reports it.
+                read if is_small(read) => answer(catalog, &InMemory(&*view.store), read, clock_ms).ok(),
+                _ => None,
+            };
+            match answer {
+                Some(answer) => started.results.push((ticket, answer)),
+                None => started.slow.push(SlowRead { ticket, group, clock_ms, work: Work::Read(read) }),
+            }
+        }
+        Ok(started)
+    }
+
+    /// Returns the reply to a slow read.
+    pub fn finish(&mut self, read: FinishedRead, now_ms: u64) -> Result<(Ticket, Result<Reply, Error>), StoreError> {
+        let answer = match read.outcome? {
+            Outcome::Answer(answer) => answer,
+            Outcome::FirstPage(page) => self.scans.open(page, now_ms),
+            Outcome::NextPage(id, page) => Ok(self.scans.advance(id, page, now_ms)),
+        };
+        Ok((read.ticket, answer))
+    }
+
+    /// Returns the shard's input for these replies.
+    pub fn done(&self, results: Vec<(Ticket, Result<Reply, Error>)>) -> StorageDone {
+        StorageDone::Read { results, views: self.scans.counts() }
+    }
+
+    /// Must see each result of the worker before the shard does. Ends the scans of a state that
+    /// was replaced.
+    pub fn follow(&mut self, done: &mut StorageDone) {
+        match done {
+            StorageDone::Read { views, .. } => *views = self.scans.counts(),
+            StorageDone::SnapshotInstalled { group, .. } => self.close_group(*group),
+            _ => {}
+        }
+    }
+
+    pub(super) fn close_group(&mut self, group: GroupId) {
+        self.scans.close_group(group);
+    }
+
+    /// Ends the scans that were idle for too long. Returns the views of all scans that have ended
+    /// since the last call. Dropping them can take milliseconds.
+    pub fn close_idle_views(&mut self, now_ms: u64) -> Vec<Arc<StateView>> {
+        self.scans.close_idle(now_ms);
+        self.scans.take_unused_views()
+    }
+}
+
+impl SlowRead {
+    /// Returns the ticket of the read.
+    pub fn ticket(&self) -> Ticket {
+        self.ticket
+    }
+
+    /// Returns whether it reads few single keys, so that it mostly waits for the disk.
+    pub fn is_small(&self) -> bool {
+        matches!(&self.work, Work::Read(read) if is_small(read))
+    }
+
+    /// Reads from the view that the read was started with, or from a later one. A scan continues on
+    /// the view of its first page.
+    pub fn run(self, view: &Arc<StateView>) -> FinishedRead {
+        let SlowRead { ticket, group, clock_ms, work } = self;
+        let outcome = view.catalog(group).and_then(|catalog| match work {
+            Work::NextPage(id, cursor) => cursor.page(clock_ms).map(|page| Outcome::NextPage(id, page)),
+            Work::Read(ReadOp::Scan { bucket, range, limit, reverse, keys_only }) => {
+                match catalog.scan(&bucket, &range, limit, reverse, keys_only) {
+                    Ok(scan) => Cursor { view: Arc::clone(view), scan }.page(clock_ms).map(Outcome::FirstPage),
+                    Err(error) => Ok(Outcome::Answer(Err(error))),
+                }
+            }
+            Work::Read(read) => answer(catalog, &*view.store, &read, clock_ms).map(Outcome::Answer),
+        });
+        FinishedRead { ticket, outcome }
+    }
+
+    /// Ends the read with an error, without running it.
+    pub fn refuse(self, error: Error) -> FinishedRead {
+        FinishedRead { ticket: self.ticket, outcome: Ok(Outcome::Answer(Err(error))) }
+    }
+}
+
+fn is_small(read: &ReadOp) -> bool {
+    match read {
+        ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
+        ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
+        _ => false,
+    }
+}
+
+/// Answers a read that has a single reply.
+fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> Answer {
+    let answer = match read {
+        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
+            catalog.get(store, bucket, key, clock_ms)?
+        }
+        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
+            catalog.get_many(store, bucket, keys, clock_ms)?
+        }
+        ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
+        ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
+        ReadOp::Members => catalog.read_members(),
+        ReadOp::Scan { .. }
+        | ReadOp::ScanNext { .. }
+        | ReadOp::ScanEnd { .. }
+        | ReadOp::Changes(_)
+        | ReadOp::ChangesEnd => unreachable!("scans have cursors, and the worker reads changes"),
+    };
+    Ok(answer.map(|reply| read.bound(reply)))
+}
+
+/// Reads what a store has in memory. Everything else is an error, which nobody sees.
+struct InMemory<'a>(&'a dyn Read);
+
+const NOT_IN_MEMORY: StoreError = StoreError::Failed(String::new());
+
+impl Read for InMemory<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.0.get_from_memory(key).ok_or(NOT_IN_MEMORY)
+    }
+
+    fn scan(
+        &self,
+        _: &[u8],
+        _: &[u8],
+        _: bool,
+        _: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        Err(NOT_IN_MEMORY)
+    }
+}

@@ -1,0 +1,104 @@
+//! Views of a shard's state. Reads use them, so that they and the storage thread never wait for
+//! each other.
+
+use std::ops::ControlFlow;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::machine::{Catalog, Machine};
+use crate::mutation::{Mutation, is_on};
+use crate::storage_jobs::{StorageDone, StorageWorker};
+use crate::store::{Read, Store, StoreError};
+use crate::types::{GroupId, LogIndex};
+
+/// The state of a shard's groups between two jobs. Later jobs do not change it, and any number of
+/// threads can read it.
+pub struct StateView {
+    /// In the order of groups.
+    groups: Vec<Catalog>,
+    pub(super) store: Box<dyn Read + Send + Sync>,
+}
+
+impl StateView {
+    /// Returns the index of the last entry of a group that the view has.
+    pub fn applied(&self, group: GroupId) -> Option<LogIndex> {
+        self.catalog(group).ok().map(|catalog| catalog.applied)
+    }
+
+    /// Returns the keys of the store that the commands of an entry will probably read, and that are
+    /// not in memory.
+    pub fn keys_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<Bytes> {
+        let mut keys = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
+        keys.retain(|key| self.store.get_from_memory(key).is_none());
+        keys
+    }
+
+    /// Reads one of these keys, so that the engine has it in memory.
+    pub fn fetch(&self, key: &[u8]) -> Result<(), StoreError> {
+        self.store.get(key).map(drop)
+    }
+
+    pub(super) fn catalog(&self, group: GroupId) -> Result<&Catalog, StoreError> {
+        let place = self.groups.binary_search_by_key(&group, |catalog| catalog.group);
+        let place = place.map_err(|_| StoreError::Failed(format!("group {group} is not on this shard")))?;
+        Ok(&self.groups[place])
+    }
+}
+
+impl StorageDone {
+    /// Returns whether its job has changed what reads must see. Then the caller must replace its
+    /// [`StateView`] before it passes this result to the shard.
+    pub fn outdates_views(&self) -> bool {
+        match self {
+            StorageDone::Applied { replies, .. } => !(replies.is_empty() && is_on(Mutation::ViewOnlyWithReplies)),
+            StorageDone::Purged { .. } | StorageDone::SnapshotInstalled { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+impl<S: Store> StorageWorker<S> {
+    /// Returns a view of the present state. There is none after a failure, because a state machine
+    /// may then be ahead of the store.
+    pub fn view(&self) -> Option<StateView>
+    where
+        S::View: Sync,
+    {
+        (!self.is_broken).then(|| self.view_of(Box::new(self.store.view())))
+    }
+
+    /// Returns a view for the worker's own reads, with any engine.
+    pub(super) fn own_view(&self) -> StateView {
+        self.view_of(Box::new(Exclusive(Mutex::new(self.store.view()))))
+    }
+
+    fn view_of(&self, store: Box<dyn Read + Send + Sync>) -> StateView {
+        StateView { groups: self.machines.values().map(Machine::catalog).collect(), store }
+    }
+}
+
+/// The view of an engine that need not be `Sync`.
+struct Exclusive<V>(Mutex<V>);
+
+impl<V> Exclusive<V> {
+    fn lock(&self) -> MutexGuard<'_, V> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<V: Read> Read for Exclusive<V> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.lock().get(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.lock().scan(start, end, reverse, visit)
+    }
+}

@@ -1,0 +1,78 @@
+//! The view that a storage thread publishes for the reads of its shard.
+//!
+//! A view has a price: the next batch copies each node of the write buffer that it changes. So a
+//! view that no read has used for a while is withdrawn, and the next read asks for a new one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use drey_core::storage_jobs::StateView;
+
+/// How long views are published after the last read.
+const UNUSED_MAX: Duration = Duration::from_secs(1);
+
+/// The place of a shard's view. Its lock is only held to copy or replace a pointer.
+#[derive(Default)]
+pub(crate) struct Published(Mutex<Option<Current>>);
+
+struct Current {
+    latest: Arc<Latest>,
+    used_at: Instant,
+}
+
+/// The latest view, or the last one before a withdrawal. A read that waits holds this, so that it
+/// keeps no old state in memory.
+pub(crate) struct Latest(Mutex<Arc<StateView>>);
+
+impl Latest {
+    pub fn view(&self) -> Arc<StateView> {
+        Arc::clone(&locked(&self.0))
+    }
+}
+
+impl Published {
+    /// Returns the view for a read, unless it is withdrawn.
+    pub fn use_latest(&self) -> Option<Arc<Latest>> {
+        let mut current = locked(&self.0);
+        let current = current.as_mut()?;
+        current.used_at = Instant::now();
+        Some(Arc::clone(&current.latest))
+    }
+
+    pub fn exists(&self) -> bool {
+        locked(&self.0).is_some()
+    }
+
+    /// Publishes a view, because a read asks for one.
+    pub fn publish(&self, view: StateView) -> Arc<Latest> {
+        let latest = Arc::new(Latest(Mutex::new(Arc::new(view))));
+        let _former = locked(&self.0).replace(Current { latest: Arc::clone(&latest), used_at: Instant::now() });
+        latest
+    }
+
+    /// Replaces an outdated view if reads use it, and withdraws it otherwise.
+    pub fn renew(&self, view: impl FnOnce() -> Option<StateView>) {
+        let used = locked(&self.0).as_ref().filter(|current| current.is_used()).map(|used| Arc::clone(&used.latest));
+        match used.and_then(|latest| Some((latest, Arc::new(view()?)))) {
+            Some((latest, view)) => {
+                let _former = std::mem::replace(&mut *locked(&latest.0), view);
+            }
+            None => self.withdraw(),
+        }
+    }
+
+    /// Withdraws the view, so that the engine can free all that it keeps.
+    pub fn withdraw(&self) {
+        let _former = locked(&self.0).take();
+    }
+}
+
+impl Current {
+    fn is_used(&self) -> bool {
+        self.used_at.elapsed() < UNUSED_MAX
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

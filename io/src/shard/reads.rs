@@ -1,0 +1,148 @@
+//! Answers the reads that a shard has admitted: at once from memory, and otherwise in the node's
+//! [`ReadPool`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use drey_core::limits::REQUESTS_PENDING_MAX;
+use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead, StorageDone, TicketedRead};
+use drey_core::store::StoreError;
+use drey_core::{Error, GroupId, Input, RequestId};
+
+use super::handle::ShardHandle;
+use super::mail::Mail;
+use super::published::Latest;
+use super::storage_jobs::Stored;
+use crate::read_pool::{ClientId, Job, Lane, ReadPool};
+use crate::store::without_panic;
+use crate::threads::mailbox::Sender;
+
+/// The most keys of a shard that are being fetched for writes. The applier reads any others itself.
+const PREFETCHES_MAX: usize = 1_024;
+/// Entries above this size take too long to examine.
+const PREFETCHED_ENTRY_BYTES_MAX: usize = 256 << 10;
+/// How often the views of scans that have ended are dropped.
+const CLOSE_EVERY_MS: u64 = 50;
+
+/// The reads of a group that one turn has admitted.
+pub(crate) struct Admitted {
+    pub group: GroupId,
+    pub reads: Vec<TicketedRead>,
+    pub clock_ms: u64,
+}
+
+/// The reading side of a shard.
+pub(crate) struct Reads {
+    reader: Reader,
+    pool: Arc<ReadPool>,
+    mailbox: Sender<Mail>,
+    /// The number of reads in the pool. Their requests may have timed out.
+    in_pool: usize,
+    prefetches: Arc<AtomicUsize>,
+    close_at_ms: u64,
+}
+
+impl Reads {
+    pub fn new(reader: Reader, pool: Arc<ReadPool>, mailbox: Sender<Mail>) -> Reads {
+        Reads { reader, pool, mailbox, in_pool: 0, prefetches: Arc::default(), close_at_ms: 0 }
+    }
+
+    /// Starts reads on a view that was published after their admission, or was current at it.
+    pub fn start(&mut self, latest: &Arc<Latest>, admitted: Admitted, now_ms: u64, handle: &ShardHandle) {
+        let Admitted { group, reads, clock_ms } = admitted;
+        let started = without_panic(|| self.reader.start(&latest.view(), group, reads, (now_ms, clock_ms)));
+        let started = match started.flatten() {
+            Ok(started) => started,
+            Err(error) => return handle.push(Input::Storage(StorageDone::Failed(error))),
+        };
+        if !started.results.is_empty() {
+            handle.push(Input::Storage(self.reader.done(started.results)));
+        }
+        let mut jobs = Vec::with_capacity(started.slow.len());
+        for read in started.slow {
+            self.in_pool += 1;
+            if self.in_pool > REQUESTS_PENDING_MAX {
+                self.finish(Ok(read.refuse(too_many())), now_ms, handle);
+                continue;
+            }
+            let client = handle.note_slow_read(RequestId(read.ticket().0));
+            let lane = if read.is_small() { Lane::Keys } else { Lane::Ranges };
+            jobs.push((lane, client, self.job_of(read, Arc::clone(latest))));
+        }
+        if !jobs.is_empty() {
+            self.pool.submit(jobs);
+        }
+    }
+
+    /// Ends reads without starting them.
+    pub fn refuse(&self, admitted: Admitted, handle: &ShardHandle) {
+        let results = admitted.reads.into_iter().map(|(ticket, _)| (ticket, Err(too_many()))).collect();
+        handle.push(Input::Storage(self.reader.done(results)));
+    }
+
+    fn job_of(&self, read: SlowRead, latest: Arc<Latest>) -> Job {
+        let mailbox = self.mailbox.clone();
+        Box::new(move || {
+            let read = without_panic(|| read.run(&latest.view()));
+            // A closed mailbox means that the node is stopping.
+            let _ = mailbox.send_blocking(Mail::Stored(Stored::Read(read)));
+        })
+    }
+
+    /// Takes the result of a read in the pool.
+    pub fn finish(&mut self, read: Result<FinishedRead, StoreError>, now_ms: u64, handle: &ShardHandle) {
+        self.in_pool -= 1;
+        let result = read.and_then(|read| self.reader.finish(read, now_ms));
+        handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.done(vec![result]))));
+    }
+
+    /// See [`Reader::follow`].
+    pub fn follow(&mut self, done: &mut StorageDone) {
+        self.reader.follow(done);
+    }
+
+    /// Fetches the keys that the commands of an entry will read, many at once.
+    pub fn prefetch(&self, latest: &Arc<Latest>, group: GroupId, commands: Bytes) {
+        let room = PREFETCHES_MAX.saturating_sub(self.prefetches.load(Ordering::Relaxed));
+        if room == 0 || commands.len() > PREFETCHED_ENTRY_BYTES_MAX {
+            return;
+        }
+        let mut keys = latest.view().keys_to_fetch(group, commands);
+        keys.truncate(room);
+        self.prefetches.fetch_add(keys.len(), Ordering::Relaxed);
+        let job = |key: Bytes| {
+            let (latest, prefetches) = (Arc::clone(latest), Arc::clone(&self.prefetches));
+            let fetch = move || {
+                // The applier meets the same error, and reports it.
+                let _ = without_panic(|| latest.view().fetch(&key));
+                prefetches.fetch_sub(1, Ordering::Relaxed);
+            };
+            (Lane::Prefetch, ClientId::default(), Box::new(fetch) as Job)
+        };
+        if !keys.is_empty() {
+            self.pool.submit(keys.into_iter().map(job));
+        }
+    }
+
+    /// Ends a turn.
+    pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
+        if handle.take_has_bystander() {
+            self.pool.give_way();
+        }
+        if now_ms < self.close_at_ms {
+            return;
+        }
+        self.close_at_ms = now_ms + CLOSE_EVERY_MS;
+        let views = self.reader.close_idle_views(now_ms);
+        if !views.is_empty() {
+            handle.push(Input::Storage(self.reader.done(Vec::new())));
+            // The last view of a write buffer frees it.
+            self.pool.submit([(Lane::Background, ClientId::default(), Box::new(move || drop(views)) as Job)]);
+        }
+    }
+}
+
+fn too_many() -> Error {
+    Error::Overloaded(format!("{REQUESTS_PENDING_MAX} reads are waiting for the disk, the maximum"))
+}

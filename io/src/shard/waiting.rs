@@ -1,0 +1,90 @@
+//! The callers that wait for a shard's replies, and which of them are bystanders of the disk.
+//!
+//! A bystander is a client that hardly ever needs the [`ReadPool`](crate::read_pool::ReadPool). The
+//! pool gives way to it. It must not give way to the other requests of its own clients, or it would
+//! slow them down while the machine is idle.
+
+use drey_core::operation::Reply;
+use drey_core::{Error, RequestId};
+use rustc_hash::FxHashMap;
+
+use crate::read_pool::ClientId;
+use crate::threads::mailbox::ReplySender;
+
+/// A client is a bystander if less than one in this many of its latest requests needed the pool.
+const SLOW_ONE_IN: u8 = 32;
+/// Clients whose numbers differ by a multiple of this count as one.
+const CLIENTS: usize = 4_096;
+
+type Sender = ReplySender<Result<Reply, Error>>;
+
+pub(super) struct Waiting {
+    callers: FxHashMap<RequestId, (ClientId, Sender)>,
+    /// For each client: after how many more replies it is a bystander.
+    replies_left: Box<[u8; CLIENTS]>,
+    has_bystander: bool,
+}
+
+impl Default for Waiting {
+    fn default() -> Waiting {
+        Waiting { callers: FxHashMap::default(), replies_left: Box::new([0; CLIENTS]), has_bystander: false }
+    }
+}
+
+impl Waiting {
+    pub fn insert(&mut self, id: RequestId, client: ClientId, sender: Sender) {
+        self.callers.insert(id, (client, sender));
+    }
+
+    /// Takes the caller of a request that is answered.
+    pub fn remove(&mut self, id: RequestId) -> Option<Sender> {
+        let (client, sender) = self.callers.remove(&id)?;
+        let left = self.replies_left(client);
+        let is_bystander = *left == 0;
+        *left = left.saturating_sub(1);
+        self.has_bystander |= is_bystander;
+        Some(sender)
+    }
+
+    /// Notes that a request needs the pool, and returns its client.
+    pub fn note_slow_read(&mut self, id: RequestId) -> ClientId {
+        let client = self.callers.get(&id).map(|(client, _)| *client).unwrap_or_default();
+        let left = self.replies_left(client);
+        *left = left.saturating_add(SLOW_ONE_IN);
+        client
+    }
+
+    /// Returns whether a bystander has got a reply since the last call.
+    pub fn take_has_bystander(&mut self) -> bool {
+        std::mem::take(&mut self.has_bystander)
+    }
+
+    fn replies_left(&mut self, client: ClientId) -> &mut u8 {
+        &mut self.replies_left[client.number() as usize % CLIENTS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::threads::mailbox::reply;
+
+    /// Returns whether the pool is to give way after a request.
+    fn gives_way(waiting: &mut Waiting, client: u64, is_slow: bool) -> bool {
+        waiting.insert(RequestId(1), ClientId::new(client), reply().0);
+        if is_slow {
+            assert_eq!(waiting.note_slow_read(RequestId(1)), ClientId::new(client));
+        }
+        waiting.remove(RequestId(1)).unwrap();
+        waiting.take_has_bystander()
+    }
+
+    #[test]
+    fn the_pool_gives_way_to_clients_that_hardly_use_it() {
+        let mut waiting = Waiting::default();
+        assert!((0..100).all(|request| !gives_way(&mut waiting, 1, request % 10 == 0)));
+        assert!(gives_way(&mut waiting, 2, false));
+        let unprotected = (0..1_000).filter(|request| !gives_way(&mut waiting, 2, *request == 0)).count();
+        assert_eq!(unprotected, usize::from(SLOW_ONE_IN));
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads of one state of a handle: from the cache, the buffers and the tables.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drey_core::store::{Read, StoreError, Visit};
+
+use super::buffer::{Buffer, Layered};
+use super::cache::ValueCache;
+use super::flush::Frozen;
+use super::gaps::Gaps;
+use super::tree::TreeView;
+use crate::store::scan_copies;
+
+/// What the reads of a handle and of its views have learned.
+pub(super) struct Learned {
+    pub values: ValueCache,
+    pub gaps: Gaps,
+}
+
+/// A view of the store, which later writes do not change.
+pub struct LsmView {
+    pub(super) buffer: Buffer,
+    pub(super) flushing: Option<Arc<Frozen>>,
+    pub(super) tree: TreeView,
+    pub(super) learned: Arc<Learned>,
+    /// The number of the handle's batches that it has.
+    pub(super) batch: u64,
+}
+
+impl LsmView {
+    fn flushing(&self) -> Option<&Buffer> {
+        self.flushing.as_deref().map(Frozen::buffer)
+    }
+}
+
+impl Read for LsmView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if let Some(known) = self.get_from_memory(key) {
+            return Ok(known);
+        }
+        let value = self.tree.reader().get(key)?;
+        self.learned.values.insert(key, value.clone(), self.batch);
+        Ok(value)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        scan_copies(self, start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.tree.note_use();
+        let layers = Layered(Some(&self.buffer), Layered(self.flushing(), self.tree.reader()));
+        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+    }
+
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.tree.note_use();
+        self.learned.values.get(key, self.batch).or_else(|| {
+            let change = self.buffer.get(key).or_else(|| self.flushing()?.get(key))?;
+            // The cache is faster than a buffer, and still has the value after the flush.
+            self.learned.values.insert(key, change.clone(), self.batch);
+            Some(change)
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Runs the reads of a shard as a real node does: beside its storage jobs, out of order, and on
+//! views that are older than the state of the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drey_core::storage_jobs::{BackgroundRead, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead};
+use drey_core::{Effects, GroupId, LogIndex, Output};
+
+use super::Process;
+use super::effects::EffectRunner;
+use crate::checkers::Violation;
+use crate::node::store::noting_reads;
+use crate::world::shared::Shared;
+
+/// How often a read finds the view withdrawn, and waits behind the storage jobs, in thousandths.
+const WITHDRAWN_PER_MILLE: u32 = 100;
+
+/// The reading side of a shard.
+pub(super) struct Reads {
+    pub reader: Reader,
+    /// The published view. There is none before the first read.
+    view: Option<Arc<StateView>>,
+    /// The applied indexes that the shard was told.
+    applied: BTreeMap<GroupId, LogIndex>,
+    /// The work of the pool, by the time at which it ends.
+    pool: BTreeMap<(u64, u64), PoolWork>,
+    count: u64,
+}
+
+pub(super) enum PoolWork {
+    /// The reads that were answered from memory.
+    Done(StorageDone),
+    /// A read, and the view at its start.
+    Read(SlowRead, Arc<StateView>),
+    Background(BackgroundRead),
+}
+
+/// Reads that are not started yet, with their group and the times of their job.
+pub(super) type Admitted = (GroupId, Vec<TicketedRead>, (u64, u64));
+
+/// Performs the effects of a turn, but keeps the reads that need no storage thread.
+pub(super) struct KeepingReads<'a, 'b> {
+    pub runner: &'a mut EffectRunner<'b>,
+    pub is_store_stalled: bool,
+    pub admitted: Vec<Admitted>,
+}
+
+impl Effects for KeepingReads<'_, '_> {
+    fn perform(&mut self, output: Output) {
+        if !self.runner.begin(&output) {
+            return;
+        }
+        let Output::Storage(StorageJob::Read { group, mut reads, now_ms, clock_ms }) = output else {
+            return self.runner.start(output);
+        };
+        let of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
+        let job = |reads| Output::Storage(StorageJob::Read { group, reads, now_ms, clock_ms });
+        if !of_worker.is_empty() {
+            self.runner.start(job(of_worker));
+        }
+        if reads.is_empty() {
+            return;
+        }
+        if self.is_store_stalled || self.runner.rng.chance(WITHDRAWN_PER_MILLE) {
+            self.runner.start(job(reads));
+        } else {
+            self.admitted.push((group, reads, (now_ms, clock_ms)));
+        }
+    }
+}
+
+impl Reads {
+    pub fn new(reader: Reader) -> Reads {
+        Reads { reader, view: None, applied: BTreeMap::new(), pool: BTreeMap::new(), count: 0 }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.pool.is_empty()
+    }
+
+    pub fn push(&mut self, due_ms: u64, work: PoolWork) {
+        self.count += 1;
+        self.pool.insert((due_ms, self.count), work);
+    }
+}
+
+impl Process {
+    /// Starts reads on the published view.
+    pub(super) fn start_reads(&mut self, number: usize, (group, reads, times): Admitted, shared: &mut Shared) {
+        let running = &mut self.shards[number];
+        // After a failure there is no view, and the shard stops.
+        let Some(view) = running.reads.view.clone().or_else(|| running.worker.view().map(Arc::new)) else { return };
+        running.reads.view = Some(Arc::clone(&view));
+        let index = running.reads.applied.get(&group).copied();
+        if view.applied(group) < index {
+            let seen =
+                format!("node {} group {group}: view at {:?}, read at {index:?}", self.node, view.applied(group));
+            shared.record_violation(Violation::new("a read uses no view below its index", seen));
+        }
+        drop(running.reads.reader.close_idle_views(times.0));
+        let (started, has_read) = noting_reads(|| running.reads.reader.start(&view, group, reads, times));
+        if has_read {
+            let seen = format!("node {} shard {number}: a read of group {group}", self.node);
+            shared.record_violation(Violation::new("no shard waits for its store's disk", seen));
+        }
+        let (done, slow) = match started {
+            Ok(started) => (running.reads.reader.done(started.results), started.slow),
+            Err(error) => (StorageDone::Failed(error), Vec::new()),
+        };
+        running.reads.push(shared.now_ms, PoolWork::Done(done));
+        slow.into_iter().for_each(|read| self.leave_to_pool(number, PoolWork::Read(read, Arc::clone(&view)), shared));
+    }
+
+    /// Lets work end at a time of its own.
+    pub(super) fn leave_to_pool(&mut self, number: usize, work: PoolWork, shared: &mut Shared) {
+        let due_ms = shared.now_ms + super::effects::job_ms(&self.storage, &mut self.rng, shared);
+        self.shards[number].reads.push(due_ms, work);
+    }
+
+    /// Returns a result of the pool, with the number of its shard, if one is due.
+    pub(super) fn finish_read(&mut self, shared: &mut Shared) -> Option<(usize, StorageDone)> {
+        let (number, work) = self.shards.iter_mut().enumerate().find_map(|(number, running)| {
+            Some((number, running.reads.pool.first_entry().filter(|first| first.key().0 <= shared.now_ms)?.remove()))
+        })?;
+        let now_ms = self.clock.read(shared.now_ms).mono_ms;
+        let done = match work {
+            PoolWork::Done(done) => done,
+            PoolWork::Background(read) => self.maybe_failing(number, u64::MAX, shared, |_, _| read.run()),
+            PoolWork::Read(read, first) => {
+                let latest = self.shards[number].reads.view.clone().filter(|_| self.rng.chance(500));
+                self.maybe_failing(number, u64::MAX, shared, |running, _| {
+                    let reader = &mut running.reads.reader;
+                    let finished = reader.finish(read.run(&latest.unwrap_or(first)), now_ms);
+                    finished.map_or_else(StorageDone::Failed, |result| reader.done(vec![result]))
+                })
+            }
+        };
+        Some((number, done))
+    }
+
+    /// Publishes the effects of a job, before the shard learns of them.
+    pub(super) fn publish(&mut self, number: usize, done: &mut StorageDone) {
+        let running = &mut self.shards[number];
+        if done.outdates_views() && running.reads.view.is_some() {
+            running.reads.view = running.worker.view().map(Arc::new);
+        }
+        running.reads.reader.follow(done);
+        running.reads.applied.extend(match done {
+            StorageDone::Applied { group, index, .. } => Some((*group, *index)),
+            StorageDone::SnapshotInstalled { group, meta, .. } => Some((*group, meta.index)),
+            _ => None,
+        });
+    }
+}
