@@ -1,4 +1,5 @@
 //! Tests the client library against fake and real nodes.
 
 mod calls;
+mod pipelines;
 mod watches;

@@ -26,7 +26,7 @@ pub struct Builder {
     policy: RetryPolicy,
     discover: bool,
     sessions: bool,
-    pipeline: bool,
+    pipeline: Option<bool>,
     seed: Option<u64>,
     connections: usize,
     connector: Connector,
@@ -43,7 +43,7 @@ impl Builder {
             policy: RetryPolicy::default(),
             discover: true,
             sessions: true,
-            pipeline: false,
+            pipeline: None,
             seed: None,
             connections: CONNECTIONS_DEFAULT,
             connector: Connector::default(),
@@ -150,11 +150,14 @@ impl Builder {
     }
 
     /// Sets whether small reads and writes share one stream on each connection (`Kv.Pipeline`).
-    /// This saves CPU time on both ends if many calls run at once. The default is false,
-    /// because proxies often end long streams, and cannot balance the calls inside them.
+    /// This saves CPU time on both ends if many calls run at once.
+    ///
+    /// By default, they share it while several calls run at once, except for writes without a
+    /// session. If a proxy ends the stream, its calls are made again, one by one. Pass false if a
+    /// proxy must see or balance each call.
     #[must_use]
     pub fn pipeline(mut self, pipeline: bool) -> Builder {
-        self.pipeline = pipeline;
+        self.pipeline = Some(pipeline);
         self
     }
 

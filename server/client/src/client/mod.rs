@@ -60,7 +60,8 @@ struct Shared {
     sessions: Option<Sessions>,
     started: Instant,
     discover: bool,
-    pipeline: bool,
+    /// `None`: calls use pipelines when that is faster, and has no risk.
+    pipeline: Option<bool>,
     token: Option<AsciiMetadataValue>,
 }
 
@@ -339,8 +340,9 @@ impl Client {
         self.attempts(kind, bucket, |stubs, timeout| {
             let mut request = self.request(request.clone());
             request.set_timeout(timeout);
-            if self.shared.pipeline {
-                request.extensions_mut().insert(Pipelined(timeout));
+            let (is_eager, is_repeatable) = (self.shared.pipeline == Some(true), kind != Kind::Write);
+            if self.shared.pipeline.unwrap_or(is_repeatable) {
+                request.extensions_mut().insert(Pipelined { timeout, is_eager, is_repeatable });
             }
             send(stubs, request)
         })
