@@ -2,11 +2,12 @@
 //!
 //! [`compare()`] measures throughput and latency, [`kills()`] the loss of a leader, and
 //! [`watches()`] the cost of watchers. [`plots()`] draws the results of a comparison. [`run`]
-//! measures a cluster that is already running.
+//! and [`library()`] measure a cluster that is already running.
 
 mod cluster;
 mod compare;
 mod kills;
+mod library;
 mod plots;
 mod statistics;
 mod watches;
@@ -15,5 +16,6 @@ pub use cluster::SystemsArgs;
 pub use compare::{CompareArgs, compare};
 pub use drey_load::{Access, Distribution, Error, Latency, LoadArgs, Route, Summary, Target, grouped, run};
 pub use kills::{Kill, KillsArgs, Nodes, kill_leaders, kills};
+pub use library::{LibraryArgs, LibrarySummary, library};
 pub use plots::{PlotsArgs, plots};
 pub use watches::{WatchesArgs, watches};

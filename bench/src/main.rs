@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Parser;
-use drey_bench::{CompareArgs, Error, KillsArgs, LoadArgs, PlotsArgs, WatchesArgs};
+use drey_bench::{CompareArgs, Error, KillsArgs, LibraryArgs, LoadArgs, PlotsArgs, WatchesArgs};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// The allocator of `drey bench`. The load generator needs less CPU time with it.
@@ -22,7 +22,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(name = "drey-bench", version)]
 enum Command {
     /// Measure a running cluster, and print the result as one line of JSON
-    Load(Box<LoadArgs>),
+    Load {
+        #[command(flatten)]
+        args: Box<LoadArgs>,
+        /// Read this many consecutive keys in each operation, instead of putting or getting one
+        #[arg(long, value_name = "KEYS", conflicts_with_all = ["puts", "pipeline"])]
+        range: Option<u64>,
+    },
+    /// Measure gets from a running cluster through drey's client library, and print the result as
+    /// one line of JSON
+    Library(LibraryArgs),
     /// Start three nodes of each system in turn, measure them under the same load, and print a
     /// table
     Compare(Box<CompareArgs>),
@@ -47,8 +56,15 @@ fn main() -> ExitCode {
 
 fn execute(command: Command) -> Result<ExitCode, Error> {
     match command {
-        Command::Load(args) => {
-            let summary = drey_bench::run(*args)?;
+        Command::Library(args) => {
+            println!("{}", serde_json::json!(drey_bench::library(&args)?));
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Load { args, range } => {
+            let summary = match range {
+                Some(length) => drey_load::generator::run_ranges(&args, length)?,
+                None => drey_bench::run(*args)?,
+            };
             println!("{}", summary.to_json());
             Ok(ExitCode::from(u8::from(summary.operations == 0)))
         }

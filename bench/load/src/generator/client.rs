@@ -1,5 +1,6 @@
 //! A client: draws an operation, makes the call, and records its latency.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,8 @@ pub(super) enum Plan {
     PutEach,
     /// Puts this percentage of the drawn keys, and gets the others.
     Mixed { puts_percent: u8, keys: KeyChooser },
+    /// Reads this many consecutive keys from each drawn one on.
+    Ranges { length: u64, first_keys: KeyChooser },
 }
 
 impl Plan {
@@ -64,6 +67,7 @@ impl Plan {
                 let kind = if random.random_range(0..100) < *puts_percent { Kind::Put } else { Kind::Get };
                 (kind, keys.choose(random))
             }
+            Self::Ranges { first_keys, .. } => (Kind::Get, first_keys.choose(random)),
         }
     }
 }
@@ -112,7 +116,10 @@ impl Client {
             // `seed_from_u64` mixes its argument, so neighbouring numbers give unrelated sequences.
             random: SmallRng::seed_from_u64(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(number as u64)),
             put: link.request(shared.target.put_method()),
-            get: link.request(shared.target.get_method()),
+            get: link.request(match shared.plan {
+                Plan::Ranges { .. } => shared.target.range_method(),
+                Plan::PutEach | Plan::Mixed { .. } => shared.target.get_method(),
+            }),
             pipeline: shared.pipeline.then(|| link.request(drey::PIPELINE)),
             shared,
             link,
@@ -134,6 +141,9 @@ impl Client {
     }
 
     async fn operate(&mut self, kind: Kind, key: u64) -> Result<Outcome, CallError> {
+        if let Plan::Ranges { length, .. } = self.shared.plan {
+            return self.read_range(key..key + length).await;
+        }
         match kind {
             Kind::Put => {
                 let body = self.messages.put(key, self.shared.values.draw(&mut self.random));
@@ -156,6 +166,15 @@ impl Client {
                 }
             }
         }
+    }
+
+    async fn read_range(&mut self, keys: Range<u64>) -> Result<Outcome, CallError> {
+        let mut answers = self.connection.stream(self.get.clone(), self.messages.range(keys.clone())).await?;
+        let mut found = 0;
+        while let Some(answer) = answers.next_or_end().await? {
+            found += self.messages.count(&answer).ok_or_else(|| CallError::Malformed("no reply to a range".into()))?;
+        }
+        Ok(if found < keys.count() { Outcome::NotFound } else { Outcome::Done })
     }
 
     /// Waits, and reconnects if the connection failed.

@@ -23,6 +23,7 @@ use self::record::Measured;
 use self::summary::Summary;
 use crate::error::Error;
 use crate::grpc::Link;
+use crate::keys::KeyChooser;
 use crate::machine;
 use crate::protocol::links_in_use;
 use crate::report::Report;
@@ -45,6 +46,17 @@ pub fn run(args: LoadArgs) -> Result<Summary, Error> {
     runtime()?.block_on(run_on_this_thread(&args))
 }
 
+/// Like [`run`], but each operation reads `length` consecutive keys. A range that lacks keys counts
+/// as not found.
+pub fn run_ranges(args: &LoadArgs, length: u64) -> Result<Summary, Error> {
+    args.check()?;
+    if args.pipeline || !(1..=args.key_count).contains(&length) {
+        return Err(Error::Usage("a range has from 1 to --key-count keys, and cannot use --pipeline".to_owned()));
+    }
+    let first_keys = KeyChooser::new(args.key_count - length + 1, args.keys).map_err(Error::Usage)?;
+    runtime()?.block_on(run_plan(&LoadArgs { puts: 0, ..args.clone() }, Plan::Ranges { length, first_keys }))
+}
+
 /// Puts all keys that a run with these options would use.
 pub fn preload(args: &LoadArgs) -> Result<(), Error> {
     runtime()?.block_on(async {
@@ -61,13 +73,15 @@ pub fn runtime() -> Result<Runtime, Error> {
 
 /// Does the same as [`run`], on a runtime that the caller has created with [`runtime`].
 pub async fn run_on_this_thread(args: &LoadArgs) -> Result<Summary, Error> {
-    let keys = args.check()?;
+    run_plan(args, Plan::Mixed { puts_percent: args.puts, keys: args.check()? }).await
+}
+
+async fn run_plan(args: &LoadArgs, plan: Plan) -> Result<Summary, Error> {
     let report = args.report.as_deref().map(Report::create).transpose()?;
     let links = connect(args).await?;
     if args.preload {
         preload_through(args, &links).await?;
     }
-    let plan = Plan::Mixed { puts_percent: args.puts, keys };
     let values = Values::new(args.value_size, args.seed);
     let start = Instant::now();
     let pace = args.rate.map_or_else(|| Pace::closed(None), |rate| Pace::open(start, rate));

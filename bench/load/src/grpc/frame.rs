@@ -53,6 +53,7 @@ pub(super) fn take_message(received: &mut BytesMut) -> Result<Option<Bytes>, Cal
         return Err(CallError::Malformed(format!("a message of {length} bytes")));
     }
     if received.len() < length {
+        received.reserve(length - received.len());
         return Ok(None);
     }
     read_message(received.split_to(length).freeze()).map(Some)

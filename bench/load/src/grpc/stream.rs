@@ -24,14 +24,19 @@ impl Messages {
     /// Waits for the next message. The end of the stream is an error. Can be cancelled without
     /// losing a message.
     pub async fn next(&mut self) -> Result<Bytes, CallError> {
+        self.next_or_end().await?.ok_or_else(|| CallError::Malformed("the stream has ended".into()))
+    }
+
+    /// Waits for the next message, or for the successful end of the stream.
+    pub(crate) async fn next_or_end(&mut self) -> Result<Option<Bytes>, CallError> {
         loop {
             if let Some(message) = take_message(&mut self.received)? {
-                return Ok(message);
+                return Ok(Some(message));
             }
             let Some(chunk) = self.body.data().await else {
                 let trailers = self.body.trailers().await?;
                 CallError::check(trailers.as_ref().unwrap_or(&self.headers))?;
-                return Err(CallError::Malformed("the stream has ended".into()));
+                return Ok(None);
             };
             let chunk = chunk?;
             self.body.flow_control().release_capacity(chunk.len())?;

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const PUT: &str = "/drey.v1.Kv/Put";
 pub(super) const GET: &str = "/drey.v1.Kv/Get";
+pub(super) const SCAN: &str = "/drey.v1.Kv/Scan";
 pub(crate) const PIPELINE: &str = "/drey.v1.Kv/Pipeline";
 /// The gRPC method that watches a range of keys.
 pub const WATCH: &str = "/drey.v1.Kv/Watch";
@@ -44,6 +45,22 @@ pub(super) struct Entry {
     pub(super) key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) value: Bytes,
+}
+
+/// The read is linearizable, because field 6 (`read`) is absent.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ScanRequest {
+    #[prost(string, tag = "1")]
+    pub(super) bucket: String,
+    #[prost(message, required, tag = "2")]
+    pub(super) range: KeyRange,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ScanChunk {
+    /// They are only counted.
+    #[prost(message, repeated, tag = "1")]
+    pub(super) entries: Vec<()>,
 }
 
 /// A call in a pipeline. Its message is already encoded.

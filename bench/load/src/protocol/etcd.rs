@@ -19,6 +19,15 @@ pub(super) struct PutRequest {
 pub(super) struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) range_end: Vec<u8>,
+}
+
+/// A [`RangeResponse`] whose entries are only counted.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct CountedRangeResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub(super) kvs: Vec<()>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

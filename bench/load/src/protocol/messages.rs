@@ -1,5 +1,7 @@
 //! The reusable requests of a client. Each operation only replaces the key and the value.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
@@ -29,7 +31,7 @@ impl Messages {
             },
             Target::Etcd => Requests::Etcd {
                 put: etcd::PutRequest { key: key.clone(), value: Bytes::new() },
-                get: etcd::RangeRequest { key },
+                get: etcd::RangeRequest { key, range_end: Vec::new() },
             },
         };
         Self { requests, buffer: BytesMut::new() }
@@ -62,6 +64,30 @@ impl Messages {
                 write_key(key, &mut get.key);
                 write_message(get, &mut self.buffer)
             }
+        }
+    }
+
+    /// Returns a framed request that reads the keys with these numbers.
+    pub(crate) fn range(&mut self, keys: Range<u64>) -> Bytes {
+        let (mut start, mut end) = (Vec::new(), Vec::new());
+        write_key(keys.start, &mut start);
+        write_key(keys.end, &mut end);
+        match &self.requests {
+            Requests::Drey { get, .. } => {
+                let scan = drey::ScanRequest { bucket: get.bucket.clone(), range: drey::KeyRange { start, end } };
+                write_message(&scan, &mut self.buffer)
+            }
+            Requests::Etcd { .. } => {
+                write_message(&etcd::RangeRequest { key: start, range_end: end }, &mut self.buffer)
+            }
+        }
+    }
+
+    /// Returns the number of entries in a reply to a range, or `None` if the reply is invalid.
+    pub(crate) fn count(&self, answer: &[u8]) -> Option<usize> {
+        match &self.requests {
+            Requests::Drey { .. } => Some(drey::ScanChunk::decode(answer).ok()?.entries.len()),
+            Requests::Etcd { .. } => Some(etcd::CountedRangeResponse::decode(answer).ok()?.kvs.len()),
         }
     }
 

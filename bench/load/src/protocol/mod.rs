@@ -45,6 +45,14 @@ impl Target {
             Self::Etcd => etcd::RANGE,
         }
     }
+
+    /// Returns the gRPC method for linearizable reads of a range.
+    pub(crate) fn range_method(self) -> &'static str {
+        match self {
+            Self::Drey => drey::SCAN,
+            Self::Etcd => etcd::RANGE,
+        }
+    }
 }
 
 /// The choice of endpoints that receive operations.
