@@ -37,6 +37,7 @@ import processes
 from processes import MIB, Node
 
 KEYS = 100_000
+WARMUP_SECONDS = 10
 # The name of each row, and the options of its load.
 ROWS = {
     "puts, 1 client": "--puts 100 --clients 1",
@@ -138,6 +139,10 @@ class Benchmark:
         with self.clusters() as (peer, drey):
             table(f"operations a second, to {route}", peer.name, "drey")
             for row, words in ROWS.items():
+                if row == "gets, 1 client":
+                    # A measurement is too short to fill the caches after the puts.
+                    for system in (peer, drey):
+                        self.load(system, f"{common} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
                 self.compare(row, *(partial(self.figure, system, f"{common} {words}") for system in (peer, drey)))
             if route == "leader":
                 single_calls = partial(self.figure, peer, f"{common} {ROWS['gets, 1,000 clients']}")
@@ -165,6 +170,9 @@ class Benchmark:
             for system in (peer, drey):
                 redis_rate(system, "set", 16, 8 * KEYS)
             for command, depth in (("set", 1), ("set", 16), ("get", 1), ("get", 16)):
+                if (command, depth) == ("get", 1):
+                    for system in (peer, drey):
+                        redis_rate(system, "get", 16, 5 * KEYS)
                 # valkey-benchmark takes a number of requests, not a duration.
                 count = int(redis_rate(drey, command, depth, depth * KEYS // 4) * self.options.seconds)
                 row = command.upper() + (f", in pipelines of {depth}" if depth > 1 else "")

@@ -174,6 +174,6 @@ pub struct LogLimits {
 
 impl Default for LogLimits {
     fn default() -> LogLimits {
-        LogLimits { segment_bytes: 16 << 20, segments_kept: 3, catch_up_bytes_max: 48 << 20 }
+        LogLimits { segment_bytes: 16 << 20, segments_kept: 2, catch_up_bytes_max: 48 << 20 }
     }
 }

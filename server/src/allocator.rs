@@ -16,10 +16,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A busy node does so only after this many intervals, because it would need the memory again.
-///
-/// It keeps 30 to 50 MiB more for this. Returning memory without a delay would cost system calls in
-/// each burst.
-const BUSY_INTERVALS: u32 = 30;
+/// Without a delay, each burst would cost system calls.
+const BUSY_INTERVALS: u32 = 2;
 /// A node is idle if it uses less CPU time than this in an interval.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(200);
 

@@ -109,7 +109,8 @@ impl EntryBuilder {
         self.bytes[WALLS_AHEAD_AT..COUNTED_SINCE_AT].copy_from_slice(&stamp.walls_ahead_ms.to_le_bytes());
         self.bytes[COUNTED_SINCE_AT..COUNT_AT].copy_from_slice(&stamp.counted_since.0.to_le_bytes());
         self.bytes[COUNT_AT..ENTRY_HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
-        self.bytes
+        // The log keeps the entry in memory, and allocators do not shrink a block that is half used.
+        self.bytes.as_slice().to_vec()
     }
 }
 

@@ -128,8 +128,11 @@ impl RecentChanges {
         // log entry.
         let value_bytes = changes.iter().map(RecentChange::value_bytes).sum::<usize>();
         let bytes = entry_bytes.max(value_bytes) + changes.iter().map(RecentChange::own_bytes).sum::<usize>();
+        // Spare capacity would be memory that is not counted.
+        let mut exact = Vec::with_capacity(changes.len());
+        exact.extend(changes);
         self.bytes += bytes;
-        self.entries.push_back(EntryChanges { changes, bytes });
+        self.entries.push_back(EntryChanges { changes: exact, bytes });
     }
 
     /// The memory that the changes use.

@@ -16,7 +16,7 @@ const DISK_READS_MAX: usize = 32;
 /// would only slow them down.
 const CACHED_READ_MAX: Duration = Duration::from_micros(30);
 /// Paced jobs take one in this many seconds of each core.
-const PACED_ONE_IN: u32 = 8;
+const PACED_ONE_IN: u32 = 20;
 /// The longest pause that jobs earn. A job of any length holds others back for no longer.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// How late a paced job may start without delaying the next one.

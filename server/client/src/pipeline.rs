@@ -86,6 +86,7 @@ impl Drop for Open {
 }
 
 /// The outcome of a call in a pipeline.
+#[allow(clippy::large_enum_variant, reason = "nearly all calls are answered")]
 enum Sent {
     Answered(Result<(MetadataMap, Option<Answer>), Status>),
     /// It had no effect, and must be made on its own.
@@ -259,7 +260,11 @@ async fn pass_on(shared: &Weak<Shared>, mut responses: Streaming<PipelineRespons
         let mut state = shared.state();
         match response {
             // The caller may no longer wait.
-            Ok(Ok(Some(response))) => drop(state.waiting.remove(&response.tag).map(|(call, _)| call.send(response))),
+            Ok(Ok(Some(response))) => {
+                if let Some((call, _)) = state.waiting.remove(&response.tag) {
+                    let _ = call.send(response);
+                }
+            }
             Ok(_) => return Some(false),
             Err(_) if state.waiting.values().any(|(call, _)| !call.is_closed()) => {}
             Err(_) => {

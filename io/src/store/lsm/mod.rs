@@ -79,8 +79,6 @@ use super::scan_copies;
 
 /// The maximum length of a key in fjall. It panics on longer keys, and on empty ones.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
-/// The buffer of each of many handles. Smaller ones would cause too many compactions.
-const BUFFER_BYTES_MIN: usize = 16 << 20;
 /// The log needs up to a block for a batch, in addition to its changes.
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
 /// A get that takes longer has not found its blocks in the page cache.
@@ -107,10 +105,10 @@ pub struct LsmOptions {
 impl Default for LsmOptions {
     fn default() -> LsmOptions {
         LsmOptions {
-            buffer_bytes: 32 << 20,
+            buffer_bytes: 16 << 20,
             buffer_age: Duration::from_secs(30),
             reserve_bytes: 0,
-            cache_bytes: 32 << 20,
+            cache_bytes: 16 << 20,
             value_cache_bytes: 48 << 20,
             open_files: 900,
         }
@@ -118,14 +116,10 @@ impl Default for LsmOptions {
 }
 
 impl LsmOptions {
-    /// Returns the defaults for a store whose handles share the memory for buffers and values.
+    /// Returns the defaults for a store whose handles share the memory for values.
     pub fn for_handles(handles: u32) -> LsmOptions {
         let (options, handles) = (LsmOptions::default(), handles.max(1) as usize);
-        LsmOptions {
-            buffer_bytes: (options.buffer_bytes / handles).max(BUFFER_BYTES_MIN),
-            value_cache_bytes: options.value_cache_bytes / handles,
-            ..options
-        }
+        LsmOptions { value_cache_bytes: options.value_cache_bytes / handles, ..options }
     }
 }
 
