@@ -198,6 +198,7 @@ impl Catalog {
         };
         let record = ValueRecord::decode(bytes).map_err(|error| damaged(&store_key, error))?;
         let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.clock_ms };
-        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms)))
+        // The estimate is from the start of the read, and this state may be a later one.
+        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(self.clock_ms))))
     }
 }

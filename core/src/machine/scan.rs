@@ -171,7 +171,7 @@ impl Scan {
             return Err(error);
         }
         self.advance(&page.last, page.entries.len() as u64);
-        Ok((page.into_entries(clock_ms), self.end_of_page(cut)))
+        Ok((page.into_entries(clock_ms.max(self.clock_ms)), self.end_of_page(cut)))
     }
 
     fn advance(&mut self, last: &[u8], entries: u64) {

@@ -32,13 +32,14 @@ pub(super) fn many_expiries(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let describe = client.local_read(ReadOp::DescribeBucket { bucket: client.bucket.clone() });
     let scan = client.local_read(client.scan(last(), true));
     let delete = client.write(Write::DeleteRange { range: last(), return_keys: true, in_steps: false });
-    let mut reads = Vec::new();
-    for _ in 0..AROUND_MS / TICK_MS {
-        reads.extend(client.send([describe.clone(), scan.clone()]));
-        client.world.run_for(2 * TICK_MS)?;
-    }
-    for pair in client.receive(&reads)?.chunks(2) {
-        let [Ok(Reply::Buckets(buckets)), Ok(Reply::Page(page))] = pair else {
+    while client.world.now_ms() < sent_ms + TTL_MS + AROUND_MS {
+        // Concurrent reads have no order, so the scan waits for the count.
+        let mut pair = Vec::new();
+        for read in [&describe, &scan] {
+            let sent = client.send([read.clone()]);
+            pair.extend(client.receive(&sent)?);
+        }
+        let [Ok(Reply::Buckets(buckets)), Ok(Reply::Page(page))] = &pair[..] else {
             return Err(broken("local reads are answered", pair));
         };
         // The keys may arrive or expire between the count and the scan.

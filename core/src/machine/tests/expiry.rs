@@ -43,8 +43,9 @@ impl Replica {
 fn a_key_exists_until_its_expiry_time() {
     let mut replica = Replica::new();
     replica.run_at(1000, &[put_for("k", 100)]);
-    replica.run_at(1099, &[]);
     assert_eq!(replica.get("k", 1098).unwrap().ttl_ms, Some(2), "the estimate decides the remaining time");
+    replica.run_at(1099, &[]);
+    assert_eq!(replica.get("k", 1098).unwrap().ttl_ms, Some(1), "unless the state's clock is later");
     assert_eq!(replica.get("k", 999_999).unwrap().ttl_ms, Some(1), "but never whether the key exists");
     assert_eq!(replica.machine.clock().next_due_ms, Some(1100));
     replica.run_at(1100, &[]);
@@ -244,5 +245,5 @@ fn another_page_follows_a_page_of_expired_keys() {
 fn the_longest_time_to_live_does_not_overflow_the_clock() {
     let mut replica = Replica::new();
     replica.run_at(u64::MAX - 1, &[put_for("k", TTL_MS_MAX)]);
-    assert_eq!(replica.get("k", 0).unwrap().ttl_ms, Some(u64::MAX));
+    assert_eq!(replica.get("k", 0).unwrap().ttl_ms, Some(1));
 }

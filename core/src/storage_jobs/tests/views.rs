@@ -47,6 +47,19 @@ fn a_view_keeps_its_buckets_and_its_keys() {
 }
 
 #[test]
+fn a_read_on_a_later_view_reports_no_more_time_than_was_given() {
+    let mut worker = worker(MemoryStore::new());
+    let (mut reader, view) = (worker.new_reader(), view_of(&worker));
+    let get = ReadOp::GetMany { bucket: name("default"), keys: vec![key("k"); 500] };
+    let [scan, get] = [scan("default"), get].map(|read| start_slow(&mut reader, &view, read));
+    worker.apply_at(300, &[put_for("default", "k", 1_000)]);
+    let later = view_of(&worker);
+    assert_eq!(page(&mut reader, &later, scan).entries[0].ttl_ms, Some(1_000));
+    let (_, Ok(Reply::Entries(entries))) = reader.finish(get.run(&later), 0).unwrap() else { panic!("no entries") };
+    assert_eq!(entries[0].as_ref().unwrap().ttl_ms, Some(1_000));
+}
+
+#[test]
 fn a_scan_that_is_closed_during_a_page_names_the_last_key_of_that_page() {
     let mut worker = worker(MemoryStore::new());
     let puts: Vec<_> = (0..3 * SCAN_PAGE_ENTRIES_MAX).map(|at| put("default", &format!("{at:05}"), "v")).collect();
