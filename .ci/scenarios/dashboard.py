@@ -136,6 +136,7 @@ def data(user, node):
     page.keyboard.press("ArrowDown")
     page.keyboard.press("Enter")
     expect(user.value()).to_have_text('{\n  "to": "Ada"\n}')
+    expect(page.locator(".json-name")).to_have_text('"to"')
     user.press("Hex")
     expect(user.value()).to_contain_text("7b 22 74 6f")
     user.press("Text")
@@ -161,7 +162,7 @@ def data(user, node):
     for form, value, shown, change, saved in [
         ("JSON", numbers, "1234567890123456789", ("1.10", "2.20"), numbers.replace(b"1.10", b"2.20")),
         ("JSON", b'{"same": true}', "same", None, b'{"same": true}'),
-        ("Text", b"one\r\ntwo", "two", None, b"one\r\ntwo"),
+        ("Text", b"one\r\ntwo", "two", ("two", "two\nthree"), b"one\r\ntwo\r\nthree"),
     ]:
         request(node, path, "PUT", value)
         user.press(form)
@@ -173,6 +174,26 @@ def data(user, node):
         user.press("Save")
         expect(user.button("Edit")).to_be_visible()
         check(request(node, path) == saved, f"an edit as {form} keeps what the user did not change")
+
+    with page.expect_download() as download:
+        user.press("Download")
+    check(pathlib.Path(download.value.path()).read_bytes() == saved, "a value is downloaded with its exact bytes")
+    user.press("Edit")
+    field.fill("unsaved")
+    for leave in [lambda: field.press("Escape"), page.get_by_role("link", name="Overview").click]:
+        leave()
+        expect(user.dialog()).to_contain_text("Discard your changes?")
+        user.press("Cancel", user.dialog())
+        expect(field).to_have_value("unsaved")
+        expect(page).to_have_url(browser.text("letters"))
+    user.press("Cancel")
+    user.answer("Discard")
+    check(request(node, path) == saved, "an edit is discarded only after a question")
+    page.get_by_role("searchbox").fill("*/?")
+    user.sees("2 keys match")
+    expect(tree.get_by_role("treeitem")).to_have_count(2)
+    page.get_by_role("searchbox").fill("")
+    expect(tree.get_by_role("treeitem")).to_have_count(4)
 
     user.press("Delete")
     request(node, path, "PUT", b"unseen")

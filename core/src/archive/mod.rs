@@ -49,7 +49,8 @@ pub use reader::{Reader, Record};
 pub use unfinished_buckets::{is_unfinished, unfinished_names};
 pub use writer::Writer;
 
-const MAGIC: &[u8; 8] = b"dreyarch";
+/// The first bytes of an archive.
+pub const MAGIC: &[u8; 8] = b"dreyarch";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 16;

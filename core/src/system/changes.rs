@@ -12,6 +12,22 @@ const UNKNOWN_CHANGES_MAX: u64 = 1 << 20;
 /// How many of these may have been new members.
 const UNKNOWN_JOINS_MAX: u64 = 100;
 
+impl Member {
+    /// Returns the refusal of a new node that has this member's name or address.
+    pub fn refuse_other(&self, new_name: &str, new_address: &str) -> Error {
+        let Member { name, id, address, .. } = self;
+        let advice = match (name == new_name, address == new_address) {
+            _ if self.leaving.is_some() => "wait until it has left".to_owned(),
+            (true, false) => "give the new node another name".to_owned(),
+            (false, _) => "give the new node another address".to_owned(),
+            (true, true) => {
+                format!("start it with its data directory; only if that is lost, run `drey remove {name}` first")
+            }
+        };
+        Error::Refused(format!("{name} (id {id}) at {address} is already a member: {advice}"))
+    }
+}
+
 impl Members {
     /// Raises the cluster's format. Does nothing if the members have changed since version
     /// `changes`, whose members all supported the format.
@@ -93,10 +109,7 @@ impl Members {
         if let Some(member) = self.by_id.values_mut().find(|member| member.name == name || member.address == address) {
             let is_same = member.name == name && member.address == address && member.leaving.is_none();
             if !is_same || !member.expected {
-                return Err(Error::Refused(format!(
-                    "{} (id {}) at {} is already a member: run `drey remove {}` first",
-                    member.name, member.id, member.address, member.name
-                )));
+                return Err(member.refuse_other(name, address));
             }
             if incarnation.is_some() {
                 (member.incarnation, member.expected) = (incarnation, false);

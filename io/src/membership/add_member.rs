@@ -127,10 +127,7 @@ async fn invite<A: Ask>(node: &A, status: &NodeStatus, new: NewMember) -> Result
         if is_same && status.is_reachable(member.id) {
             return Ok(InvitedMember { id: member.id.0, already_member: true });
         }
-        return Err(Error::Refused(format!(
-            "{} (id {}) at {} is already a member: run `drey remove {}` first",
-            member.name, member.id, member.address, member.name
-        )));
+        return Err(member.refuse_other(&name, &address));
     }
     let stay = members.iter().filter(|member| member.leaving.is_none());
     let seeds = stay.map(|member| member.address.clone()).collect();

@@ -8,14 +8,13 @@ use std::time::SystemTime;
 use ring::digest;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::holder::Holder;
 use crate::keyring::{PEER_PROTOCOL, TlsError, provider};
-use crate::small_file;
+use crate::pem_files::{read_certificates, read_file, read_own, unreadable};
 
 /// The maximum size of the list of CA names that clients get, in bytes.
 const CA_NAMES_BYTES_MAX: usize = 16 << 10;
@@ -154,48 +153,18 @@ impl CertificateFiles {
 
     fn read(&self) -> Result<Contents, TlsError> {
         let own = match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                let private = PrivateKeyDer::from_pem_slice(&read_file(key)?).map_err(|error| unusable(key, &error))?;
-                Some((read_certificates(certificate)?, private))
-            }
+            (Some(certificate), Some(key)) => Some(read_own(certificate, key)?),
             _ => None,
         };
         let roots = self.ca.as_ref().map(|path| {
             let mut roots = RootCertStore::empty();
             for root in read_certificates(path)? {
-                roots.add(root).map_err(|error| unreadable(path, &error))?;
+                roots.add(root).map_err(|_| unreadable(path, &"one of its certificates is damaged"))?;
             }
             Ok::<_, TlsError>(Arc::new(roots))
         });
         Ok(Contents { own, roots: roots.transpose()? })
     }
-}
-
-fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    small_file::read(path).map_err(|error| unreadable(path, &error))
-}
-
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_slice_iter(&read_file(path)?).collect::<Result<Vec<_>, _>>();
-    match read {
-        Ok(certificates) if certificates.is_empty() => Err(unreadable(path, &"it has no certificate")),
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(unusable(path, &error)),
-    }
-}
-
-/// Describes an error of a PEM file in words.
-fn unusable(path: &Path, error: &pem::Error) -> TlsError {
-    match error {
-        pem::Error::NoItemsFound => unreadable(path, &"it has no PEM section with a key that needs no password"),
-        pem::Error::MissingSectionEnd { .. } => unreadable(path, &"the end of a PEM section is missing"),
-        pem::Error::Io(error) => unreadable(path, error),
-        _ => unreadable(path, &"it is not a PEM file, or it needs a password"),
-    }
-}
-
-fn unreadable(path: &Path, why: &dyn fmt::Display) -> TlsError {
-    TlsError::Files(format!("cannot use {}: {why}", path.display()))
 }
 
 impl Current {
@@ -210,7 +179,10 @@ impl Current {
                 rustls::Error::General(_) => {
                     "drey takes keys of RSA with 2048 bits or more, P-256, P-384 and Ed25519".to_owned()
                 }
-                error => error.to_string(),
+                rustls::Error::InvalidCertificate(wrong) => {
+                    crate::error::explain_certificate(&wrong).replacen("its ", "the ", 1)
+                }
+                _ => "TLS does not support them".to_owned(),
             };
             TlsError::Files(format!("cannot use {certificate} with the key {key}: {why}"))
         };

@@ -5,6 +5,7 @@ use std::io::{Error, ErrorKind};
 use rustls::{AlertDescription as Alert, CertificateError};
 
 const NO_TLS: &str = "it does not use TLS: does it run without a cluster secret?";
+const BREAKS_RULES: &str = "its certificate breaks a rule of X.509, which openssl verify -x509_strict may name";
 const OTHER_SECRET: &str = "it has another cluster secret";
 
 /// Explains in words why a connection between members failed. Returns `None` if TLS was not the
@@ -59,12 +60,14 @@ pub fn explain_certificates(error: &Error) -> Option<String> {
         },
         rustls::Error::NoCertificatesPresented => "it showed no certificate",
         rustls::Error::InvalidMessage(_) => "it does not use TLS",
-        _ => return Some(format!("TLS failed: {cause}")),
+        rustls::Error::PeerIncompatible(_) => "it has no version or cipher of TLS in common with this side",
+        rustls::Error::NoApplicationProtocol => "it speaks another protocol inside TLS",
+        _ => "it does not follow the rules of TLS, or its data was changed on the way",
     };
     Some(why.to_owned())
 }
 
-fn explain_certificate(wrong: &CertificateError) -> String {
+pub(crate) fn explain_certificate(wrong: &CertificateError) -> String {
     let why = match wrong {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate is not from a CA in --tls-ca"
@@ -74,15 +77,42 @@ fn explain_certificate(wrong: &CertificateError) -> String {
             "its certificate is not valid yet: do the clocks differ?"
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // webpki names each as `DnsName("n1")`.
-            let names = presented.iter().map(|name| name.split('"').nth(1).unwrap_or(name)).collect::<Vec<_>>();
-            let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
+            // webpki names each as `DnsName("n1")` or `IpAddress(10.0.0.1)`.
+            let names = presented.iter().filter_map(|name| Some(name.split_once('(')?.1.trim_matches(['"', ')'])));
+            let names = names.collect::<Vec<_>>();
+            let names =
+                if names.is_empty() { "no host (it has no subjectAltName)".to_owned() } else { names.join(", ") };
             return format!("its certificate is for {names}, not for {}", expected.to_str());
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "its certificate is for another purpose"
         }
-        _ => return format!("its certificate is not accepted: {wrong}"),
+        CertificateError::BadEncoding => "its certificate is damaged",
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its certificate is signed with an unsupported algorithm, such as SHA-1"
+        }
+        CertificateError::Other(other) => other.0.downcast_ref().map_or(BREAKS_RULES, explain_rule),
+        _ => BREAKS_RULES,
     };
     why.to_owned()
+}
+
+fn explain_rule(broken: &webpki::Error) -> &'static str {
+    match broken {
+        webpki::Error::CaUsedAsEndEntity => {
+            "its certificate is that of a CA, which may only issue others: make a self-signed one with \
+             openssl req -x509 -addext basicConstraints=CA:FALSE"
+        }
+        webpki::Error::UnsupportedCertVersion => {
+            "its certificate has version 1 of X.509, without extensions: issue it with a subjectAltName \
+             (openssl x509 -extfile)"
+        }
+        webpki::Error::EndEntityUsedAsCa => "its certificate was issued with one that is not a CA's",
+        webpki::Error::PathLenConstraintViolated => "its certificate has more issuers than their CA allows",
+        webpki::Error::NameConstraintViolation => "its certificate has a name that its CA may not certify",
+        webpki::Error::UnsupportedCriticalExtension => "its certificate has an unknown critical extension",
+        webpki::Error::ExtensionValueInvalid => "its certificate has an extension twice, or an invalid one",
+        _ => BREAKS_RULES,
+    }
 }

@@ -22,8 +22,8 @@ pub struct Holder {
 impl Holder {
     /// Reads a certificate. TLS has already verified its issuer.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Holder, TlsError> {
-        let failed = |why: &dyn std::fmt::Display| TlsError::Files(format!("cannot read a certificate: {why}"));
-        let (_, certificate) = X509Certificate::from_der(certificate).map_err(|error| failed(&error))?;
+        let damaged = || TlsError::Files("cannot read a certificate: it is damaged".to_owned());
+        let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| damaged())?;
         let common_name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
         let others = certificate.subject_alternative_name().ok().flatten();
         let dns_name = others.and_then(|others| {
@@ -32,7 +32,7 @@ impl Holder {
                 _ => None,
             })
         });
-        let usage = certificate.extended_key_usage().map_err(|error| failed(&error))?;
+        let usage = certificate.extended_key_usage().map_err(|_| damaged())?;
         let expires = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or_default();
         Ok(Holder {
             name: common_name.or(dns_name).unwrap_or_default().to_owned(),

@@ -59,7 +59,7 @@ impl Ca {
     /// Reads an authority from its files.
     pub fn open(certificate: &Path, key: &Path) -> Result<Ca, TlsError> {
         let read = |path: &Path| {
-            crate::small_file::read_to_string(path)
+            drey_text::read_file(path, crate::FILE_BYTES_MAX)
                 .map_err(|error| TlsError::Files(format!("cannot read {}: {error}", path.display())))
         };
         let unusable =

@@ -15,8 +15,8 @@ mod error;
 mod holder;
 mod issue;
 mod keyring;
+mod pem_files;
 mod secret;
-mod small_file;
 mod token;
 
 pub use certificates::{CertificateFiles, Certificates};
@@ -27,3 +27,6 @@ pub use issue::{Ca, Issued, Subject};
 pub use keyring::{Keyring, TlsError};
 pub use secret::{ClusterSecret, SecretError, SecretSource};
 pub use token::{generate_token, hash_token};
+
+/// The maximum size of a file. All public authorities together take less than a tenth of it.
+const FILE_BYTES_MAX: usize = 4 << 20;

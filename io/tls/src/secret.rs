@@ -119,7 +119,7 @@ impl SecretSource {
             SecretSource::Text(text) => ClusterSecret::parse_all(text),
             SecretSource::File(path) => {
                 let name = path.display().to_string();
-                let text = crate::small_file::read_to_string(path)
+                let text = drey_text::read_file(path, crate::FILE_BYTES_MAX)
                     .map_err(|error| SecretError::Unreadable { path: name.clone(), reason: error.to_string() })?;
                 ClusterSecret::parse_all(&text)
                     .map_err(|error| SecretError::InFile { path: name, error: Box::new(error) })

@@ -1,10 +1,11 @@
 //! `drey bench`: runs the load generator against a running cluster.
 
 use drey_client::Code;
-use drey_load::{Access, Error, Latency, LoadArgs, Summary, grouped};
+use drey_load::{Access, Error, Latency, LoadArgs, Summary, Target, grouped};
 
+use crate::contexts::connection_options;
 use crate::options::address;
-use crate::output::Output;
+use crate::output::{Output, advice};
 use crate::{CommonArgs, Exit, Failure, suggest_access};
 
 /// Runs the benchmark once, and prints the results. Do not call this on an asynchronous runtime.
@@ -25,12 +26,23 @@ fn load(common: &CommonArgs, mut args: LoadArgs) -> Result<(), Failure> {
     }
     let login = common.login()?;
     args.access = Access::new(login.credentials, login.token.as_deref());
-    let summary = drey_load::run(args).map_err(|error| failure(&error))?;
+    let connection = connection_options(common, &args.endpoints);
+    let written = (args.target == Target::Drey && (args.puts > 0 || args.preload)).then(|| args.bucket.clone());
+    let last_key = format!("{:012}", args.key_count.saturating_sub(1));
+    let prefix: String = "key-".chars().chain(last_key.chars().take_while(|digit| *digit == '0')).collect();
+    let summary = drey_load::run(args).map_err(|error| failure(&error, &connection))?;
     let mut output = Output::stdout(common.output);
     if output.is_json() {
         output.json(&summary)?;
     } else {
         print(&summary, &mut output)?;
+        if let Some(bucket) = written.filter(|_| summary.operations > 0) {
+            output.line("")?;
+            output.line(&format!(
+                "The benchmark's keys, key-000000000000 and up, stay in bucket `{bucket}`. To remove them:"
+            ))?;
+            output.line(&format!("  drey delete {bucket} --prefix {prefix} --in-steps{connection}"))?;
+        }
     }
     output.finish()?;
     if summary.operations == 0 {
@@ -54,13 +66,14 @@ fn remedy(summary: &Summary) -> (Exit, &'static str) {
     (code.into(), suggest_access(code).unwrap_or("drey cluster"))
 }
 
-fn failure(error: &Error) -> Failure {
+fn failure(error: &Error, connection: &str) -> Failure {
     let (exit, next) = match error {
-        Error::Usage(_) => (Exit::Usage, "drey bench --help"),
-        Error::Connect { .. } | Error::Call { .. } | Error::NoLeader(_) | Error::Preload { .. } => {
-            (Exit::Unavailable, "drey cluster")
+        Error::Usage(_) => (Exit::Usage, "drey bench --help".to_owned()),
+        Error::Connect { .. } => (Exit::Unavailable, advice::unreachable(&error.to_string()).to_owned()),
+        Error::Call { .. } | Error::NoLeader(_) | Error::Preload { .. } => {
+            (Exit::Unavailable, format!("drey cluster{connection}"))
         }
-        _ => (Exit::Refused, "drey bench --help"),
+        _ => (Exit::Refused, "drey bench --help".to_owned()),
     };
     Failure::new(exit, "cannot run the benchmark", error.to_string(), next)
 }

@@ -6,9 +6,9 @@ use drey_client::Code;
 use drey_client::logic::RetryPolicy;
 
 use crate::access::credentials::Login;
-use crate::options::address;
+use crate::contexts::connection_options;
 use crate::output::Output;
-use crate::{ClientCommand, CommonArgs, Failure, LiveCommand, SERVER_DEFAULT, config, live};
+use crate::{ClientCommand, CommonArgs, Failure, LiveCommand, config, live};
 
 /// How often a command tries all addresses before it fails. A restarting node is worth a short
 /// wait, a wrong address is not worth the whole timeout.
@@ -19,22 +19,31 @@ pub(crate) struct Context {
     pub(crate) client: drey_client::Client,
     pub(crate) login: Login,
     pub(crate) output: Output,
-    /// The `--server` option of suggested commands. Empty if they reach the same cluster without
-    /// it.
-    pub(crate) server_option: String,
+    /// The options with which suggested commands reach the same cluster.
+    pub(crate) connection_options: String,
 }
 
 impl Context {
     /// Returns a command to try next, on the same cluster.
     pub(crate) fn suggest(&self, command: &str) -> String {
-        format!("drey {command}{}", self.server_option)
+        format!("drey {command}{}", self.connection_options)
     }
 
     /// Returns the command to try after an error that does not depend on the request.
     pub(crate) fn suggest_for(&self, code: Code) -> String {
         match code {
-            Code::Unreachable => "drey start, or --server HOST:PORT with the address of a running node".to_owned(),
-            Code::InvalidArgument => "drey help".to_owned(),
+            Code::InvalidArgument => "drey help COMMAND, and the same command with valid arguments".to_owned(),
+            Code::NoLeader => format!("{}, to see which members are missing", self.suggest("cluster")),
+            Code::Overloaded => format!("{}, to see which limit is reached", self.suggest("node")),
+            Code::QuotaExceeded => {
+                format!(
+                    "{} for the sizes of buckets, and {} for the free disk space",
+                    self.suggest("ls"),
+                    self.suggest("node")
+                )
+            }
+            Code::DataLoss | Code::Internal => format!("{}, to see the nodes' logs", self.suggest("tail")),
+            Code::Unimplemented => format!("{}, to see which members run an older version", self.suggest("cluster")),
             _ => suggest_access(code).map_or_else(|| self.suggest("cluster"), str::to_owned),
         }
     }
@@ -53,26 +62,49 @@ pub(crate) fn suggest_access(code: Code) -> Option<&'static str> {
 
 /// Runs a command that talks to a cluster.
 pub fn run(common: &CommonArgs, command: ClientCommand) -> ExitCode {
-    let outcome = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::local("cannot start", &error))
-        .and_then(|runtime| runtime.block_on(dispatch(common, command)));
-    match outcome {
-        Ok(exit) => exit,
-        Err(failure) => {
-            failure.report();
-            failure.exit.into()
+    let makes_many_calls = command.makes_many_calls();
+    let outcome = match command {
+        ClientCommand::Live(LiveCommand::Top) => {
+            block_on(async { live::top(connect(common, makes_many_calls)?.0).await })
         }
-    }
+        command => run_with(common, makes_many_calls, async |context| command.run(context).await),
+    };
+    outcome.unwrap_or_else(|failure| {
+        // `drey scan | head` closes the pipe, which is not an error.
+        if failure.is_closed_pipe() {
+            return ExitCode::SUCCESS;
+        }
+        failure.report();
+        failure.exit.into()
+    })
 }
 
-async fn dispatch(common: &CommonArgs, command: ClientCommand) -> Result<ExitCode, Failure> {
+/// Runs a function with a connection to the cluster.
+pub(crate) fn run_with<T>(
+    common: &CommonArgs,
+    makes_many_calls: bool,
+    command: impl AsyncFnOnce(&mut Context) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    block_on(async {
+        let (client, login) = connect(common, makes_many_calls)?;
+        let (output, connection_options) = (Output::stdout(common.output), connection_options(common, &common.server));
+        let mut context = Context { client, login, output, connection_options };
+        let result = command(&mut context).await?;
+        context.output.finish()?;
+        Ok(result)
+    })
+}
+
+fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::local("cannot start", &error))?.block_on(command)
+}
+
+fn connect(common: &CommonArgs, makes_many_calls: bool) -> Result<(drey_client::Client, Login), Failure> {
     let addresses = common.server.iter().filter(|address| !address.is_empty()).cloned();
     let login = common.login()?;
     // A command with one call uses only the given addresses. With many calls, it is worth finding
     // the leaders first, and opening a session, which makes each write repeatable.
-    let makes_many_calls = command.makes_many_calls();
     let client = login
         .client(addresses)?
         .timeout(common.timeout)
@@ -81,17 +113,7 @@ async fn dispatch(common: &CommonArgs, command: ClientCommand) -> Result<ExitCod
         .sessions(makes_many_calls)
         .connect()
         .map_err(|error| Failure::usage("invalid --server", &error.message, "drey node --server HOST:PORT"))?;
-    if let ClientCommand::Live(LiveCommand::Top) = command {
-        return live::top(client).await;
-    }
-    let mut context =
-        Context { client, login, output: Output::stdout(common.output), server_option: server_option(&common.server) };
-    let outcome = command.run(&mut context).await;
-    match outcome.and_then(|exit| context.output.finish().map(|()| exit).map_err(Failure::from)) {
-        // `drey scan | head` closes the pipe, which is not an error.
-        Err(failure) if failure.is_closed_pipe() => Ok(ExitCode::SUCCESS),
-        outcome => outcome,
-    }
+    Ok((client, login))
 }
 
 impl ClientCommand {
@@ -120,12 +142,4 @@ impl ClientCommand {
             | ClientCommand::ReloadConfig => false,
         }
     }
-}
-
-/// Returns the `--server` option for suggested commands, or an empty string if the default or
-/// `DREY_SERVER` names the same addresses.
-fn server_option(servers: &[String]) -> String {
-    let implied = std::env::var("DREY_SERVER").unwrap_or_else(|_| SERVER_DEFAULT.to_owned());
-    let implied = implied.split(',').map(|address| address::parse(address).unwrap_or_default());
-    if implied.eq(servers.iter().cloned()) { String::new() } else { format!(" --server {}", servers.join(",")) }
 }

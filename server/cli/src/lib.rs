@@ -5,7 +5,7 @@
 //! stderr, and the exit code tells scripts how the command ended: see [`Exit`].
 //!
 //! - [`options`] parses the command line, [`mod@config`] the settings of a node, and [`context`]
-//!   connects to the cluster;
+//!   connects to the cluster, with the options that [`contexts`] has saved;
 //! - [`keys`], [`buckets`], [`backup`], [`cluster`], [`access`] and [`live`] have the commands, by
 //!   subject, and [`offline`] those for the files of a stopped node;
 //! - [`mod@shell`], `top` and [`demo`] are interactive;
@@ -22,6 +22,7 @@ mod child;
 mod cluster;
 pub mod config;
 mod context;
+mod contexts;
 pub mod demo;
 mod keys;
 pub mod limited_input;
@@ -30,6 +31,7 @@ mod manual;
 mod offline;
 mod options;
 mod output;
+mod resp;
 mod shell;
 #[cfg(feature = "terminal-ui")]
 mod top;

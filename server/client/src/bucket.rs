@@ -271,11 +271,25 @@ impl Bucket {
     pub async fn scan(&self, scan: Scan) -> Result<ScanStream, Error> {
         ScanStream::open(&self.client, &self.name, scan).await
     }
+
+    /// Returns the number of entries that a scan would return. The node counts them.
+    ///
+    /// # Errors
+    /// As [`Bucket::scan`] and [`ScanStream::next_chunk`].
+    pub async fn count(&self, mut scan: Scan) -> Result<u64, Error> {
+        scan.request.count_only = true;
+        let (mut chunks, mut count) = (self.scan(scan).await?, 0_u64);
+        while let Some(chunk) = chunks.next_chunk().await? {
+            count = count.saturating_add(chunk.count.unwrap_or(chunk.entries.len() as u64));
+        }
+        Ok(count)
+    }
 }
 
 /// The same calls for programs without an asynchronous runtime.
 impl blocking::Bucket {
     blocking_methods! { "Bucket":
+        count(scan: Scan) -> u64;
         get(key: impl Into<Bytes>) -> Option<Entry>;
         get_with(key: impl Into<Bytes>, read: ReadMode) -> Option<Entry>;
         get_many(keys: Vec<Bytes>, read: ReadMode) -> Vec<Option<Entry>>;

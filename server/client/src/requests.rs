@@ -174,6 +174,14 @@ impl Scan {
         Scan { request: ScanRequest { range: Some(range), ..ScanRequest::default() }, ..Scan::default() }
     }
 
+    /// Keeps only the keys that match a pattern: `*` stands for any bytes, `?` for one, and `[a-z]`
+    /// for one of these. The node does the search.
+    #[must_use]
+    pub fn matching(mut self, glob: impl Into<Bytes>) -> Scan {
+        self.request.glob = Some(glob.into());
+        self
+    }
+
     /// Sets the first key (inclusive).
     #[must_use]
     pub fn start(mut self, start: impl Into<Bytes>) -> Scan {

@@ -60,9 +60,12 @@ impl ScanStream {
     pub async fn next_chunk(&mut self) -> Result<Option<ScanChunk>, Error> {
         loop {
             match self.next_in_view().await {
+                Ok(Some(chunk)) if self.remaining.glob.is_some() && chunk.count.is_none() => {
+                    return Err(Error::new(Code::Unimplemented, "the node is too old to search for a pattern"));
+                }
                 Ok(chunk) => {
                     if let Some(chunk) = &chunk {
-                        self.advance(&chunk.entries);
+                        self.advance(chunk);
                     }
                     return Ok(chunk);
                 }
@@ -109,13 +112,15 @@ impl ScanStream {
 
     /// Removes the delivered entries from the remaining request, so that a new view starts after
     /// them.
-    fn advance(&mut self, delivered: &[Entry]) {
-        let Some(last) = delivered.last() else { return };
+    fn advance(&mut self, chunk: &ScanChunk) {
+        let delivered = chunk.entries.last().map(|last| &last.key);
+        let Some(last) = Some(&chunk.searched_to).filter(|key| !key.is_empty()).or(delivered) else { return };
         self.lost_views = 0;
-        self.last_key = Some(last.key.clone());
-        self.remaining.range = Some(range_after(self.remaining.range.take(), &last.key, self.remaining.reverse));
+        self.last_key = delivered.cloned().or(self.last_key.take());
+        self.remaining.range = Some(range_after(self.remaining.range.take(), last, self.remaining.reverse));
         if self.remaining.limit > 0 {
-            self.remaining.limit = self.remaining.limit.saturating_sub(delivered.len() as u64);
+            self.remaining.limit =
+                self.remaining.limit.saturating_sub(chunk.count.unwrap_or(chunk.entries.len() as u64));
             self.reached_limit = self.remaining.limit == 0;
         }
     }

@@ -13,6 +13,7 @@ use drey_core::operation::{Command, Reply, Write};
 use drey_core::printable::printable;
 use drey_service::live::activity;
 use drey_service::scan::{PageWithCall, Scan};
+use drey_service::search::Search;
 use drey_service::status;
 use drey_service::{Call, kv};
 use futures_lite::{StreamExt, stream};
@@ -283,14 +284,33 @@ async fn scan(call: &Call, request: ScanRequest) -> Result<Messages, Refusal> {
         range: convert::key_range(request.range)?,
         limit: request.limit,
         reverse: request.reverse,
-        keys_only: request.keys_only,
+        keys_only: request.keys_only || request.count_only,
     };
+    if request.glob.is_some() || request.count_only {
+        let search = Search::start(call, BucketName::new(request.bucket)?, scan, request.glob).await?;
+        return Ok(steps(search, request.count_only));
+    }
     let mut pages = drey_service::scan::scan(call, BucketName::new(request.bucket)?, scan).await?;
     let message = |(page, call): PageWithCall| {
         let entries = page.entries.into_iter().map(convert::entry).collect();
-        let chunk = ScanChunk { entries, version: page.version.0, more: page.more };
+        let chunk = ScanChunk { entries, version: page.version.0, more: page.more, ..ScanChunk::default() };
         Ok(call.reply_part(frame(&chunk)?))
     };
     let first = pages.next().await.transpose()?.map(message).transpose()?;
     Ok(Box::pin(stream::iter(first.map(Ok)).chain(pages.map(move |page| message(page?)))))
+}
+
+/// Returns a chunk for each step of a search.
+fn steps(search: Search, count_only: bool) -> Messages {
+    Box::pin(stream::try_unfold(search, move |mut search| async move {
+        let Some(step) = search.step().await? else { return Ok(None) };
+        let chunk = ScanChunk {
+            count: Some(step.entries.len() as u64),
+            entries: step.entries.into_iter().filter(|_| !count_only).map(convert::entry).collect(),
+            version: step.version.0,
+            more: step.is_at_limit && step.has_rest,
+            searched_to: step.searched_to.unwrap_or_default(),
+        };
+        Ok(Some((step.call.reply_part(frame(&chunk)?), search)))
+    }))
 }

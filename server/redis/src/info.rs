@@ -4,11 +4,11 @@ use std::fmt::Write;
 
 use drey_core::operation::BucketInfo;
 use drey_io::NodeStatus;
+use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice, buckets, status};
 
 use crate::clients::{self, Counts, database_of};
 use crate::commands::is;
-use crate::pattern::Pattern;
 use crate::refusal::Refusal;
 use crate::value::Value;
 

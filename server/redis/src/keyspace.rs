@@ -7,6 +7,7 @@ use drey_core::Error;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Command, Entry, Reply, Write};
+use drey_service::pattern::{Matcher, Pattern};
 use drey_service::scan::{Scan, scan};
 use drey_service::{Call, TimeSlice, buckets, kv};
 use futures_lite::StreamExt;
@@ -14,7 +15,6 @@ use futures_lite::StreamExt;
 use crate::batch::is_unwritten;
 use crate::commands::{integer, is};
 use crate::cursors;
-use crate::pattern::{Matcher, Pattern};
 use crate::refusal::Refusal;
 use crate::value::Value;
 

@@ -9,7 +9,7 @@
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`commands`] is the table of commands, and [`refusal`] that of errors;
 //! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets, with [`cursors`] and
-//!   [`pattern`] for `SCAN`;
+//!   [`drey_service::pattern`] for `SCAN`;
 //! - [`script`] runs scripts, and [`shared_cache`] keeps them and the cursors for their owners;
 //! - [`subscriptions`] sends notifications of changed keys;
 //! - [`clients`] and [`info`] have the information for Redis tools.
@@ -24,7 +24,6 @@ mod cursors;
 mod info;
 mod keyspace;
 mod output;
-mod pattern;
 mod refusal;
 mod request;
 #[cfg(feature = "scripts")]

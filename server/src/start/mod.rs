@@ -142,6 +142,7 @@ fn run_node(
     stopper: &Stopper,
     reloader: &Reloader,
 ) -> Result<End, NodeFailure> {
+    let scheme = if config.certificates.certificate.is_some() { "https" } else { "http" };
     let node = start_node(config, args)?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
@@ -151,7 +152,7 @@ fn run_node(
             tracing::error!(%error, "cannot create the first administrator");
         }
     }
-    announce(&node, args);
+    announce(&node, args, scheme);
     match node.wait() {
         Ok(()) => Ok(End::Stopped),
         Err(EndError::Invited) => Ok(End::Invited),
@@ -333,11 +334,17 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
 }
 
 /// Prints one line to stdout when the node is ready. Scripts wait for this line.
-fn announce(node: &Node, args: &StartArgs) {
+fn announce(node: &Node, args: &StartArgs, scheme: &str) {
     let address = node.address().map_or_else(String::new, |address| address.to_string());
+    let on_all = node.address().filter(|address| address.ip().is_unspecified());
+    let host = args
+        .advertise
+        .clone()
+        .or(on_all.map(|all| format!("localhost:{}", all.port())))
+        .unwrap_or_else(|| address.clone());
     match block_on(node.status()) {
         Ok(status) => logging::announce(&format!(
-            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {})",
+            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {}), dashboard: {scheme}://{host}",
             status.name,
             address,
             status.cluster,

@@ -14,7 +14,9 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
         StartError::Bind(BindError::AddressInUse(_) | BindError::Io { .. }) => {
             (Exit::Refused, "drey start --listen HOST:PORT, with an address of this machine and a free port".to_owned())
         }
-        StartError::Insecure { .. } => (Exit::Usage, "drey secret > FILE".to_owned()),
+        StartError::Insecure { .. } => {
+            (Exit::Usage, "drey secret > FILE, then the same command with --cluster-secret-file FILE".to_owned())
+        }
         StartError::Secret(TlsError::Files(_)) => {
             (Exit::Usage, "drey cert --help, which shows how to create certificates".to_owned())
         }
@@ -26,7 +28,10 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
             (Exit::Refused, error.remedy().map_or(elsewhere.to_owned(), |remedy| format!("{remedy}; or {elsewhere}")))
         }
         StartError::OpenFiles(_) => (Exit::Refused, "drey start --max-connections N".to_owned()),
-        StartError::Locked(LockError::Held { .. }) => (Exit::Refused, "drey start --data-dir DIR".to_owned()),
+        StartError::Locked(LockError::Held { .. }) => (
+            Exit::Refused,
+            "drey start --data-dir DIR --listen HOST:PORT, with another directory and port for each node".to_owned(),
+        ),
         StartError::Identity(IdentityError::Contradiction(_)) => {
             (Exit::Refused, format!("drey start --data-dir {directory}, without that option"))
         }
@@ -57,12 +62,14 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
 
 /// Like [`for_start_error`], for a node that could not join a cluster.
 pub(super) fn for_join_error(error: &JoinError, args: &StartArgs) -> (Exit, String) {
+    let with_other_name = || {
+        let (listen, directory, join) = (&args.listen, args.data_dir.display(), args.join.join(","));
+        format!("drey start --name NAME --listen {listen} --data-dir {directory} --join {join}")
+    };
     match error {
-        JoinError::Invalid(_) if args.name.is_none() => {
-            let (listen, directory) = (&args.listen, args.data_dir.display());
-            let join = args.join.join(",");
-            let next = format!("drey start --name NAME --listen {listen} --data-dir {directory} --join {join}");
-            (Exit::Usage, next)
+        JoinError::Invalid(_) if args.name.is_none() => (Exit::Usage, with_other_name()),
+        JoinError::Refused { code, .. } if error.to_string().contains("another name") => {
+            ((*code).into(), with_other_name())
         }
         JoinError::Invalid(_) => (Exit::Usage, help()),
         JoinError::HasOwnCluster(_) => (Exit::Refused, join_command(args)),

@@ -23,7 +23,10 @@ fn keys_are_set_read_and_deleted() {
     drey(&cluster, "delete k").failed(1, &["key `k` does not exist"]);
 
     drey(&cluster, "create users").done();
-    assert_eq!(drey(&cluster, "set users alice -5 --output text").done().text(), "wrote `alice` (version 2)\n");
+    assert_eq!(
+        drey(&cluster, "set users alice -5 --output text").done().text(),
+        "wrote `alice` to bucket `users` (version 2)\n"
+    );
     assert_eq!(drey(&cluster, "get users alice").done().text(), "-5");
     drey(&cluster, "get alice").failed(1, &["`default`"]);
     assert_eq!(drey(&cluster, "delete users alice --output text").done().text(), "deleted `alice`\n");
@@ -267,8 +270,8 @@ fn node_and_cluster_show_the_status() {
     assert_eq!(view["groups"].as_array().map(Vec::len), Some(5));
     assert_eq!(view["groups"][4]["leader"], "n1");
     let text = drey(&cluster, "cluster --output text").done();
-    assert!(text.text().starts_with("cluster fake, seen from n1\ndata format 8\n\n"), "{text:?}");
-    let words: Vec<Vec<&str>> = text.text().lines().map(|line| line.split_whitespace().collect()).collect();
+    assert!(text.text().contains(" leader\ncluster fake, seen from n1\ndata format 8\n\n"), "{text:?}");
+    let words: Vec<Vec<&str>> = text.text().lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(words[3], ["ID", "NAME", "ADDRESS", "ROLE", "LEADS", "REACHABLE", "VERSION"]);
     assert_eq!(words[4], ["1", "n1", &cluster.nodes[0].address, "voter", "5", "yes", "0.1.0"]);
     assert_eq!(words[9], ["0", "n1", "1", "0", "0"]);
@@ -278,7 +281,7 @@ fn node_and_cluster_show_the_status() {
     assert_eq!((&view["format"], &view["next_format"]), (&2.into(), &8.into()));
     assert_eq!((&view["format_held_back_by"][0], &view["members"][2]["format"]), (&"n3".into(), &5.into()));
     let text = drey(&cluster, "cluster --output text").done();
-    assert_eq!(text.text().lines().nth(1), Some("data format 2, not 8 yet (older version: n3)"));
+    assert_eq!(text.text().lines().nth(2), Some("data format 2, not 8 yet (older version: n3)"));
 
     cluster.cluster_state(|cluster_state| cluster_state.leader = 0);
     assert_eq!(drey(&cluster, "node").done().json()["state"], "no_leader");
@@ -428,7 +431,10 @@ fn output_to_a_terminal_is_text() {
     let cluster = Cluster::of(1);
     drey(&cluster, "set k v").done();
     assert_eq!(on_terminal(&cluster, "get k"), "v\r\n", "a newline keeps the prompt on its own line");
-    assert_eq!(on_terminal(&cluster, "set k w"), "wrote `k` (version 2)\r\n");
+    assert_eq!(on_terminal(&cluster, "set k w"), "wrote `k` to bucket `default` (version 2)\r\n");
+    drey(&cluster, "set title \x1b]0;x\x07").done();
+    assert_eq!(on_terminal(&cluster, "get title"), "\\u{1b}]0;x\\u{7}\r\n");
+    drey(&cluster, "delete title").done();
     assert!(on_terminal(&cluster, "ls").starts_with("BUCKET"));
     assert!(on_terminal(&cluster, "node --output json").starts_with("{\"id\":1"));
 }

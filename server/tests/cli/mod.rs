@@ -1,12 +1,16 @@
 //! Tests the `drey` command, as people and scripts use it.
 
 mod commands;
+mod contexts;
 mod endless_input;
 mod files;
 mod locks;
 mod private_files;
 mod process_trees;
 mod recover;
+mod search;
 mod shell;
 mod start;
+mod text_files;
 mod transfers;
+mod verdicts;

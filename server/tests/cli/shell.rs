@@ -26,6 +26,10 @@ fn commands_from_a_pipe_are_run() {
     assert!(failed.err.contains("not an integer") && failed.err.contains("unknown command 'bogus'"), "{failed:?}");
     let help = shell(&cluster, "help\nhelp expire").done();
     assert!(help.text().contains("SELECT") && help.text().contains("\nEXPIRE key seconds [NX|XX|GT|LT]\n"), "{help:?}");
+    let own = shell(&cluster, "create b\nselect b\ndrey set k v --ttl 1h\nget k\ndrey scan --count\ndrop b").done();
+    assert!(own.text().contains("}\nv\n1\n{\"name\":\"b\",\"dropped\":true}"), "{own:?}");
+    assert_eq!(shell(&cluster, "drey get nobody").code, Some(1));
+    assert_eq!(shell(&cluster, "multi\nls").code, Some(2));
     assert_eq!(shell(&cluster, "get \"open").code, Some(2));
     assert!(shell(&cluster, "subscribe __keyevent@0__:del").err.contains("use redis-cli"));
 }

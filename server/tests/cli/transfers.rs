@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::support::command_line::drey;
+use crate::support::command_line::{Home, drey};
 use crate::support::fake::{Cluster, Fault};
 
 /// Returns the entries of a bucket, without versions.
@@ -48,7 +48,8 @@ fn the_last_row_of_a_key_is_imported() {
     assert_eq!(drey(&cluster, "get key-1499").done().text(), "5999");
     std::fs::write(&file, "key,value\na,b\n,c\n").unwrap();
     drey(&cluster, &format!("import {}", file.display()))
-        .failed(2, &["line 3: the key is empty", "imported 1 row before it"]);
+        .failed(2, &["line 3: the key is empty", "nothing was imported"]);
+    drey(&cluster, "get a").failed(1, &["does not exist"]);
     drey(&cluster, &format!("import nowhere {}", file.display())).failed(1, &["drey create nowhere"]);
     drey(&cluster, "import no-such-file").failed(2, &["No such file"]);
 }
@@ -104,4 +105,33 @@ fn an_interrupted_import_continues() {
 
 fn files(directory: &Path) -> usize {
     std::fs::read_dir(directory).unwrap().count()
+}
+
+#[test]
+fn an_import_says_what_it_read_and_a_dry_run_writes_nothing() {
+    let (cluster, home) = (Cluster::of(1), Home::new());
+    let run = |line: &str| home.drey(&format!("{line} --server {}", cluster.servers()));
+    home.write("list", b"Name;Color;TTL ms;Note\r\nalice;caf\xe9;600000;\r\nbob;green;;x\r\n");
+    run("import list").failed(2, &["line 1", "`Name`, `Color`", "--key-column"]);
+    let checked = run("import ~/list --key-column name --value-column color --dry-run --output text").done();
+    let said = "checked 2 rows, and imported nothing; 1 expires\n  read: CSV with semicolons, windows-1252\n  \
+                note: ignored columns: `Note`\n";
+    assert_eq!((checked.text(), &*rows(&cluster, "default")), (said, ""));
+    assert_eq!(run("import list --key-column name --value-column color").done().json()["expiring"], 1);
+    assert_eq!(run("get alice").done().text(), "café");
+}
+
+#[test]
+fn an_export_takes_no_bucket_for_a_file_and_overwrites_no_backup() {
+    let (cluster, home) = (Cluster::of(1), Home::new());
+    let run = |line: &str| home.drey(&format!("{line} --server {}", cluster.servers()));
+    run("create fruits").done();
+    run("export fruits").failed(2, &["drey export fruits fruits.jsonl", "drey export default fruits"]);
+    assert!(!home.path("fruits").exists());
+    for line in ["export default fruits", "export ./fruits", "export other"] {
+        assert_eq!(run(line).done().json()["bucket"], "default");
+    }
+    home.write("kept", drey_core::archive::MAGIC);
+    run("export fruits kept").failed(5, &["is a backup"]);
+    assert_eq!(std::fs::read(home.path("kept")).unwrap(), drey_core::archive::MAGIC);
 }

@@ -94,7 +94,7 @@ def check_refusals():
     # Protocols
     refuse("curl --silent http://10.0.0.1:9000/kv/a", "only under TLS")
     refuse(f"{redis} GET a", "only under TLS")
-    refuse("env -u DREY_TLS_CA -u DREY_TLS_CERT -u DREY_TLS_KEY drey get orders 1", "only under TLS")
+    refuse("drey get orders 1 --context none --server 10.0.0.1:9000", "only under TLS")
     # Tokens and grants
     refuse(f"{curl} {own}", "unauthenticated")
     refuse(f"{curl} {own} -H 'Authorization: Bearer wrong'", "unknown or revoked")
@@ -103,7 +103,7 @@ def check_refusals():
     refuse(f"{redis} --tls --cacert ca.crt {own} -a wrong GET a", "WRONGPASS", "NOAUTH")
     refuse(f'{redis} --tls --cacert ca.crt {own} -a "$(cat app.token)" SET a 1', "NOPERM")
     refuse("drey token ls --token-file app.token", "app is no administrator")
-    refuse("env -u DREY_TLS_KEY drey start --data-dir other --listen 10.0.0.1:9009 --tls-cert app.crt", "--tls-key")
+    refuse("drey start --data-dir other --listen 10.0.0.1:9009 --tls-cert app.crt", "--tls-key")
     # Probes only need TLS.
     assert "ok" in shell("curl --silent --cacert ca.crt https://10.0.0.3:9000/readyz").stdout
     # Revoked tokens
@@ -117,6 +117,7 @@ def main(drey):
     pathlib.Path("bin").mkdir()
     os.symlink(drey, "bin/drey")
     os.environ["PATH"] = f"{os.getcwd()}/bin:{os.environ['PATH']}"
+    os.environ["XDG_CONFIG_HOME"] = os.getcwd()
     outputs = []
     for language, block in re.findall(r"^```(\w+)\n(.*?)^```", PAGE.read_text(), re.DOTALL | re.MULTILINE):
         match language:

@@ -43,7 +43,8 @@ pub fn request(calls: &mut impl Calls, bucket: &str, request: &Request) -> Answe
         }
         Request::Scan { range, limit, reverse, keys_only } => {
             let range = Some(to_range(&range));
-            let chunk = calls.scan(proto::ScanRequest { bucket, range, limit, reverse, keys_only, read: 0 })?;
+            let chunk =
+                calls.scan(proto::ScanRequest { bucket, range, limit, reverse, keys_only, ..Default::default() })?;
             let entries = chunk.entries.into_iter().map(from_entry).collect();
             Reply::Page(Page { entries, version: Version(0), next: None, more: chunk.more })
         }

@@ -59,3 +59,24 @@ pub fn finish(child: Child) -> CommandResult {
 pub fn drey(cluster: &Cluster, line: &str) -> CommandResult {
     finish(command(&cluster.servers(), line.split_whitespace()).spawn().expect("it starts"))
 }
+
+/// A user's home directory, in which commands run without any other variable.
+pub struct Home(tempfile::TempDir);
+
+impl Home {
+    pub fn new() -> Home {
+        Home(tempfile::tempdir().unwrap())
+    }
+
+    pub fn path(&self, name: &str) -> std::path::PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        std::fs::write(self.path(name), content).unwrap();
+    }
+
+    pub fn drey(&self, line: &str) -> CommandResult {
+        finish(command("", line.split_whitespace()).env("HOME", self.0.path()).current_dir(&self.0).spawn().unwrap())
+    }
+}

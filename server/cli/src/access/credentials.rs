@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use drey_client::{Builder, CertificateFiles, Certificates, Client, Credentials};
 
-use crate::{CommonArgs, Failure, limited_input};
+use crate::{CommonArgs, Failure};
 
 /// The environment variable that holds a token itself. There is no such option, because every user
 /// of a machine can see the arguments of its processes.
@@ -53,8 +53,13 @@ impl TokenArgs {
     pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         match &self.token_file {
             Some(path) => read_token(path).map(Some).map_err(|why| {
-                Failure::usage("cannot use the token", &why, "drey token create NAME --grant BUCKET:write")
+                Failure::usage(
+                    "cannot use the token",
+                    &why,
+                    "--token-file FILE, with a file that has the token and nothing else",
+                )
             }),
+            None if crate::contexts::replaces_variables() => Ok(None),
             None => Ok(std::env::var(VARIABLE).ok().map(|token| token.trim().to_owned()).filter(|it| !it.is_empty())),
         }
     }
@@ -62,7 +67,7 @@ impl TokenArgs {
 
 /// Reads a file that holds one token.
 pub fn read_token(path: &Path) -> Result<String, String> {
-    let text = limited_input::read_text(path, TOKEN_BYTES_MAX)
+    let text = drey_text::read_file(path, TOKEN_BYTES_MAX)
         .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     match text.trim() {
         "" => Err(format!("{} is empty", path.display())),
@@ -107,7 +112,11 @@ impl CommonArgs {
             return Ok(None);
         }
         let certificates = Certificates::open_for_client(files).map_err(|error| {
-            Failure::usage("cannot use TLS", &error.to_string(), "drey node --tls-ca FILE, with the nodes' CA")
+            Failure::usage(
+                "cannot use TLS",
+                &error.to_string(),
+                "drey cert --help, which explains --tls-ca, --tls-cert and --tls-key",
+            )
         })?;
         Ok(Some(Credentials::Certificates(certificates.into())))
     }

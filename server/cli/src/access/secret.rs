@@ -29,7 +29,7 @@ impl SecretArgs {
     pub fn source(&self) -> Option<SecretSource> {
         let file = self.cluster_secret_file.clone().map(SecretSource::File);
         let text = || std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()).map(SecretSource::Text);
-        file.or_else(text)
+        if crate::contexts::replaces_variables() { file } else { file.or_else(text) }
     }
 
     /// Reads the keys for a client.

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use drey_client::Code;
 use drey_client::proto::{CreateTokenRequest, Token};
 use drey_core::system::Grant;
 use drey_service::text::duration;
@@ -89,7 +90,16 @@ async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> 
     let request = CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires };
     let created = context.client.create_token(request).await;
     let what = format!("cannot create a token for {name}");
-    let token = created.map_err(|error| Failure::of_call(what, &error, |_| context.suggest("token ls")))?;
+    let token = created.map_err(|error| {
+        Failure::of_call(what, &error, |code| match code {
+            Code::Refused if error.message.contains("the first one") => context.suggest("token create admin --admin"),
+            Code::Refused if error.message.contains("secret") => {
+                "drey secret > FILE, and start each node with --cluster-secret-file FILE".to_owned()
+            }
+            Code::Refused => context.suggest("token ls"),
+            code => context.suggest_for(code),
+        })
+    })?;
     if context.output.is_json_explicit() {
         return Ok(context.output.json(&Created { name: &name, token: token.as_deref() })?);
     }

@@ -10,7 +10,7 @@ use drey_io::private_files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Failure, limited_input};
+use crate::Failure;
 
 /// The maximum size of a progress file, which has a key at most.
 const BYTES_MAX: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub(crate) fn load<T: DeserializeOwned>(file: &Path) -> Result<Option<T>, Failur
         let what = format!("cannot continue from {}", path.display());
         Failure::usage(&what, why, "the same command without --resume")
     };
-    match limited_input::read_text(&path, BYTES_MAX) {
+    match drey_text::read_file(&path, BYTES_MAX) {
         Ok(json) => serde_json::from_str(&json).map(Some).map_err(|error| failed(&error.to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed(&error.to_string())),

@@ -1,23 +1,26 @@
 //! `drey export`: writes a bucket to a file, in the order of the keys.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use drey_client::{Code, Error, Scan};
+use drey_core::archive;
+use drey_core::name::BucketName;
 use drey_io::private_files;
 use drey_service::json;
 use drey_service::text::numbers::{format_count, format_quantity};
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint;
-use super::rows::{self, RowFormat, is_gzip};
-use crate::keys::key_path::BUCKET_DEFAULT;
+use super::export_format::{RowFormat, is_gzip};
+use crate::keys::key_path::implied_bucket;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
@@ -60,7 +63,8 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         bucket: &'a str,
         rows: u64,
     }
-    let name = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+    refuse_surprises(context, &args).await?;
+    let name = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let path = args.file;
     let is_stdout = path.as_os_str() == "-";
     let format = args.format.unwrap_or_else(|| RowFormat::of(&path));
@@ -82,7 +86,7 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     let mut state = before.unwrap_or_else(|| Checkpoint { bucket: name.clone(), ..Checkpoint::default() });
     let mut target = Target::open(&path, state.bytes).map_err(cannot_write)?;
     if state.bytes == 0 {
-        target.write(&rows::header(format)).map_err(cannot_write)?;
+        target.write(format.header()).map_err(cannot_write)?;
     }
     let is_shown = !(is_stdout && io::stdout().is_terminal());
     let progress = Progress::new(is_shown, None, "rows", state.rows);
@@ -95,7 +99,7 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
             Err(error) => break Err(error),
         };
         let Some(last) = chunk.entries.last() else { continue };
-        target.write(&rows::lines(format, &chunk.entries)?).map_err(cannot_write)?;
+        target.write(&format.lines(&chunk.entries)?).map_err(cannot_write)?;
         state.rows += chunk.entries.len() as u64;
         state.last_key = json::Bytes(last.key.clone());
         progress.set(state.rows);
@@ -126,6 +130,45 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         context.output.line(&format!("exported {rows} of bucket `{name}` in {seconds:.1}s ({rate}/s)"))?;
     }
     Ok(())
+}
+
+/// Fails if the file is probably not the one that the user means.
+async fn refuse_surprises(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
+    if args.file.as_os_str() == "-" {
+        return Ok(());
+    }
+    if let Some(name) =
+        args.file.to_str().filter(|name| args.bucket.is_none() && BucketName::new(name.to_string()).is_ok())
+        && context.client.describe_bucket(name).await.is_ok()
+    {
+        let why = format!("a single argument is the file, so the bucket `default` would go into a file named `{name}`");
+        let of_bucket = context.suggest(&format!("export {name} {name}.jsonl"));
+        let failure = Failure::usage(&format!("`{name}` is a bucket, and the export needs a file"), &why, &of_bucket);
+        return Err(failure.or(context.suggest(&format!("export default {name}"))));
+    }
+    if is_backup(&args.file) {
+        let bucket = shell_word(args.bucket.as_deref().unwrap_or(implied_bucket()).as_bytes(), "BUCKET");
+        let next = context.suggest(&format!("export {bucket} {bucket}.jsonl"));
+        let what = format!("cannot export to {}", args.file.display());
+        return Err(Failure::new(
+            Exit::Refused,
+            what,
+            "the file is a backup, and an export never overwrites one",
+            next,
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether a file is a backup, also a compressed one. A pipe is not read.
+fn is_backup(path: &Path) -> bool {
+    let begins_one = |file: &mut dyn Read| {
+        let mut start = [0; archive::MAGIC.len()];
+        file.read_exact(&mut start).is_ok() && start == *archive::MAGIC
+    };
+    path.is_file()
+        && (File::open(path).is_ok_and(|mut file| begins_one(&mut file))
+            || File::open(path).is_ok_and(|file| begins_one(&mut GzDecoder::new(file))))
 }
 
 fn failed(context: &Context, bucket: &str, path: &Path, done: Option<u64>, error: &Error) -> Failure {

@@ -2,9 +2,9 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod export;
+mod export_format;
 pub(crate) mod folders;
 pub(crate) mod import;
-pub(crate) mod rows;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -18,7 +18,7 @@ use drey_service::text::duration;
 use drey_service::text::numbers::format_bytes;
 use serde::Serialize;
 
-use crate::keys::key_path::BUCKET_DEFAULT;
+use crate::keys::key_path::implied_bucket;
 use crate::keys::scan::scan_failed;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
@@ -37,10 +37,11 @@ pub enum BucketCommand {
     ///
     /// Keys with a slash are listed like files in folders. `drey scan` lists all keys.
     Ls(LsArgs),
-    /// Write the rows of a file to a bucket
+    /// Write the rows of a file, or the strings of Redis, to a bucket
     ///
-    /// The file has JSON lines, such as {"key": "a", "value": "b", "ttl_ms": 60000}, or CSV with
-    /// the columns key, value and ttl_ms. drey reads it with gzip if its name ends with .gz.
+    /// drey recognizes a file by its content: a table with the columns key, value and ttl_ms; JSON,
+    /// such as {"key": "a", "value": "b", "ttl_ms": 60000}; .env; an export of Consul or etcdctl. It
+    /// checks the whole file before it writes the first row.
     #[command(allow_missing_positional = true)]
     Import(import::ImportArgs),
     /// Write a bucket to a file
@@ -87,7 +88,7 @@ pub struct CreateArgs {
 #[derive(Debug, Args)]
 pub struct DropArgs {
     /// Name of the bucket
-    bucket: String,
+    pub(crate) bucket: String,
 }
 
 /// Arguments of `drey ls`.
@@ -185,7 +186,7 @@ pub(crate) async fn drop(context: &mut Context, args: &DropArgs) -> Result<(), F
 
 pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failure> {
     if args.data || args.bucket.is_some() {
-        let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+        let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
         let (prefix, delimiter) = (args.prefix.unwrap_or_default(), args.delimiter);
         let below = (Bytes::from(prefix.into_vec()), Bytes::from(delimiter.into_vec()));
         let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);

@@ -95,7 +95,13 @@ pub fn run_with_parent(args: &RunWithParentArgs) -> ExitCode {
         Ok(supervisor) => exit_code(supervisor.run()),
         Err(error) => {
             let program = printable(args.command[0].as_encoded_bytes());
-            Failure::new(Exit::Usage, format!("cannot run `{program}`"), error.to_string(), "drey help").report();
+            Failure::new(
+                Exit::Usage,
+                format!("cannot run `{program}`"),
+                error.to_string(),
+                "the path of an executable file, or sh -c 'COMMAND'",
+            )
+            .report();
             EXIT_CANNOT_RUN.into()
         }
     }

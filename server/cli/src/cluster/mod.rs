@@ -1,6 +1,7 @@
 //! Declares the commands about nodes and members, and implements those that change the cluster.
 
 pub(crate) mod status;
+mod verdict;
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
 pub enum ClusterCommand {
     /// Show the state of one node
     Node,
-    /// Show all members of the cluster, and the leader of each group
+    /// Show the health of the cluster, its members, and the leader of each group
     ///
     /// The buckets are spread over several Raft groups. Each group has its own leader.
     Cluster,
@@ -56,7 +57,7 @@ impl ClusterCommand {
     pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
         match self {
             ClusterCommand::Node => status::node(context).await,
-            ClusterCommand::Cluster => status::cluster(context).await,
+            ClusterCommand::Cluster => status::cluster(context).await.map(drop),
             ClusterCommand::Join(args) => join(context, &args).await,
             ClusterCommand::Leave(args) => leave(context, &args).await,
             ClusterCommand::Remove(args) => remove(context, &args).await,

@@ -5,8 +5,10 @@ use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
 use drey_service::text::duration;
 use drey_service::text::numbers::format_bytes;
+use serde::Serialize;
 
-use crate::{Context, Failure};
+use super::verdict::Verdict;
+use crate::{Context, Exit, Failure};
 
 pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
@@ -49,13 +51,22 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) async fn cluster(context: &mut Context) -> Result<(), Failure> {
-    let status = status(context, "cannot show the cluster").await?;
-    let view = cluster_view(&status);
-    if context.output.is_json() {
-        context.output.json(&WithFormerNames(&view))?;
-        return Ok(());
+/// Returns the exit code of `--check`.
+pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
+    #[derive(Serialize)]
+    struct Judged<'a> {
+        #[serde(flatten)]
+        verdict: &'a Verdict,
+        #[serde(flatten)]
+        view: &'a ClusterView<'a>,
     }
+    let status = status(context, "cannot show the cluster").await?;
+    let (view, verdict) = (cluster_view(&status), Verdict::of(&status));
+    if context.output.is_json() {
+        context.output.json(&WithFormerNames(&Judged { verdict: &verdict, view: &view }))?;
+        return Ok(verdict.exit);
+    }
+    context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(&view))?;
     context.output.line("")?;
@@ -84,7 +95,7 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<(), Failure> {
     };
     let rows = view.groups.iter().map(row).collect();
     context.output.table(&["GROUP", "LEADER", "TERM", "COMMITTED", "APPLIED"], &[0, 2, 3, 4], rows)?;
-    Ok(())
+    Ok(verdict.exit)
 }
 
 async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {

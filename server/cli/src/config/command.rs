@@ -22,7 +22,7 @@ pub enum ConfigCommand {
     /// It takes the options of `drey start`, and prints what a node would use that is started with
     /// them here.
     Show(Box<StartArgs>),
-    /// Check a configuration file
+    /// Check a configuration file, and that the files which it names exist
     Check(CheckFileArgs),
     /// Print an example of a configuration file, with all settings
     Example(ExampleArgs),
@@ -41,6 +41,9 @@ pub enum ConfigCommand {
 pub struct CheckFileArgs {
     /// The file; its name ends in .toml, .yaml or .yml
     file: PathBuf,
+    /// Do not look for the files that it names, because they are on another machine
+    #[arg(long)]
+    no_files: bool,
 }
 
 /// Arguments of `drey config example`.
@@ -62,7 +65,7 @@ pub fn config(common: &CommonArgs, asked: ConfigCommand) -> ExitCode {
             return run(common, ClientCommand::ReloadConfig);
         }
         ConfigCommand::Show(args) => show(&mut output, &args),
-        ConfigCommand::Check(args) => check(&mut output, &args.file, &table()),
+        ConfigCommand::Check(args) => check(&mut output, &args, &table()),
         ConfigCommand::Example(args) => print(&mut output, &example::file(&table(), args.language)),
         ConfigCommand::Reference => print(&mut output, &example::reference(&table())),
     };
@@ -111,13 +114,23 @@ fn show(output: &mut Output, args: &StartArgs) -> Result<(), Failure> {
     Ok(output.table(&["SETTING", "VALUE", "SOURCE"], &[], rows.collect())?)
 }
 
-fn check(output: &mut Output, path: &Path, table: &Table) -> Result<(), Failure> {
+fn check(
+    output: &mut Output,
+    CheckFileArgs { file: path, no_files }: &CheckFileArgs,
+    table: &Table,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Checked {
         file: String,
         settings: usize,
     }
     let file = ConfigFile::read(path, table).map_err(|error| invalid_file(path, &error))?;
+    let unreadable = if *no_files { Vec::new() } else { file.unreadable_files(table) };
+    if !unreadable.is_empty() {
+        let what = format!("{} names files that cannot be read", path.display());
+        let next = "drey config check FILE as the node's user and in its directory; elsewhere, with --no-files";
+        return Err(Failure::usage(&what, &unreadable.join("\n"), next));
+    }
     let checked = Checked { file: path.display().to_string(), settings: file.values.len() };
     if output.is_json() {
         return Ok(output.json(&checked)?);

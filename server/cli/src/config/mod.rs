@@ -8,7 +8,7 @@
 //! setting in the file, in `drey config` and in the documentation.
 //!
 //! - [`table`] has the properties of each setting, as clap knows them;
-//! - [`mod@file`] reads a configuration file, and finds its errors;
+//! - [`mod@file`] reads a configuration file, whose [`syntax`] is TOML or YAML, and finds its errors;
 //! - [`variables`] prepares the environment variables, and finds an invalid one;
 //! - [`origins`] knows the source of each value, and compares two configurations;
 //! - [`example`] generates example files and the reference;
@@ -18,6 +18,7 @@ pub(crate) mod command;
 pub mod example;
 pub mod file;
 pub mod origins;
+mod syntax;
 pub mod table;
 pub mod variables;
 

@@ -11,7 +11,7 @@ use drey_service::json::JsonBytes;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
-use super::key_path::{BUCKET_DEFAULT, KeyPath, Usage};
+use super::key_path::{KeyPath, Usage, implied_bucket};
 use super::{condition_failed, key_not_found};
 use crate::output::progress::Progress;
 use crate::output::{printable, shell_word};
@@ -54,6 +54,13 @@ impl DeleteArgs {
     /// Returns whether the command makes many calls.
     pub(crate) fn makes_many_calls(&self) -> bool {
         self.in_steps
+    }
+
+    /// Returns the bucket if the command deletes all its keys.
+    pub(crate) fn emptied_bucket(&self, implied: &str) -> Option<String> {
+        let is_from_first = self.prefix.as_ref().or(self.start.as_ref()).is_some_and(|start| start.is_empty());
+        let bucket = self.words.first().map_or(implied.into(), |name| name.to_string_lossy());
+        (self.all || (is_from_first && self.end.is_none())).then(|| bucket.into_owned())
     }
 
     /// Takes the range out of the options. Returns none if the command is about a single key.
@@ -115,7 +122,7 @@ fn bucket_of(words: Vec<OsString>) -> Result<String, Failure> {
         return Err(usage("with a range, the only argument is the bucket"));
     };
     match bucket.map(OsString::into_string) {
-        None => Ok(BUCKET_DEFAULT.to_owned()),
+        None => Ok(implied_bucket().to_owned()),
         Some(Ok(bucket)) => Ok(bucket),
         Some(Err(_)) => Err(usage("the only argument is the bucket, whose name is UTF-8")),
     }

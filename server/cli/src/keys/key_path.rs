@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use drey_client::{Code, Error};
@@ -11,8 +12,15 @@ use drey_service::text::duration;
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 
-/// The bucket of a command without a BUCKET.
-pub(crate) const BUCKET_DEFAULT: &str = "default";
+/// The variable in which `drey shell` passes its selected bucket to a command.
+pub(crate) const SELECTED_VARIABLE: &str = "DREY_SHELL_BUCKET";
+
+static SELECTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(SELECTED_VARIABLE).ok());
+
+/// Returns the bucket of a command without a BUCKET.
+pub(crate) fn implied_bucket() -> &'static str {
+    SELECTED.as_deref().unwrap_or("default")
+}
 
 /// The name of a command, and of its arguments. The first argument is the bucket, which is
 /// optional.
@@ -46,7 +54,7 @@ impl KeyPath {
         }
         let mut words = words.into_iter();
         let bucket = match named.then(|| words.next()).flatten() {
-            None => BUCKET_DEFAULT.to_owned(),
+            None => implied_bucket().to_owned(),
             Some(bucket) => bucket.into_string().map_err(|bucket| {
                 let what = format!("invalid bucket name `{}`", printable(&bucket.into_vec()));
                 Failure::usage(&what, "bucket names are UTF-8", "drey ls")
@@ -71,7 +79,7 @@ impl KeyPath {
     /// Returns the bucket and the key as arguments of a suggested command.
     pub(crate) fn arguments(&self) -> String {
         let key = shell_word(&self.key, "KEY");
-        if self.bucket == BUCKET_DEFAULT {
+        if self.bucket == implied_bucket() {
             key
         } else {
             format!("{} {key}", shell_word(self.bucket.as_bytes(), "BUCKET"))

@@ -18,7 +18,7 @@ use drey_process::Tree;
 use drey_service::text::duration;
 use tokio::time::MissedTickBehavior;
 
-use super::key_path::BUCKET_DEFAULT;
+use super::key_path::implied_bucket;
 use crate::child::{self, Job, Order, Signals};
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
@@ -54,7 +54,7 @@ pub struct LockArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_wait, allow_hyphen_values = true)]
     wait: Option<Duration>,
     /// Bucket of the key
-    #[arg(long, value_name = "BUCKET", default_value = BUCKET_DEFAULT)]
+    #[arg(long, value_name = "BUCKET", default_value = implied_bucket())]
     bucket: String,
 }
 

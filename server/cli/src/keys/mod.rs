@@ -23,7 +23,7 @@ use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
 
-use crate::output::{printable, shell_word};
+use crate::output::{printable, printable_lines, shell_word};
 use crate::{Context, Exit, Failure};
 use key_path::{KeyPath, Usage, set_without_bucket};
 use scan::EntryLine;
@@ -177,7 +177,12 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
         let key = JsonBytes(&key_path.key);
         context.output.json(&Written { bucket: &key_path.bucket, key, version: answer.version })?;
     } else {
-        context.output.line(&format!("wrote `{}` (version {})", key_path.key_text(), answer.version))?;
+        context.output.line(&format!(
+            "wrote `{}` to bucket `{}` (version {})",
+            key_path.key_text(),
+            key_path.bucket,
+            answer.version
+        ))?;
     }
     Ok(())
 }
@@ -192,10 +197,11 @@ pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Fail
         context.output.json(&EntryLine::new(&entry, false))?;
         return Ok(());
     }
-    context.output.bytes(&entry.value)?;
-    if context.output.is_terminal() && !entry.value.ends_with(b"\n") {
-        context.output.bytes(b"\n")?;
+    if !context.output.is_terminal() {
+        return Ok(context.output.bytes(&entry.value)?);
     }
+    context.output.bytes(printable_lines(entry.value.strip_suffix(b"\n").unwrap_or(&entry.value)).as_bytes())?;
+    context.output.bytes(b"\n")?;
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
 
-use super::key_path::{BUCKET_DEFAULT, KeyPath};
+use super::key_path::{KeyPath, implied_bucket};
 use crate::output::{Output, printable};
 use crate::{Context, Failure};
 
@@ -34,6 +34,14 @@ pub struct ScanArgs {
     /// Upper bound of the keys, exclusive
     #[arg(long, value_name = "KEY")]
     end: Option<OsString>,
+    /// Only keys that match this pattern, such as '*alice*'
+    ///
+    /// `*` stands for any bytes, `?` for one, and `[a-z]` for one of these. The node does the search.
+    #[arg(long = "match", value_name = "GLOB")]
+    glob: Option<OsString>,
+    /// Print the number of the keys instead
+    #[arg(long)]
+    count: bool,
     /// At most this many keys; 0 means all
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     limit: u64,
@@ -52,12 +60,19 @@ pub struct ScanArgs {
 }
 
 pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Failure> {
-    let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+    let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let bytes = |word: Option<OsString>| word.map(|word| Bytes::from(word.into_vec()));
     let range = KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) };
     let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
-    let scan = scan.consistent(args.consistent);
+    let glob = bytes(args.glob);
+    let scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.consistent);
     let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
+    if args.count {
+        let count = context.client.bucket(&bucket).count(scan).await.map_err(|error| failed(context, &error))?;
+        // As with `get`, a script gets the plain result.
+        let line = if context.output.is_json_explicit() { format!("{{\"count\":{count}}}") } else { count.to_string() };
+        return Ok(context.output.line(&line)?);
+    }
     let mut stream = context.client.bucket(&bucket).scan(scan).await.map_err(|error| failed(context, &error))?;
     let mut lines = EntryLines::new(args.keys_only);
     loop {
@@ -67,11 +82,19 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
         lines.write(&mut context.output, &entries)?;
         context.output.finish()?;
         if chunk.more && !context.output.is_json() {
-            context.output.line("There are more keys: use a higher --limit.")?;
+            context.output.line(&format!(
+                "There {} more keys: use a higher --limit.",
+                if glob.is_some() { "may be" } else { "are" }
+            ))?;
         }
     }
     if lines.is_empty() && !context.output.is_json() {
-        context.output.line("no keys")?;
+        let lacks_stars = glob.is_some_and(|glob| !glob.contains(&b'*'));
+        context.output.line(if lacks_stars {
+            "no keys; to find a part of a name: --match '*PART*'"
+        } else {
+            "no keys"
+        })?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use drey_core::operation::{BatchOp, Condition, Entry, OpResult, Write};
 use drey_core::{Error, Version};
 use drey_service::json::batches::{Txn, TxnResults};
 
-use super::key_path::BUCKET_DEFAULT;
+use super::key_path::implied_bucket;
 use crate::{Context, Exit, Failure};
 
 /// The longest input that is read. It is longer than the cluster's limit, because base64 and
@@ -38,7 +38,7 @@ pub struct TxnArgs {
 }
 
 pub(crate) async fn txn(context: &mut Context, args: TxnArgs) -> Result<Exit, Failure> {
-    let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+    let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let what = format!("cannot apply the transaction to bucket `{bucket}`");
     let invalid = |why: &str| Failure::usage("invalid transaction", why, "drey txn --help");
     let txn: Txn = drey_service::json::parse(&read()?).map_err(|why| invalid(&why))?;
@@ -74,7 +74,8 @@ fn read() -> Result<Vec<u8>, Failure> {
         let why = format!("a transaction can have at most {} MiB of keys and values", BATCH_BYTES_MAX >> 20);
         return Err(Failure::usage("the transaction on stdin is too long", &why, "drey import, for many keys"));
     }
-    Ok(json)
+    let text = drey_text::decode(&json);
+    Ok(text.map_err(|error| Failure::usage("invalid transaction", &error.to_string(), "drey txn --help"))?.into_bytes())
 }
 
 fn request_of(write: Write) -> drey_client::Txn {

@@ -14,7 +14,7 @@ use drey_service::json::JsonBytes;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::key_path::BUCKET_DEFAULT;
+use super::key_path::implied_bucket;
 use super::scan::{EntryLine, shortened};
 use super::watch_exec::Runner;
 use crate::output::{printable, shell_word};
@@ -117,7 +117,7 @@ impl<'a> ChangeLine<'a> {
 
 pub(crate) async fn watch(context: &mut Context, args: WatchArgs) -> Result<ExitCode, Failure> {
     let is_only_word = args.bucket.is_some() && args.key.is_none();
-    let bucket = args.bucket.unwrap_or_else(|| BUCKET_DEFAULT.to_owned());
+    let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let bytes = |word: Option<OsString>| word.map(|word| Bytes::from(word.into_vec()));
     let watch = match bytes(args.key) {
         // No key is empty, so this is a mistake, such as a variable that is not set.

@@ -10,10 +10,10 @@ use drey_core::Version;
 use drey_core::archive::{ArchivedBucket, Source, Writer};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Entry;
+use drey_rows::ROW_BYTES_MAX;
 use drey_service::json;
 use serde::Deserialize;
 
-use crate::buckets::rows::ROW_BYTES_MAX;
 use crate::limited_input;
 
 /// The size of the entries in one block.

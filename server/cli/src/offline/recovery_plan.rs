@@ -116,7 +116,7 @@ fn read(args: &PlanArgs) -> Result<Vec<Survivor>, Failure> {
             let what = format!("cannot use {}", path.display());
             Failure::new(Exit::Refused, what, why, "drey recover plan --data-dir DIR --output json > FILE")
         };
-        let text = crate::limited_input::read_text(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+        let text = drey_text::read_file(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
         if text.trim().is_empty() {
             return Err(failed("it is empty".to_owned()));
         }

@@ -3,11 +3,12 @@
 //! - [`start`] has the options of a node;
 //! - [`mod@parse`] parses a command line and explains its errors, also those that come from the habits
 //!   of [`other_systems`];
-//! - [`address`] parses addresses.
+//! - [`address`] parses addresses, and [`paths`] paths.
 
 pub(crate) mod address;
 mod other_systems;
 pub(crate) mod parse;
+pub(crate) mod paths;
 pub(crate) mod start;
 
 use std::time::Duration;
@@ -61,7 +62,7 @@ pub enum Command {
     /// The commands that talk to a running cluster.
     #[command(flatten)]
     Client(ClientCommand),
-    /// Type commands of the Redis protocol
+    /// Type commands of the Redis protocol, and drey's own
     ///
     /// It completes commands, buckets and keys with Tab, and shows the arguments that are to come.
     #[command(after_help = shell::EXAMPLES)]

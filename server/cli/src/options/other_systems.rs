@@ -8,10 +8,10 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use Meaning::{Different, Implied, Same};
-use clap::{Command, CommandFactory};
+use clap::Command;
 
 use crate::output::shell_line;
-use crate::{Cli, Exit, Failure};
+use crate::{Exit, Failure};
 
 /// The meaning of another system's option or command in drey.
 #[derive(Clone, Copy)]
@@ -29,8 +29,7 @@ type Table = &'static [(&'static [&'static str], Meaning)];
 
 const ONE_PORT: &str = "one port serves clients and other nodes: --listen sets it, and --join names it";
 const ONE_HTTP_PORT: &str = "one port serves HTTP, gRPC and other nodes: --listen sets it";
-const NO_CONFIG: &str =
-    "only a node has a configuration file; each option here is also a variable, such as DREY_SERVER";
+const NO_CONFIG: &str = "only a node has a configuration file; `drey context` saves the options here, and each is a variable, such as DREY_SERVER";
 
 /// Options of `drey start`.
 const START: Table = &[
@@ -71,6 +70,7 @@ const CLIENT: Table = &[
 const COMMANDS: Table = &[
     (&["put"], Same("set")),
     (&["del"], Same("delete")),
+    (&["rm", "unset", "erase"], Different("`drey delete` removes a key, and `drey drop` a bucket", "drey delete KEY")),
     (&["list"], Same("ls")),
     (&["status", "info"], Same("node")),
     (&["endpoint"], Different("each node reports its own state", "drey node")),
@@ -80,7 +80,8 @@ const COMMANDS: Table = &[
     ),
     (&["server", "kvs-server", "raft-server"], Same("start")),
     (&["move-leader"], Same("transfer")),
-    (&["keys", "ping", "ttl", "TTL", "KEYS", "PING"], Different("the shell knows the commands of Redis", "drey shell")),
+    (&["keys", "KEYS"], Different("`drey scan` lists keys", "drey scan --keys-only --match 'GLOB'")),
+    (&["ping", "ttl", "TTL", "PING"], Different("the shell knows the commands of Redis", "drey shell")),
 ];
 
 fn find(table: Table, word: &str) -> Option<Meaning> {
@@ -89,7 +90,7 @@ fn find(table: Table, word: &str) -> Option<Meaning> {
 
 /// Translates a command line. Words that are unknown here, too, stay unchanged.
 pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
-    let drey = Cli::command();
+    let drey = super::parse::definition();
     // Redis commands are often written in capitals.
     let command = |word: &OsString| {
         let word = word.to_str()?.to_ascii_lowercase();
@@ -178,6 +179,7 @@ fn long(name: &str, value: &OsStr) -> OsString {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Cli;
     use clap::Parser;
 
     fn words(line: &str) -> Vec<OsString> {

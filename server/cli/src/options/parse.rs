@@ -5,12 +5,14 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches, Subcommand};
 
-use super::other_systems;
+use super::{other_systems, paths};
 use crate::config::command::ConfigCommand;
 use crate::config::{ConfigFile, Origins, Table, variables};
-use crate::{BucketCommand, Cli, ClusterCommand, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
+use crate::contexts::command::ContextCommand;
+use crate::contexts::{self, Given};
+use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
 
 /// The start of clap's own hint, which is replaced by a command to try.
 const HINT: &str = "For more information, try";
@@ -30,7 +32,7 @@ const LOCAL: [&str; 12] = [
     "completions",
     "man",
 ];
-const REMOTE_OPTIONS: [&str; 3] = ["server", "timeout", "token_file"];
+const REMOTE_OPTIONS: [&str; 4] = ["context", "server", "timeout", "token_file"];
 
 /// The commands without a result on stdout. Their help hides `--output`.
 const WITHOUT_OUTPUT: [&str; 4] = ["start", "demo", "top", "completions"];
@@ -43,7 +45,7 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("Nodes", words(&["start", "demo", "config", "secret", "cert"])),
         ("Keys", [names::<KeyCommand>(), words(&["shell"])].concat()),
         ("Buckets", names::<BucketCommand>()),
-        ("Cluster", [names::<ClusterCommand>(), words(&["bench"])].concat()),
+        ("Cluster", [names::<ClusterCommand>(), words(&["context", "bench"])].concat()),
         ("Live", names::<LiveCommand>()),
         ("Backups", words(&["backup", "snapshot"])),
         ("Files of a stopped node", words(&["check", "recover", "log"])),
@@ -87,7 +89,7 @@ fn template(drey: &Command) -> String {
 /// Returns the definition of the command line. The help of each command shows only the options that
 /// the command uses.
 pub fn command() -> Command {
-    let drey = Cli::command();
+    let drey = definition();
     let template = template(&drey);
     let drey = drey.help_template(template);
     let hidden = |names: &[&str]| -> Vec<Arg> {
@@ -97,6 +99,50 @@ pub fn command() -> Command {
     let (remote, format) = (hidden(&REMOTE_OPTIONS), hidden(&["output"]));
     let local = LOCAL.iter().map(|path| (*path, &remote)).chain(WITHOUT_OUTPUT.iter().map(|path| (*path, &format)));
     local.fold(drey, |drey, (path, hidden)| change_command(drey, path, |command| command.args(hidden.clone())))
+}
+
+/// Returns [`Cli`] with the parts that its types cannot get, because programs match them
+/// exhaustively.
+pub(super) fn definition() -> Command {
+    let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
+    let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
+    let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
+    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.arg(check)))
+}
+
+/// A valid command line.
+enum Parsed {
+    Cli(Box<Cli>, Given),
+    CheckCluster(CommonArgs, Given),
+    Context(CommonArgs, Given, ContextCommand),
+}
+
+impl Parsed {
+    /// Applies the context. Runs the commands that [`Cli`] does not have, and returns their exit code.
+    fn finish(self) -> Result<Result<Cli, Exit>, Failure> {
+        match self {
+            Parsed::Cli(mut cli, given) => {
+                let Cli { common, command } = &mut *cli;
+                match command {
+                    crate::Command::Bench(args) => {
+                        common.server = args.endpoints.iter().flat_map(|it| super::address::parse(it)).collect();
+                        given.apply(common)?;
+                        args.endpoints.clone_from(&common.server);
+                    }
+                    crate::Command::Client(_)
+                    | crate::Command::Shell
+                    | crate::Command::Config(ConfigCommand::Reload) => given.apply(common)?,
+                    _ => {}
+                }
+                Ok(Ok(*cli))
+            }
+            Parsed::CheckCluster(mut common, given) => {
+                given.apply(&mut common)?;
+                crate::context::run_with(&common, false, crate::cluster::status::cluster).map(Err)
+            }
+            Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
+        }
+    }
 }
 
 /// Changes the command with this path, such as `config show`.
@@ -115,9 +161,19 @@ enum Refusal {
     Settings(Failure),
 }
 
-fn read(words: &[OsString]) -> Result<Cli, Refusal> {
+fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
     let mut command = variables::prepare(command());
     let mut matches = matches(&mut command, words)?;
+    let (given, common) = (Given::of(&matches), || CommonArgs::from_arg_matches(&matches).map_err(Refusal::Line));
+    match matches.subcommand() {
+        Some(("cluster", options)) if options.get_flag("check") => return Ok(Parsed::CheckCluster(common()?, given)),
+        Some(("context", options)) => {
+            let asked =
+                options.subcommand().map_or(Ok(ContextCommand::Ls), |_| ContextCommand::from_arg_matches(options));
+            return Ok(Parsed::Context(common()?, given, asked.map_err(Refusal::Line)?));
+        }
+        _ => {}
+    }
     let mut origins = None;
     if let Some((path, options)) = start_options(&matches) {
         let table = Table::new(self::command());
@@ -143,7 +199,7 @@ fn read(words: &[OsString]) -> Result<Cli, Refusal> {
     if let (Some(args), Some(origins)) = (start_args(&mut cli), origins) {
         args.origins = origins;
     }
-    Ok(cli)
+    Ok(Parsed::Cli(Box::new(cli), given))
 }
 
 fn matches(command: &mut Command, words: &[OsString]) -> Result<ArgMatches, Refusal> {
@@ -179,28 +235,39 @@ fn read_file(path: &Path, table: &Table) -> Result<ConfigFile, Refusal> {
 /// Parses the options of `drey start` again. The environment variables are the same, but the
 /// configuration file may have changed.
 pub fn parse_start_args(words: &[OsString]) -> Result<StartArgs, String> {
-    let mut cli = read(words).map_err(|refusal| match refusal {
+    let parsed = read(words).map_err(|refusal| match refusal {
         Refusal::Line(error) => error.to_string(),
         Refusal::Settings(failure) => failure.reason(),
     })?;
-    start_args(&mut cli).cloned().ok_or_else(|| "the command does not start a node".to_owned())
+    let args = if let Parsed::Cli(mut cli, _) = parsed { start_args(&mut cli).cloned() } else { None };
+    args.ok_or_else(|| "the command does not start a node".to_owned())
 }
 
 /// Parses the command line, with the program's name first. If it is invalid or asks for help, this
-/// prints the message and returns the exit code.
+/// prints the message and returns the exit code. It does the same for `drey context` and
+/// `drey cluster --check`, after it has run them.
 pub fn parse(words: Vec<OsString>) -> Result<Cli, Exit> {
-    let error = match read(&words) {
-        Ok(cli) => return Ok(cli),
+    read_or_translate(&words)?.finish().unwrap_or_else(|failure| Err(report(Refusal::Settings(failure), &words)))
+}
+
+/// Like [`parse`], but runs nothing, and applies no context.
+pub(crate) fn parse_command(words: &[OsString]) -> Result<Option<crate::Command>, Exit> {
+    Ok(if let Parsed::Cli(cli, _) = read_or_translate(words)? { Some(cli.command) } else { None })
+}
+
+fn read_or_translate(words: &[OsString]) -> Result<Parsed, Exit> {
+    let error = match read(words) {
+        Ok(parsed) => return Ok(parsed),
         Err(Refusal::Line(error)) => error,
-        Err(refusal) => return Err(report(refusal, &words)),
+        Err(refusal) => return Err(report(refusal, words)),
     };
     if !matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
-        return Err(print_message(&error, &words));
+        return Err(print_message(&error, words));
     }
-    match other_systems::translate(&words) {
-        Ok(ours) if ours == words => Err(print_message(&error, &words)),
+    match other_systems::translate(words) {
+        Ok(ours) if ours == words => Err(print_message(&error, words)),
         Ok(ours) => read(&ours).map_err(|refusal| report(refusal, &ours)),
-        Err(failure) => Err(report(Refusal::Settings(failure), &words)),
+        Err(failure) => Err(report(Refusal::Settings(failure), words)),
     }
 }
 
@@ -238,7 +305,7 @@ fn print_message(error: &Error, words: &[OsString]) -> Exit {
 
 /// Returns the command in this command line, if there is one.
 fn subcommand(words: &[OsString]) -> Option<&str> {
-    let drey = Cli::command();
+    let drey = definition();
     words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| drey.find_subcommand(word).is_some())
 }
 
@@ -260,7 +327,7 @@ mod tests {
     fn local_commands_accept_hidden_options() {
         let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
         for line in ["drey --server a:1 check", "drey check --server a:1", "drey log dump --server a:1"] {
-            assert_eq!(read(&words(line)).ok().expect(line).common.server, ["a:1"], "{line}");
+            assert_eq!(parse(words(line)).expect(line).common.server, ["a:1"], "{line}");
         }
     }
 

@@ -84,6 +84,11 @@ impl Failure {
         self
     }
 
+    /// Adds a line to the reason.
+    pub(crate) fn and_because(self, line: &str) -> Failure {
+        Failure { why: format!("{}\n{line}", self.why), ..self }
+    }
+
     /// Creates an error for a mistake in the command line that clap cannot detect.
     pub(crate) fn usage(what: &str, why: &str, next: &str) -> Failure {
         Failure::new(Exit::Usage, what, why, next)
@@ -103,7 +108,28 @@ impl Failure {
             }
             _ => error.to_string(),
         };
-        Failure::new(error.code.into(), what, why, next(error.code))
+        let next = match error.code {
+            Code::Unreachable => super::advice::unreachable(&error.message).to_owned(),
+            // The deadline has come during the last of several attempts to connect.
+            Code::DeadlineExceeded if error.message.contains(super::advice::NEEDS_TLS) => {
+                super::advice::unreachable(&error.message).to_owned()
+            }
+            Code::Unauthenticated if error.message.contains("only clients with a certificate") => {
+                super::advice::WITH_CERTIFICATE.to_owned()
+            }
+            code => next(code),
+        };
+        let failure = match &error.endpoint {
+            Some(endpoint) if super::advice::is_of_another_program(&error.message) => {
+                let why = format!("the program at {endpoint} is not drey");
+                Failure::new(error.code.into(), what, why, "--server HOST:PORT, with the address of a node of drey")
+            }
+            _ => Failure::new(error.code.into(), what, why, next),
+        };
+        match crate::contexts::applied_name().filter(|_| error.code == Code::Unreachable) {
+            Some(name) => failure.or(format!("drey context ls, since the options are those of the context {name}")),
+            None => failure,
+        }
     }
 
     /// Returns what failed and why, without the commands to try.

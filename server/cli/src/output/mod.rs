@@ -2,6 +2,7 @@
 //! quotes users' text. [`failure`] reports errors, and [`progress`] and [`spinner`] show on stderr
 //! that a command is working.
 
+pub(crate) mod advice;
 pub(crate) mod failure;
 pub(crate) mod progress;
 pub(crate) mod spinner;
@@ -124,6 +125,13 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
     }
 }
 
+/// Like [`printable()`], but text keeps its lines and tabs.
+pub(crate) fn printable_lines(bytes: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(bytes) else { return printable(bytes) };
+    let line = |line: &str| line.split('\t').map(|part| printable(part.as_bytes())).collect::<Vec<_>>().join("\t");
+    text.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
 /// Quotes a word for a shell. Returns none if it cannot be typed.
 fn quoted(bytes: &[u8]) -> Option<String> {
     let word = std::str::from_utf8(bytes).ok().filter(|word| !word.chars().any(char::is_control))?;
@@ -151,6 +159,7 @@ mod tests {
 
     #[test]
     fn text_cannot_take_over_a_terminal() {
+        assert_eq!(printable_lines(b"a\tb\r\n\x1b]0;c\x07"), "a\tb\\r\n\\u{1b}]0;c\\u{7}");
         assert_eq!(printable(b"a\x1b[2Jb\n\xc2\x9bc"), "a\\u{1b}[2Jb\\n\\u{9b}c");
         assert_eq!(printable("gr\u{fc}n".as_bytes()), "gr\u{fc}n");
         assert_eq!(printable(b"\xff\x1b"), "\\xff\\x1b");

@@ -1,11 +1,25 @@
-//! The Redis commands that the node supports, for help, hints and completion.
+//! The Redis commands that the node supports, and drey's own, for help, hints and completion.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
+use clap::Subcommand;
 use redis_protocol::resp2::types::OwnedFrame;
 
 /// The maximum width of the list of commands.
 const WIDTH: usize = 78;
+
+/// drey's own commands that work with a cluster.
+static OWN: LazyLock<Vec<Command>> = LazyLock::new(|| {
+    let drey = crate::command();
+    let is_of_cluster = |name: &str| crate::ClientCommand::has_subcommand(name) || name == "bench";
+    let own = drey.get_subcommands().filter(|own| is_of_cluster(own.get_name())).map(|own| Command {
+        name: own.get_name().to_owned(),
+        summary: own.get_about().map(ToString::to_string).unwrap_or_default(),
+        ..Command::default()
+    });
+    own.collect()
+});
 
 /// One command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,10 +80,28 @@ impl Commands {
         self.0.get(&name.to_uppercase())
     }
 
-    /// Returns the commands whose names start with this text.
-    pub(super) fn starting_with(&self, start: &str) -> impl Iterator<Item = &Command> {
+    /// Returns whether the node has not named its commands, as before a login.
+    pub(super) fn lacks_redis(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether drey has a command of this name.
+    pub(super) fn collides(&self, name: &str) -> bool {
+        OWN.iter().any(|own| own.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns whether only drey has a command of this name.
+    pub(super) fn is_own(&self, name: &str) -> bool {
+        !self.lacks_redis() && self.find(name).is_none() && self.collides(name)
+    }
+
+    /// Returns the commands whose names start with this text. After the word `drey`, these are only
+    /// its own.
+    pub(super) fn starting_with(&self, start: &str, only_own: bool) -> impl Iterator<Item = &Command> {
         let start = start.to_uppercase();
-        self.0.values().filter(move |command| command.name.starts_with(&start))
+        let own = OWN.iter().filter(move |own| only_own || self.is_own(&own.name));
+        let all = self.0.values().filter(move |_| !only_own).chain(own);
+        all.filter(move |command| command.name.to_uppercase().starts_with(&start))
     }
 
     /// Returns the help of one command, or a list of all commands.
@@ -87,7 +119,7 @@ impl Commands {
             groups.entry(&command.group).or_default().push(&command.name);
         }
         let mut lines = Vec::new();
-        for (group, names) in groups {
+        for (group, names) in groups.into_iter().chain([("drey", OWN.iter().map(|own| own.name.as_str()).collect())]) {
             let mut line = format!("{group:<13}");
             for name in names {
                 if line.len() + 1 + name.len() > WIDTH {
@@ -99,6 +131,7 @@ impl Commands {
             lines.push(line);
         }
         lines.push("\nType `help COMMAND` for its arguments. Quote words with spaces: SET a \"b c\"".to_owned());
+        lines.push("If Redis has a command of the same name, begin drey's with `drey`.".to_owned());
         lines.push("SELECT changes the bucket. `exit` or Ctrl-D leaves the shell.".to_owned());
         lines.join("\n")
     }

@@ -1,20 +1,14 @@
 //! A connection to a node in the Redis protocol. It reconnects after an error.
 
-use std::io::{self, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::Bytes;
 use redis_protocol::resp2::types::OwnedFrame;
-use rustls::{ClientConnection, StreamOwned};
 
-use super::reply;
 use crate::access::credentials::Login;
+use crate::output::advice;
+use crate::resp::Stream;
 use crate::{Exit, Failure};
-
-/// How long to wait for a reply. The node's own timeout is shorter, so it can report an error
-/// first.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The connection failed, or could not be made.
 pub(super) struct Lost(pub(super) Failure);
@@ -56,6 +50,10 @@ impl Connection {
         }
     }
 
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.in_transaction
+    }
+
     pub(super) fn prompt(&self) -> String {
         let bucket = self.selected.as_ref().map(|_| format!("/{}", self.bucket())).unwrap_or_default();
         let transaction = if self.in_transaction { " (transaction)" } else { "" };
@@ -87,7 +85,7 @@ impl Connection {
     fn connect(&mut self) -> Result<(), Lost> {
         let mut why = Vec::new();
         for server in &self.servers {
-            match connect(server, &self.login, self.timeout) {
+            match Stream::connect(server, self.login.credentials.as_ref(), self.timeout) {
                 Ok(stream) => {
                     self.stream = Some((stream, server.clone()));
                     self.in_transaction = false;
@@ -96,7 +94,7 @@ impl Connection {
                         // A cluster without tokens refuses AUTH, but needs no login.
                         && !error.starts_with("ERR AUTH")
                     {
-                        return Err(self.lost(&error));
+                        return Err(self.refused(&error, "--token-file FILE, with a valid token"));
                     }
                     let Some(name) = self.selected.clone() else { return Ok(()) };
                     return match self.ask(&["SELECT".into(), name])? {
@@ -107,13 +105,21 @@ impl Connection {
                 Err(error) => why.push(format!("{server}: {error}")),
             }
         }
-        let next = "drey start, or --server HOST:PORT with the address of a running node";
-        Err(Lost(Failure::new(Exit::Unavailable, "cannot connect", why.join("\n"), next)))
+        let why = why.join("\n");
+        Err(self.refused(&why, advice::unreachable(&why)))
+    }
+
+    fn refused(&mut self, why: &str, next: &str) -> Lost {
+        self.stream = None;
+        Lost(Failure::new(Exit::Unavailable, "cannot connect", why, next))
     }
 
     fn ask(&mut self, words: &[Bytes]) -> Result<OwnedFrame, Lost> {
         let Some((stream, _)) = &mut self.stream else { return Err(self.lost("it is closed")) };
-        match ask(stream, words) {
+        match stream.ask(words) {
+            Ok(OwnedFrame::Error(why)) if why.contains(advice::NEEDS_TLS) => {
+                Err(self.refused(&why, advice::unreachable(&why)))
+            }
             Ok(reply) => Ok(reply),
             Err(error) => Err(self.lost(&error.to_string())),
         }
@@ -125,47 +131,4 @@ impl Connection {
         let why = format!("{why}\nif the command was a write, it may or may not have happened");
         Lost(Failure::new(Exit::Unavailable, what, why, "run the command again, which reconnects"))
     }
-}
-
-/// A plain or TLS stream.
-trait ReadWrite: Read + Write {}
-impl<T: Read + Write> ReadWrite for T {}
-type Stream = BufReader<Box<dyn ReadWrite>>;
-
-fn connect(server: &str, login: &Login, timeout: Duration) -> io::Result<Stream> {
-    let stream = dial(server, timeout)?;
-    let Some(credentials) = &login.credentials else { return Ok(BufReader::new(Box::new(stream))) };
-    let (config, name) = credentials.client(server).map_err(io::Error::other)?;
-    let mut stream = StreamOwned::new(ClientConnection::new(config, name).map_err(io::Error::other)?, stream);
-    while stream.conn.is_handshaking() {
-        let shaken = stream.conn.complete_io(&mut stream.sock);
-        shaken.map_err(|error| io::Error::new(error.kind(), credentials.explain_handshake(&error)))?;
-    }
-    Ok(BufReader::new(Box::new(stream)))
-}
-
-fn dial(server: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in server.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, timeout) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn ask(stream: &mut Stream, words: &[Bytes]) -> io::Result<OwnedFrame> {
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        request.extend_from_slice(word);
-        request.extend_from_slice(b"\r\n");
-    }
-    stream.get_mut().write_all(&request)?;
-    reply::receive(stream)
 }

@@ -144,8 +144,9 @@ impl Completer for Completion {
         let mut words = before.split_whitespace();
         let command = words.next().unwrap_or_default();
         let suggestions = match command.to_ascii_lowercase().as_str() {
-            "" | "help" => self.names(word),
-            "select" => self.source.buckets(word),
+            "" | "help" => self.names(word, false),
+            "drey" if words.next().is_none() => self.names(word, true),
+            "select" | "ls" | "drop" | "export" => self.source.buckets(word),
             _ => {
                 let index = words.count();
                 let argument = self.commands.find(command).and_then(|command| command.argument(index));
@@ -173,10 +174,10 @@ type WordWithDescription = (String, Option<String>);
 
 impl Completion {
     /// Returns the matching commands, in the case that the user types.
-    fn names(&self, start: &str) -> Vec<WordWithDescription> {
+    fn names(&self, start: &str, only_own: bool) -> Vec<WordWithDescription> {
         let is_lower_case = start.starts_with(|first: char| first.is_ascii_lowercase());
         let name = |name: &str| if is_lower_case { name.to_lowercase() } else { name.to_owned() };
-        let found = self.commands.starting_with(start);
+        let found = self.commands.starting_with(start, only_own);
         found.map(|command| (name(&command.name), Some(command.summary.clone()))).collect()
     }
 }

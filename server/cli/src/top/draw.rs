@@ -123,8 +123,16 @@ fn title(app: &App, area: Rect, position: &str, buffer: &mut Buffer) {
     let page = app.page();
     let mut spans = vec![Span::styled("── ", QUIET), Span::styled(page.title(), TITLE), Span::raw(" ")];
     if !page.filter.is_empty() {
-        let meaning = if matches!(page.view, View::Keys(_)) { "that begin with" } else { "with" };
-        spans.push(Span::styled(format!("{meaning} {} ", page.filter), WARNING));
+        let (filter, matching) = (&page.filter, app.keys.as_ref().and_then(|keys| keys.matching));
+        let text = match (&page.view, matching) {
+            (View::Keys(_), Some(count)) => {
+                format!("that match {filter}: {} ", drey_service::text::numbers::format_count(count))
+            }
+            (View::Keys(_), _) if super::queries::is_glob(filter) => format!("that match {filter} "),
+            (View::Keys(_), _) => format!("that begin with {filter} "),
+            _ => format!("with {filter} "),
+        };
+        spans.push(Span::styled(text, WARNING));
     }
     let end = put_line(buffer, area, (area.x, area.y), &Line::from(spans));
     let right = if position.is_empty() { String::new() } else { format!(" {position} ──") };
@@ -190,7 +198,7 @@ fn footer(app: &App, area: Rect, buffer: &mut Buffer) -> Option<(u16, u16)> {
         View::Value(..) => keys.extend([("v", "text, JSON or hex")]),
         View::Details(_) | View::Help | View::Statistics => {}
         View::Buckets => keys.extend([("Enter", "keys"), ("d", "describe"), ("/", "filter"), ("s", "sort")]),
-        View::Keys(_) => keys.extend([("Enter", "value"), ("/", "prefix"), ("s", "sort")]),
+        View::Keys(_) => keys.extend([("Enter", "value"), ("/", "find"), ("s", "sort")]),
         _ => keys.extend([("Enter", "describe"), ("/", "filter"), ("s", "sort")]),
     }
     keys.extend([("Esc", "back"), ("q", "quit")]);

@@ -27,6 +27,9 @@ const UNCHANGED_INTERVAL: Duration = Duration::from_secs(60);
 /// it.
 const LOAD_BUCKETS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How often a search is repeated. It may read all keys of its bucket.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
+
 /// How many keys are loaded at first, and each time that the user scrolls to the end.
 pub(super) const KEYS_STEP: u64 = 200;
 
@@ -69,6 +72,8 @@ pub(super) struct Keys {
     pub(super) keys: Vec<KeyLine>,
     /// Whether there are more keys.
     pub(super) more: bool,
+    /// The number of all keys that match a pattern.
+    pub(super) matching: Option<u64>,
 }
 
 /// A key with the beginning of its value.
@@ -107,11 +112,12 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
             return;
         }
         Query::Buckets => LOAD_BUCKETS_INTERVAL,
+        Query::Keys { prefix, .. } if is_glob(prefix) => SEARCH_INTERVAL,
         Query::Keys { count, .. } => LOAD_INTERVAL * u32::try_from(count / KEYS_STEP).unwrap_or(1).max(1),
         Query::Value { .. } => LOAD_INTERVAL,
     };
     let mut changes = match &query {
-        Query::Keys { bucket, prefix, .. } => {
+        Query::Keys { bucket, prefix, .. } if !is_glob(prefix) => {
             Some(Changes::new(client.bucket(bucket), Watch::prefix(prefix.as_bytes().to_vec())))
         }
         Query::Value { bucket, key } => Some(Changes::new(client.bucket(bucket), Watch::key(key.clone()))),
@@ -161,7 +167,10 @@ impl QueryResult {
 /// without them.
 async fn keys(client: &Client, bucket: &str, prefix: &str, count: u64) -> Result<Keys, Error> {
     let bucket = client.bucket(bucket);
-    let all = Scan::prefix(prefix.as_bytes().to_vec()).limit(count).read(ReadMode::Local);
+    let wanted =
+        if is_glob(prefix) { Scan::all().matching(prefix.to_owned()) } else { Scan::prefix(prefix.to_owned()) };
+    let wanted = wanted.read(ReadMode::Local);
+    let all = wanted.clone().limit(count);
     let mut found = Keys::default();
     let mut value_bytes = 0;
     let mut scan = bucket.scan(all.clone()).await?;
@@ -186,7 +195,15 @@ async fn keys(client: &Client, bucket: &str, prefix: &str, count: u64) -> Result
             break;
         }
     }
+    if is_glob(prefix) {
+        found.matching = Some(if found.more { bucket.count(wanted).await? } else { found.keys.len() as u64 });
+    }
     Ok(found)
+}
+
+/// Returns whether the filter of keys is a pattern. Otherwise, it is a prefix.
+pub(super) fn is_glob(filter: &str) -> bool {
+    filter.contains('*')
 }
 
 fn line(entry: Entry, has_value: bool) -> KeyLine {

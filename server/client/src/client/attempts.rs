@@ -81,6 +81,11 @@ impl Client {
         // The last reason that a node gave for a refusal. It says more than the timeout of a later
         // attempt.
         let mut earlier_refusal: Option<String> = None;
+        // A node that has no leader is the cause, and not the unreachable members that it lacks.
+        let mut leaderless: Option<Error> = None;
+        let cause = |error: Error, leaderless: Option<Error>| {
+            leaderless.filter(|_| error.code == Code::Unreachable).unwrap_or(error)
+        };
         loop {
             let step = self.shared.state().router.next(self.shared.now_ms(), &mut call);
             let (endpoint, timeout) = match step {
@@ -89,7 +94,7 @@ impl Client {
                     tokio::time::sleep_until(self.shared.started + Duration::from_millis(until_ms)).await;
                     continue;
                 }
-                Step::GiveUp(code) => return Err(self.given_up(code, last)),
+                Step::GiveUp(code) => return Err(cause(self.given_up(code, last), leaderless)),
             };
             let (address, (stubs, lease)) = self.shared.connection(endpoint)?;
             self.discover();
@@ -127,13 +132,16 @@ impl Client {
                 (Verdict::Fail(code), Err(error)) => {
                     // Look for a new leader before the next call.
                     self.discover();
-                    return Err(Error { code, ..error });
+                    return Err(cause(Error { code, ..error }, leaderless));
                 }
                 (_, Err(error)) => {
                     // Any member can serve this call, and the node that was asked may be cut off
                     // from the others.
                     let needs_other_members = has_bucket && error.code == Code::NoLeader;
                     self.discover_if(self.shared.discover || needs_other_members);
+                    if error.code == Code::NoLeader {
+                        leaderless = Some(error.clone());
+                    }
                     last = Some(error);
                 }
             }

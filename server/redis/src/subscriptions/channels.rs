@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Change, ChangeKind};
+use drey_service::pattern::Pattern;
 
-use crate::pattern::Pattern;
 use crate::refusal::Refusal;
 use crate::session::{DATABASES, bucket_named};
 

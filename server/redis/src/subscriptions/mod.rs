@@ -21,12 +21,12 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Change;
+use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice};
 
 use crate::batch::Invocation;
 use crate::commands::Command;
 use crate::output::Connection;
-use crate::pattern::Pattern;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 use bucket_watch::BucketWatch;

@@ -1,11 +1,14 @@
 //! Calls on several keys, by range or by name.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::{Command, Page, Reply, Write};
+use drey_core::operation::{Command, Entry, Page, Reply, Write};
 use drey_service::json::values::{JsonData, JsonEntry, data_bytes};
 use drey_service::scan::{Scan, range, scan};
+use drey_service::search::Search;
 use drey_service::{Call, kv};
 use futures_lite::StreamExt;
 use schemars::JsonSchema;
@@ -28,6 +31,9 @@ calls! {
 /// The maximum number of entries in a reply. It is less than a page of the store, so that most
 /// replies need only one page. The client requests further entries with `next`.
 const ENTRIES_MAX: u64 = 1_000;
+/// A search replies after this time, or when it has found this many bytes.
+const SEARCH_MAX: Duration = Duration::from_secs(1);
+const FOUND_BYTES_ENOUGH: usize = 128 << 10;
 
 /// The keys to read: either `key`, or a range.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -38,6 +44,13 @@ pub(crate) struct ReadQuery {
     start: Option<RawBytes>,
     /// Only keys before this one.
     end: Option<RawBytes>,
+    /// Only keys that match this pattern: `*` stands for any bytes, `?` for one, and `[a-z]` for one
+    /// of these. A request searches for about a second, so a reply without entries can have `next`.
+    #[serde(rename = "match")]
+    glob: Option<RawBytes>,
+    /// Returns `count` instead of the entries. While a reply has `next`, continue and add up.
+    #[serde(default)]
+    count: bool,
     /// The maximum number of entries in the reply, at most 1000. The default is 1000.
     limit: Option<u64>,
     /// Reads from the last key to the first.
@@ -61,6 +74,9 @@ pub(crate) struct ReadQuery {
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Entries {
     entries: Vec<JsonEntry>,
+    /// With the parameter `count`: the number of keys, up to `next`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
     /// If there are more entries: the value of the parameter `next` that continues here.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<Cursor>,
@@ -72,8 +88,9 @@ pub(crate) async fn get(call: &Call, input: Input<BucketPath, ReadQuery>) -> Res
 }
 
 async fn read_keys(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
-    let ReadQuery { prefix, start, end, limit, reverse, keys_only, next, key, read } = query;
-    let has_range = [prefix, start, end].iter().any(Option::is_some) || limit.is_some() || next.is_some() || reverse;
+    let ReadQuery { prefix, start, end, glob, count, limit, reverse, keys_only, next, key, read } = query;
+    let has_range =
+        [prefix, start, end, glob].iter().any(Option::is_some) || limit.is_some() || next.is_some() || reverse || count;
     if has_range {
         return Err(Refusal::invalid("use either key or a range, not both"));
     }
@@ -81,7 +98,7 @@ async fn read_keys(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<
     let found = kv::get_many(call, read.into(), bucket, keys).await?;
     let data_bytes = data_bytes(found.iter().flatten());
     let entries = found.into_iter().flatten().map(|entry| JsonEntry::new(entry, !keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, next: None })))
+    Ok(WithData(data_bytes, Json(Entries { entries, count: None, next: None })))
 }
 
 async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
@@ -97,6 +114,12 @@ async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result
     range.check()?;
     let limit = query.limit.filter(|limit| *limit != 0).unwrap_or(ENTRIES_MAX).min(ENTRIES_MAX);
     let wanted = Scan { mode: query.read.into(), range, limit, reverse: query.reverse, keys_only: query.keys_only };
+    if query.glob.is_some() || query.count {
+        let wanted =
+            if query.count { Scan { limit: query.limit.unwrap_or(0), keys_only: true, ..wanted } } else { wanted };
+        return search(Search::start(call, bucket, wanted, bytes(query.glob)).await?, query.count, !query.keys_only)
+            .await;
+    }
     let mut pages = scan(call, bucket, wanted).await?;
     // Take the first page with entries. A page may be empty, because the amount of data that it
     // reads is limited.
@@ -104,7 +127,7 @@ async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result
         match pages.next().await.transpose()? {
             Some((page, part)) if !page.entries.is_empty() || page.next.is_none() => break (page, part),
             Some(_) => {}
-            None => return Ok(WithData(0, Json(Entries { entries: Vec::new(), next: None }))),
+            None => return Ok(WithData(0, Json(Entries { entries: Vec::new(), count: None, next: None }))),
         }
     };
     // This holds the memory of the page until the reply is complete.
@@ -112,7 +135,25 @@ async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result
     let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
     let data_bytes = data_bytes(&entries);
     let entries = entries.into_iter().map(|entry| JsonEntry::new(entry, !query.keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, next })))
+    Ok(WithData(data_bytes, Json(Entries { entries, count: None, next })))
+}
+
+/// Takes the steps of a search that fit into one reply.
+async fn search(mut search: Search, count_only: bool, with_values: bool) -> Result<WithData<Json<Entries>>, Refusal> {
+    let (began, mut count, mut found, mut next) = (Instant::now(), 0, Vec::new(), None);
+    while let Some(step) = search.step().await? {
+        count += step.entries.len() as u64;
+        // An entry would keep the memory of its whole page.
+        let copy = |entry: Entry| Entry { key: entry.key.to_vec().into(), value: entry.value.to_vec().into(), ..entry };
+        found.extend(step.entries.into_iter().filter(|_| !count_only).map(copy));
+        next = step.searched_to.map(Cursor).or(next).filter(|_| step.has_rest);
+        if next.is_some() && (began.elapsed() >= SEARCH_MAX || data_bytes(&found) >= FOUND_BYTES_ENOUGH) {
+            break;
+        }
+    }
+    let data_bytes = data_bytes(&found);
+    let entries = found.into_iter().map(|entry| JsonEntry::new(entry, with_values)).collect();
+    Ok(WithData(data_bytes, Json(Entries { entries, count: count_only.then_some(count), next })))
 }
 
 fn bytes(parameter: Option<RawBytes>) -> Option<Bytes> {

@@ -6,6 +6,7 @@ import { h, icon, render } from "./parts/dom.js";
 import { onKey, showKeys } from "./parts/keyboard.js";
 import { errorMessage } from "./parts/problem.js";
 import { repeat } from "./parts/repeat.js";
+import { onNavigation } from "./parts/unsaved.js";
 import * as administration from "./administration/view.js";
 import * as data from "./data/view.js";
 import { askForCertificate, askForToken } from "./login.js";
@@ -149,7 +150,7 @@ async function start() {
   });
   onKey("t", "Light or dark", changeTheme);
   onKey("?", "This list", showKeys);
-  window.addEventListener("hashchange", show);
+  onNavigation(show);
   show();
 }
 

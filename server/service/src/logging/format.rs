@@ -5,6 +5,7 @@
 //! the order of the text.
 
 use std::fmt;
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use drey_core::printable::printable;
@@ -32,6 +33,19 @@ pub enum LogFormat {
 pub(super) struct EventFormat {
     pub(super) format: LogFormat,
     pub(super) text: Format,
+    /// `None` if the user wants all details.
+    pub(super) started: Option<Instant>,
+}
+
+impl EventFormat {
+    /// Returns whether an event only says that one of the groups has found its leader or its
+    /// members after the start. These would bury the summary. `drey tail` still has them.
+    fn is_routine_of_start(&self, event: &Event<'_>) -> bool {
+        const START: Duration = Duration::from_secs(10);
+        let has = |field| event.metadata().fields().field(field).is_some();
+        let is_routine = *event.metadata().level() == Level::INFO && has("group") && (has("term") || has("voters"));
+        is_routine && self.started.is_some_and(|started| started.elapsed() < START)
+    }
 }
 
 impl<S, N> FormatEvent<S, N> for EventFormat
@@ -41,6 +55,7 @@ where
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         match self.format {
+            LogFormat::Text if self.is_routine_of_start(event) => Ok(()),
             LogFormat::Text => self.text.format_event(context, writer, event),
             LogFormat::Json => {
                 let metadata = event.metadata();

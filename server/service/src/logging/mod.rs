@@ -24,7 +24,7 @@ use std::fmt::{self, Write as _};
 use std::io::{IsTerminal, Write};
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_core::operation::LimitStatus;
 use tracing::Level;
@@ -69,6 +69,7 @@ pub fn start(levels: Levels, format: LogFormat, lines_max: u64) -> std::io::Resu
     let limit = Arc::new(CauseLimit::new(lines_max));
     let reports = Arc::clone(&limit);
     let queue = LineQueue::start(std::io::stderr(), move || reports.report())?;
+    let started = (!levels.filter().would_enable("drey_io::shard", &Level::DEBUG)).then(Instant::now);
     let (levels, handle) = reload::Layer::new(levels.filter());
     // `reload` fails if the embedding program's subscriber is in use.
     let change_levels = Box::new(move |levels: Levels| drop(handle.reload(levels.filter())));
@@ -84,7 +85,7 @@ pub fn start(levels: Levels, format: LogFormat, lines_max: u64) -> std::io::Resu
         // tracing-subscriber reports these errors with `eprintln!`, which panics if stderr is
         // closed.
         .log_internal_errors(false)
-        .event_format(EventFormat { format, text: Format::default().with_target(false) })
+        .event_format(EventFormat { format, text: Format::default().with_target(false), started })
         .finish();
     // This fails if the embedding program has set a subscriber already. Then that one stays in use.
     let _ = subscriber.with(LineLayer).with(LimitLayer(limit)).with(levels).try_init();

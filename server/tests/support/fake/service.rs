@@ -158,7 +158,7 @@ impl Kv for Service {
         while last.entries.len() > 2 {
             let rest = last.entries.split_off(2);
             let entries = std::mem::replace(&mut last.entries, rest);
-            chunks.push(Ok(ScanChunk { entries, version: last.version, more: false }));
+            chunks.push(Ok(ScanChunk { entries, version: last.version, ..ScanChunk::default() }));
         }
         chunks.push(Ok(last));
         Ok(Response::new(match fault {

@@ -12,7 +12,7 @@ const KEYS: &[(&str, &str)] = &[
     ("Enter", "open: the keys of a bucket, the value of a key"),
     ("d", "describe the selected row"),
     ("Esc", "go back"),
-    ("/", "filter the rows; in a bucket, keys that begin with a text"),
+    ("/", "filter the rows; in a bucket, a prefix or a pattern: *part*"),
     ("s S", "sort by the next column; reverse the order"),
     ("v", "show a value as text, JSON or hex"),
     ("q", "quit"),

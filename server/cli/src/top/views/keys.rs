@@ -31,7 +31,8 @@ pub(super) fn table(keys: &Option<Keys>) -> Table {
         let cells = vec![Cell::text(printable(&line.key)), size, version, expires.unwrap_or_else(missing), value];
         Row::new(line.key.clone(), cells)
     };
-    let empty = if keys.is_some() { "There are no such keys." } else { "Loading the keys." };
+    let empty =
+        if keys.is_some() { "There are no such keys. /*part* finds a part of a name." } else { "Loading the keys." };
     let rows = keys.iter().flat_map(|keys| &keys.keys).map(row).collect();
     Table { columns: COLUMNS, rows, empty: empty.to_owned() }
 }

@@ -135,7 +135,7 @@ impl Page {
             View::Help => return Content::Lines(help::lines()),
             View::Statistics => return Content::Charts,
         };
-        // For keys, the filter is a prefix that is already part of the query.
+        // For keys, the filter is already part of the query.
         if !matches!(self.view, View::Keys(_)) && !self.filter.is_empty() {
             let wanted = self.filter.to_lowercase();
             table.rows.retain(|row| row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&wanted)));

@@ -3,14 +3,14 @@
 
 import { may } from "../parts/caller.js";
 import { Changes } from "../parts/changes.js";
-import { h, icon, render, replace } from "../parts/dom.js";
+import { h, icon, notice, render, replace } from "../parts/dom.js";
 import { onKey } from "../parts/keyboard.js";
 import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
 import { showEntry } from "./entry.js";
 import { decode, encode, encodeText, printable, textOf } from "./keys.js";
-import { commonDelimiter, DELIMITERS } from "./ranges.js";
+import { commonDelimiter, DELIMITERS, isPattern } from "./ranges.js";
 import { Tree } from "./tree.js";
 
 /** The pause between two refreshes of the keys, however often they change. */
@@ -64,12 +64,13 @@ export function showBucket(main, signal, bucket, query) {
   };
 
   const create = async () => {
-    const made = await createKey(bucket, printable(state.prefix));
+    const made = await createKey(bucket, isPattern(state.prefix) ? "" : printable(state.prefix));
     if (!made) return;
     go(made);
     tree.refresh();
   };
   const removeAll = async () => {
+    if (isPattern(state.prefix)) return notice("Keys are deleted by their prefix, not by a pattern.");
     await deleteByPrefix(bucket, state.prefix);
     tree.refresh();
   };
@@ -83,7 +84,7 @@ export function showBucket(main, signal, bucket, query) {
   const back = h("button", { class: "back", onclick: () => go(null) }, icon("left"), "Keys");
   replace(
     columns,
-    h("section", { class: "panel keys" }, h("header", {}, filter.element, splits), tree.element),
+    h("section", { class: "panel keys" }, h("header", {}, filter.element, splits), tree.found, tree.element),
     h("div", { class: "opened" }, back, entry),
   );
   replace(main, h("header", { class: "path" }, path, h("span", { class: "tools" }, tools)), columns);
@@ -95,6 +96,8 @@ export function showBucket(main, signal, bucket, query) {
   repeat(signal, PAUSE_MS, async () => {
     if (changes) {
       await changes.next(signal);
+      // A search may read all keys of the bucket, so changes do not repeat it.
+      if (isPattern(state.prefix)) return;
       return tree.refresh().catch((error) => isGone(error) && showError(tree.element, error));
     }
     changes = new Changes(bucket, {});
@@ -117,8 +120,8 @@ function prefixField(onPrefix) {
   };
   const element = h("input", {
     type: "search",
-    placeholder: "Keys that begin with…",
-    "aria-label": "Filter by prefix",
+    placeholder: "A prefix, or *part*",
+    "aria-label": "Filter by prefix or pattern",
     spellcheck: "false",
     autocomplete: "off",
     oninput: typed,

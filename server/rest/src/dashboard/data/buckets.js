@@ -41,7 +41,7 @@ function table(buckets) {
         bytes(bytes_estimate),
         max_bytes && h("span", { class: "note" }, ` of ${bytes(max_bytes)}`),
       ),
-      h("td", { class: "number optional" }, default_ttl_ms ? `after ${duration(default_ttl_ms)}` : "never"),
+      h("td", { class: "number optional" }, default_ttl_ms ? duration(default_ttl_ms) : "none"),
     );
   const title = (text, more = "") => h("th", { class: `number ${more}`, scope: "col" }, text);
   return h(
@@ -50,7 +50,7 @@ function table(buckets) {
     h(
       "thead",
       {},
-      h("tr", {}, h("th", { scope: "col" }, "Name"), title("Keys"), title("Size"), title("Keys expire", "optional")),
+      h("tr", {}, h("th", { scope: "col" }, "Name"), title("Keys"), title("Size"), title("Default TTL", "optional")),
     ),
     h("tbody", {}, buckets.map(row)),
   );

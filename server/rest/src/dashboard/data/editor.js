@@ -2,6 +2,7 @@
 
 import { h, render } from "../parts/dom.js";
 import { errorMessage } from "../parts/problem.js";
+import { mayDiscard, protect } from "../parts/unsaved.js";
 import { Conflict, write } from "./entries.js";
 import { FORMATS } from "./formats.js";
 
@@ -14,6 +15,8 @@ export function editor({ bucket, key, entry, format, done }) {
   const form = FORMATS[format].edit(entry.value) === null ? FORMATS.hex : FORMATS[format];
   const text = h("textarea", { rows: 14, "aria-label": `Value as ${form.label}`, spellcheck: "false" });
   text.value = form.edit(entry.value);
+  protect(text);
+  const cancel = async () => (await mayDiscard()) && done();
   const errorBox = h("div", { role: "alert" });
 
   const save = async (event) => {
@@ -54,13 +57,17 @@ export function editor({ bucket, key, entry, format, done }) {
     );
   };
   const onkeydown = (event) => {
-    if (event.key === "Escape") done();
+    if (event.key === "Escape") {
+      // The same key press would close the question.
+      event.preventDefault();
+      cancel();
+    }
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) save(event);
   };
   const buttons = h(
     "footer",
     {},
-    h("button", { type: "button", onclick: () => done() }, "Cancel"),
+    h("button", { type: "button", onclick: cancel }, "Cancel"),
     h("button", { class: "main", type: "submit" }, "Save"),
   );
   setTimeout(() => text.focus());

@@ -12,6 +12,7 @@ import { editor } from "./editor.js";
 import { expire, read, remove } from "./entries.js";
 import { bestFormat, FORMATS } from "./formats.js";
 import { printable } from "./keys.js";
+import { colored, download } from "./value.js";
 
 /** The pause between two reads of the key, however often it changes. */
 const PAUSE_MS = 300;
@@ -70,17 +71,24 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     // Text and JSON need the whole value.
     const texts = { ...inFormats(entry.value, "text", "json"), ...inFormats(part, "hex") };
     const text = texts[format] ?? texts.hex;
+    const shown = showsAll ? text : text.slice(0, SHOWN_MAX);
     const rest = () => {
       showsAll = true;
       show();
     };
     render(
       content,
-      formats(texts),
+      h(
+        "div",
+        { class: "value-tools" },
+        formats(texts),
+        copyButton((format !== "hex" ? texts.text : null) ?? FORMATS.hex.edit(entry.value), "the value"),
+        h("button", { class: "small", onclick: () => download(key, entry.value) }, "Download"),
+      ),
       h(
         "pre",
         { tabindex: 0, "aria-label": "Value" },
-        (showsAll ? text : text.slice(0, SHOWN_MAX)) || h("span", { class: "soft" }, "(empty)"),
+        (format === "json" && texts.json !== null ? colored(shown) : shown) || h("span", { class: "soft" }, "(empty)"),
       ),
       !showsAll &&
         text.length > SHOWN_MAX &&

@@ -31,6 +31,12 @@ function compact(json) {
   return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, "$1");
 }
 
+/** Returns whether a value has line ends, and all of them are CRLF. */
+function hasCrlf(bytes) {
+  const isPaired = (byte, at) => (byte !== 13 || bytes[at + 1] === 10) && (byte !== 10 || bytes[at - 1] === 13);
+  return bytes.includes(13) && bytes.every(isPaired);
+}
+
 /** Formats a hex dump: the offset, the bytes, and the printable characters. */
 function dump(bytes) {
   const lines = [];
@@ -56,9 +62,9 @@ export const FORMATS = {
   text: {
     label: "Text",
     show: textOf,
-    // A text field would drop carriage returns.
-    edit: (bytes) => (bytes.includes(13) ? null : textOf(bytes)),
-    read: (text) => new TextEncoder().encode(text),
+    // A text field has only one kind of line end, so it cannot keep a mix of them.
+    edit: (bytes) => (bytes.includes(13) && !hasCrlf(bytes) ? null : textOf(bytes)),
+    read: (text, before) => new TextEncoder().encode(before && hasCrlf(before) ? text.replace(/\r?\n/g, "\r\n") : text),
   },
   json: {
     label: "JSON",
@@ -78,7 +84,7 @@ export const FORMATS = {
       }
       if (before && text === FORMATS.json.edit(before)) return before;
       // A value of one line was indented only for the user.
-      return new TextEncoder().encode(before && !before.includes(10) ? compact(text) : text);
+      return FORMATS.text.read(before && !before.includes(10) ? compact(text) : text, before);
     },
   },
   hex: {

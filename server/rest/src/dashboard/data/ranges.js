@@ -44,21 +44,51 @@ export async function level(bucket, prefix, delimiter, limit, signal) {
   return { nodes: nodes.slice(0, limit), hasMore: nodes.length > limit };
 }
 
-/** Returns the delimiter that most of a bucket's first keys contain. */
+/** Returns whether a filter has a `*`, which makes it a pattern. Otherwise, it is a prefix. */
+export function isPattern(filter) {
+  return filter.includes("%2A");
+}
+
+/** Like `level`, for the keys that match a pattern, without folders. */
+export async function matches(bucket, pattern, limit, signal) {
+  const nodes = [];
+  let next;
+  do {
+    const found = await page(bucket, { match: raw(pattern), limit: limit + 1 - nodes.length, next }, signal);
+    nodes.push(...found.entries.map(({ key, ttl_ms }) => ({ key: encode(bytesOf(key)), ttl_ms })));
+    next = found.next;
+  } while (next && nodes.length <= limit);
+  return { nodes: nodes.slice(0, limit), hasMore: nodes.length > limit };
+}
+
+/**
+ * Returns the delimiter that most of a bucket's first keys contain. A dot is the last choice,
+ * because the names of files, hosts and mailboxes have one.
+ */
 export async function commonDelimiter(bucket, signal) {
   const { entries } = await page(bucket, { limit: PAGE_KEYS }, signal);
   const keys = entries.map((entry) => entry.key).filter((key) => typeof key === "string");
   const uses = (delimiter) => keys.filter((key) => key.includes(delimiter)).length;
-  return DELIMITERS.toSorted((one, other) => uses(other) - uses(one))[0];
+  const [best] = DELIMITERS.filter((one) => one !== ".").toSorted((one, other) => uses(other) - uses(one));
+  return uses(best) === 0 && uses(".") > 0 ? "." : best;
 }
 
 /** Counts the keys with a prefix. Calls `onProgress` with the count so far. */
-export async function countKeys(bucket, prefix, onProgress, signal) {
+export function countKeys(bucket, prefix, onProgress, signal) {
+  return countOf(bucket, { prefix: raw(prefix) }, onProgress, signal);
+}
+
+/** Counts the keys that match a pattern. */
+export function countMatches(bucket, pattern, signal) {
+  return countOf(bucket, { match: raw(pattern) }, () => {}, signal);
+}
+
+async function countOf(bucket, query, onProgress, signal) {
   let count = 0;
   let next;
   do {
-    const found = await page(bucket, { prefix: raw(prefix), next }, signal);
-    count += found.entries.length;
+    const found = await page(bucket, { ...query, count: true, next }, signal);
+    count += found.count;
     next = found.next;
     onProgress(count);
   } while (next);

@@ -1,9 +1,9 @@
 // The keys of a bucket as a tree. A folder is loaded when it is opened.
 
 import { h, icon, render } from "../parts/dom.js";
-import { duration } from "../parts/format.js";
+import { count, duration } from "../parts/format.js";
 import { encodeText, printable } from "./keys.js";
-import { level } from "./ranges.js";
+import { countMatches, isPattern, level, matches } from "./ranges.js";
 
 const SHOWN_FIRST = 100;
 
@@ -12,6 +12,9 @@ export class Tree {
   #open = new Map();
   #current = null;
   #selected = null;
+  #search = new AbortController();
+  /** The number of keys that match a pattern. */
+  found = h("p", { class: "note found", role: "status" });
 
   constructor({ bucket, select, signal }) {
     Object.assign(this, { bucket, select, signal });
@@ -27,7 +30,11 @@ export class Tree {
   async start(root, delimiter, key) {
     Object.assign(this, { root, delimiter });
     this.#open.clear();
+    this.#search.abort();
+    this.#search = new AbortController();
+    render(this.found, isPattern(root) && "Searching…");
     await this.#read(root, SHOWN_FIRST);
+    if (isPattern(root)) return;
     const mark = encodeText(delimiter);
     let end = mark && key?.startsWith(root) ? key.indexOf(mark, root.length) : -1;
     for (; end >= 0; end = key.indexOf(mark, end + mark.length))
@@ -50,6 +57,7 @@ export class Tree {
 
   async #read(folder, limit, isRefresh = false) {
     const { root, delimiter } = this;
+    if (isPattern(root)) return this.#find(limit);
     const found = await level(this.bucket, folder, delimiter, limit, this.signal);
     // Ignore the reply if the user has selected other keys or closed the folder meanwhile.
     if (root !== this.root || delimiter !== this.delimiter || (isRefresh && !this.#open.has(folder))) return;
@@ -57,11 +65,26 @@ export class Tree {
     this.#show();
   }
 
+  async #find(limit) {
+    const { bucket, root } = this;
+    const signal = AbortSignal.any([this.signal, this.#search.signal]);
+    try {
+      const found = await matches(bucket, root, limit, signal);
+      signal.throwIfAborted();
+      this.#open.set(root, { ...found, limit });
+      this.#show();
+      const all = found.hasMore ? await countMatches(bucket, root, signal) : found.nodes.length;
+      render(this.found, all > 0 && `${count(all)} ${all === 1 ? "key matches" : "keys match"}`);
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    }
+  }
+
   /** Returns the visible rows: nodes with their depth, and the rows that load more keys. */
   #rows(folder = this.root, depth = 1) {
     const { nodes, hasMore, limit } = this.#open.get(folder);
     const rows = nodes.flatMap((node) => {
-      const row = { ...node, id: node.folder ?? node.key, from: folder, depth };
+      const row = { ...node, id: node.folder ?? node.key, from: isPattern(this.root) ? "" : folder, depth };
       return node.folder && this.#open.has(node.folder) ? [row, ...this.#rows(node.folder, depth + 1)] : [row];
     });
     return hasMore ? [...rows, { id: `${folder} more`, more: folder, limit, depth }] : rows;
@@ -69,12 +92,13 @@ export class Tree {
 
   #show() {
     const rows = this.#rows();
+    const none = isPattern(this.root) ? "No key matches." : "No key begins like this. *part* finds a part of a name.";
     if (!rows.some((row) => row.id === this.#current)) this.#current = rows[0]?.id;
     render(
       this.element,
       rows.length
         ? rows.map((row) => this.#row(row))
-        : h("p", { class: "empty" }, this.root ? "No key begins like this." : "This bucket is empty."),
+        : h("p", { class: "empty" }, this.root ? none : "This bucket is empty."),
     );
   }
 

@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = 4 << 20;
 /// Reads exactly one reply.
 pub(super) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
     let too_large = |what: String| io::Error::other(format!("the reply has more than {what}"));
-    let closed = || io::Error::new(ErrorKind::UnexpectedEof, "the node closed it");
+    let closed = || io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection");
     let (mut received, mut elements) = (Vec::new(), 0_usize);
     // The number of elements that each unfinished array still lacks.
     let mut missing = vec![1];
@@ -47,6 +47,6 @@ pub(super) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
             return Err(too_large(format!("{ELEMENTS_MAX} elements, or more than {DEPTH_MAX} levels")));
         }
     }
-    let decoded = decode(&received).map_err(|error| io::Error::other(error.to_string()))?;
+    let decoded = decode(&received).ok().flatten();
     decoded.map(|(reply, _)| reply).ok_or_else(|| io::Error::other("the reply is not in the Redis protocol"))
 }

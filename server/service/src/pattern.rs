@@ -8,15 +8,16 @@ use bytes::Bytes;
 
 /// A pattern.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Pattern(Bytes);
+pub struct Pattern(Bytes);
 
 impl Pattern {
-    pub(crate) fn new(pattern: Bytes) -> Pattern {
+    /// Any bytes are a pattern.
+    pub fn new(pattern: Bytes) -> Pattern {
         Pattern(pattern)
     }
 
     /// Returns the bytes with which every match begins.
-    pub(crate) fn prefix(&self) -> Bytes {
+    pub fn prefix(&self) -> Bytes {
         self.0.slice(..self.prefix_bytes())
     }
 
@@ -25,12 +26,12 @@ impl Pattern {
     }
 
     /// Returns the pattern as it was written.
-    pub(crate) fn as_bytes(&self) -> &Bytes {
+    pub fn as_bytes(&self) -> &Bytes {
         &self.0
     }
 
     /// Returns whether this text, with something after it, could match.
-    pub(crate) fn may_begin_with(&self, text: &[u8]) -> bool {
+    pub fn may_begin_with(&self, text: &[u8]) -> bool {
         let mut parts = Parts(&self.0);
         for byte in text {
             match parts.next() {
@@ -45,13 +46,13 @@ impl Pattern {
     }
 
     /// Returns whether the whole text matches. For many texts, [`Pattern::matcher`] is faster.
-    pub(crate) fn matches(&self, text: &[u8]) -> bool {
+    pub fn matches(&self, text: &[u8]) -> bool {
         let (prefix, rest) = self.0.split_at(self.prefix_bytes());
         text.strip_prefix(prefix).is_some_and(|text| Matcher::new(rest, text.len()).matches(text))
     }
 
     /// Prepares the pattern for texts of at most this length.
-    pub(crate) fn matcher(&self, text_bytes_max: usize) -> Matcher {
+    pub fn matcher(&self, text_bytes_max: usize) -> Matcher {
         Matcher::new(&self.0, text_bytes_max)
     }
 }
@@ -59,7 +60,7 @@ impl Pattern {
 /// A pattern as an automaton whose states are bits. State `n` means that the text so far matches
 /// the pattern up to its `n`th part that is not a star.
 #[derive(Debug)]
-pub(crate) struct Matcher {
+pub struct Matcher {
     /// The state after the whole pattern. `None` if the pattern is too long for any text.
     last: Option<usize>,
     /// For each byte, the states that it can enter, in as many words as `stars` has.
@@ -91,7 +92,7 @@ impl Matcher {
     }
 
     /// Returns whether the whole text matches.
-    pub(crate) fn matches(&self, text: &[u8]) -> bool {
+    pub fn matches(&self, text: &[u8]) -> bool {
         let Some(last) = self.last.filter(|last| *last <= text.len()) else { return false };
         let words = self.stars.len();
         let mut states = vec![0_u64; words];

@@ -1,0 +1,142 @@
+//! The formats that `drey export` writes.
+
+use std::io;
+use std::path::Path;
+
+use clap::ValueEnum;
+use drey_client::proto::Entry;
+use drey_service::json::JsonBytes;
+use serde::Serialize;
+
+/// The format of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RowFormat {
+    /// JSON lines, as `drey scan` prints them
+    Json,
+    /// Comma-separated, with the columns key, value and ttl_ms
+    Csv,
+}
+
+#[derive(Serialize)]
+struct JsonLine<'a> {
+    key: JsonBytes<'a>,
+    value: JsonBytes<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+impl RowFormat {
+    /// Returns the format for a file name, ignoring `.gz` at its end.
+    pub(crate) fn of(path: &Path) -> RowFormat {
+        let plain = if is_gzip(path) { path.with_extension("") } else { path.to_owned() };
+        let is_csv = plain.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
+        if is_csv { RowFormat::Csv } else { RowFormat::Json }
+    }
+
+    /// Returns the start of a file.
+    pub(crate) fn header(self) -> &'static [u8] {
+        if self == RowFormat::Csv { drey_rows::csv::HEADER.as_bytes() } else { b"" }
+    }
+
+    /// Returns the lines for these entries.
+    pub(crate) fn lines(self, entries: &[Entry]) -> io::Result<Vec<u8>> {
+        let mut lines = Vec::new();
+        for Entry { key, value, ttl_ms, .. } in entries {
+            if self == RowFormat::Csv {
+                drey_rows::csv::write_row(&mut lines, key, value, *ttl_ms);
+            } else {
+                serde_json::to_writer(
+                    &mut lines,
+                    &JsonLine { key: JsonBytes(key), value: JsonBytes(value), ttl_ms: *ttl_ms },
+                )?;
+                lines.push(b'\n');
+            }
+        }
+        Ok(lines)
+    }
+}
+
+/// Returns whether a file is compressed, according to its name.
+pub(crate) fn is_gzip(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"))
+}
+
+#[cfg(test)]
+mod tests {
+    use drey_rows::{Options, Row, Rows};
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed};
+    use proptest::{collection, option, sample};
+
+    use super::*;
+
+    /// Bytes from the pieces that mean something in one of the formats.
+    fn bytes(pieces_min: usize) -> impl Strategy<Value = Vec<u8>> {
+        let pieces = [
+            "key",
+            "value",
+            "ttl_ms",
+            "sep=",
+            ",",
+            ";",
+            "\t",
+            " ",
+            "\"",
+            "'",
+            "\r",
+            "\n",
+            "#",
+            "=",
+            "-",
+            "1",
+            "@",
+            "\\",
+            "{",
+            "}",
+            "[",
+            "é",
+            "東",
+            "\u{feff}",
+            "\0",
+            "\x1a",
+            "null",
+            "{\"base64\":",
+            "\"AA==\"}",
+        ];
+        let piece = sample::select(pieces.to_vec()).prop_map(Vec::from);
+        let piece = prop_oneof![20 => piece, 1 => any::<u8>().prop_map(|byte| vec![byte])];
+        collection::vec(piece, pieces_min..5).prop_map(|pieces| pieces.concat())
+    }
+
+    proptest! {
+        #![proptest_config(Config { cases: 400, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+
+        #[test]
+        fn an_export_imports_to_the_same_rows_in_each_encoding(
+            rows in collection::vec((bytes(1), bytes(0), option::of(1..1_u64 << 40)), 0..8),
+        ) {
+            let rows: Vec<Row> = rows.into_iter().map(|(key, value, ttl_ms)| Row { key: key.into(), value: value.into(), ttl_ms }).collect();
+            let entry = |Row { key, value, ttl_ms }| Entry { key, value, ttl_ms, version: 7 };
+            let entries: Vec<Entry> = rows.iter().cloned().map(entry).collect();
+            for format in [RowFormat::Json, RowFormat::Csv] {
+                let text = String::from_utf8([format.header(), &format.lines(&entries)?].concat())?;
+                let marked = format!("\u{feff}{text}");
+                let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                for file in [text.as_bytes(), marked.as_bytes(), &wide] {
+                    let mut read = Rows::open(file, &Options::default())?;
+                    let read: Result<Vec<Row>, _> = std::iter::from_fn(|| read.next_row().transpose()).collect();
+                    prop_assert_eq!(read.as_ref(), Ok(&rows), "{:?}", text);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_file_name_determines_the_format() {
+        let of = |name: &str| (RowFormat::of(Path::new(name)), is_gzip(Path::new(name)));
+        assert_eq!(of("users.csv"), (RowFormat::Csv, false));
+        assert_eq!(of("users.csv.gz"), (RowFormat::Csv, true));
+        assert_eq!(of("users.jsonl.gz"), (RowFormat::Json, true));
+        assert_eq!(of("users"), (RowFormat::Json, false));
+    }
+}

@@ -1,0 +1,127 @@
+//! The options of `drey import`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use drey_rows::{Encoding, Format, Options};
+
+use crate::output::shell_word;
+
+const UNRECOGNIZED: &str = "If drey does not recognize the file";
+
+/// Arguments of `drey import`.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// The bucket [default: default]
+    pub(super) bucket: Option<String>,
+    /// File to read; - means stdin, and redis://HOST a running Redis or Valkey
+    pub(super) file: PathBuf,
+    /// Check all rows, and write none
+    #[arg(long, conflicts_with = "resume")]
+    pub(super) dry_run: bool,
+    /// Continue where an interrupted import of this file stopped
+    ///
+    /// drey notes its progress in FILE.progress every second, and removes that file at the end.
+    /// Without such a file, the import starts at the beginning.
+    #[arg(long)]
+    pub(super) resume: bool,
+    /// File with the CA of a source with TLS, rediss://HOST [default: those of this system]
+    #[arg(long, value_name = "FILE")]
+    pub(super) source_ca: Option<PathBuf>,
+    /// Format of the file
+    #[arg(long, value_enum, ignore_case = true, help_heading = UNRECOGNIZED)]
+    format: Option<FormatName>,
+    /// Character between the cells of a table, or `tab`
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter, help_heading = UNRECOGNIZED)]
+    delimiter: Option<u8>,
+    /// Encoding of the text, such as utf-16 or windows-1251; `bytes` converts nothing
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding, help_heading = UNRECOGNIZED)]
+    encoding: Option<Encoding>,
+    /// Column or field with the keys; in a table without a header, its number [default: key]
+    #[arg(long, value_name = "NAME", help_heading = UNRECOGNIZED)]
+    key_column: Option<String>,
+    /// Column or field with the values [default: value]
+    #[arg(long, value_name = "NAME", help_heading = UNRECOGNIZED)]
+    value_column: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FormatName {
+    /// Any of the next four
+    Json,
+    /// JSON objects with a key and a value, as lines or in an array
+    #[value(aliases = ["jsonl", "ndjson"])]
+    Rows,
+    /// One JSON object, whose names are the keys
+    Object,
+    /// The output of `consul kv export`
+    Consul,
+    /// The output of `etcdctl get --write-out json`
+    Etcd,
+    /// A table
+    #[value(alias = "tsv")]
+    Csv,
+    /// Lines of NAME=value
+    Env,
+}
+
+impl From<FormatName> for Format {
+    fn from(name: FormatName) -> Format {
+        match name {
+            FormatName::Json => Format::Json,
+            FormatName::Rows => Format::Rows,
+            FormatName::Object => Format::Object,
+            FormatName::Consul => Format::Consul,
+            FormatName::Etcd => Format::Etcd,
+            FormatName::Csv => Format::Csv,
+            FormatName::Env => Format::Env,
+        }
+    }
+}
+
+impl ImportArgs {
+    pub(super) fn options(&self) -> Options {
+        let name = self.file.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        let extension = name.trim_end_matches(".gz").rsplit_once('.').map(|(_, extension)| extension);
+        let mut options = Options::default();
+        options.named_format = extension.and_then(|it| FormatName::from_str(it, false).ok()).map(Format::from);
+        options.format = self.format.map(Format::from);
+        (options.delimiter, options.encoding) = (self.delimiter, self.encoding);
+        (options.key_column, options.value_column) = (self.key_column.clone(), self.value_column.clone());
+        options
+    }
+
+    /// Returns the options about the file as they can be typed, except for those in `replaced`.
+    pub(super) fn typed_options(&self, replaced: &str) -> String {
+        let options = [
+            ("--format", self.format.and_then(|format| format.to_possible_value()).map(|it| it.get_name().to_owned())),
+            ("--delimiter", self.delimiter.map(|byte| char::from(byte).to_string().replace('\t', "tab"))),
+            ("--encoding", self.encoding.map(|encoding| encoding.name().to_owned())),
+            ("--key-column", self.key_column.clone()),
+            ("--value-column", self.value_column.clone()),
+        ];
+        let kept = options.into_iter().filter(|(option, _)| !replaced.contains(option));
+        kept.filter_map(|(option, value)| Some(format!(" {option} {}", shell_word(value?.as_bytes(), "NAME"))))
+            .collect()
+    }
+
+    /// Returns this command with further options, without the word `drey`.
+    pub(super) fn command_with(&self, further: &str) -> String {
+        let bucket = self.bucket.as_ref().map(|name| shell_word(name.as_bytes(), "BUCKET") + " ").unwrap_or_default();
+        let file = shell_word(self.file.as_os_str().as_encoded_bytes(), "FILE");
+        let dry_run = if self.dry_run { " --dry-run" } else { "" };
+        format!("import {bucket}{file}{dry_run}{} {further}", self.typed_options(further))
+    }
+}
+
+fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("write `tab`, or one character of ASCII other than a quote, such as ';'"),
+    }
+}
+
+fn parse_encoding(name: &str) -> Result<Encoding, &'static str> {
+    Encoding::named(name).ok_or("write a name such as utf-8, utf-16, windows-1252, macintosh or shift_jis, or `bytes`")
+}

@@ -1,0 +1,78 @@
+//! Writes rows in batches, several at the same time.
+//!
+//! If a key occurs more than once, its last row wins. Therefore no two pending batches have a key
+//! in common.
+
+use std::collections::{HashSet, VecDeque};
+
+use drey_client::proto::{BatchResponse, PutOp, op::Op};
+use drey_client::{Batch, Bucket, Code, Error};
+use drey_rows::Row;
+use tokio::task::JoinHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The most pending batches.
+const PENDING_MAX: usize = 8;
+
+/// The pending batches, oldest first.
+pub(super) struct Batches {
+    bucket: Bucket,
+    pending: VecDeque<PendingBatch>,
+    /// The hashes of all keys in pending batches.
+    keys: HashSet<u64>,
+    /// The number of rows that are in the cluster.
+    pub(super) rows_done: u64,
+}
+
+struct PendingBatch {
+    reply: JoinHandle<Result<BatchResponse, Error>>,
+    keys: Vec<u64>,
+    rows: u64,
+}
+
+impl Batches {
+    pub(super) fn new(bucket: Bucket, rows_done: u64) -> Batches {
+        Batches { bucket, pending: VecDeque::new(), keys: HashSet::new(), rows_done }
+    }
+
+    pub(super) async fn send(&mut self, rows: Vec<Row>) -> Result<(), Error> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let keys: Vec<u64> = rows.iter().map(|row| xxh3_64(&row.key)).collect();
+        if keys.iter().any(|key| self.keys.contains(key)) {
+            self.finish().await?;
+        }
+        while self.pending.len() >= PENDING_MAX {
+            self.receive().await?;
+        }
+        self.keys.extend(&keys);
+        let count = rows.len() as u64;
+        let put = |Row { key, value, ttl_ms }| Op::Put(PutOp { key, value, ttl_ms, keep_ttl: false });
+        let batch = rows.into_iter().fold(Batch::new(), |batch, row| batch.op(put(row)));
+        let bucket = self.bucket.clone();
+        let reply = tokio::spawn(async move { bucket.batch(batch).await });
+        self.pending.push_back(PendingBatch { reply, keys, rows: count });
+        // Let the task send the batch before the next rows are read.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    /// Waits until the oldest batch is written.
+    async fn receive(&mut self) -> Result<(), Error> {
+        let Some(batch) = self.pending.pop_front() else { return Ok(()) };
+        batch.reply.await.map_err(|error| Error::new(Code::Internal, error.to_string()))??;
+        for key in &batch.keys {
+            self.keys.remove(key);
+        }
+        self.rows_done += batch.rows;
+        Ok(())
+    }
+
+    pub(super) async fn finish(&mut self) -> Result<(), Error> {
+        while !self.pending.is_empty() {
+            self.receive().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,145 @@
+//! A file or a pipe as the source of an import.
+
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::time::UNIX_EPOCH;
+
+use drey_rows::{Notes, Row, Rows};
+use serde::{Deserialize, Serialize};
+
+use super::{ImportArgs, Source};
+use crate::Failure;
+use crate::buckets::checkpoint;
+
+/// The progress of an import.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Checkpoint {
+    bucket: String,
+    /// The number of rows that are in the cluster. They are the first ones of the file.
+    rows: u64,
+    /// The size and the modification time of the file, to recognize it.
+    bytes: u64,
+    modified_ms: u64,
+    /// Other options may find other rows.
+    #[serde(default)]
+    options: Option<String>,
+}
+
+pub(super) struct Input<'a> {
+    args: &'a ImportArgs,
+    /// The options that reach the same cluster, for suggestions.
+    connection: String,
+    file: File,
+    /// Where the rows begin, unless this is a pipe.
+    start: Option<u64>,
+    state: Checkpoint,
+}
+
+/// One pass through an [`Input`].
+pub(super) struct Pass<'a> {
+    input: &'a Input<'a>,
+    rows: Rows<'a>,
+}
+
+impl<'a> Input<'a> {
+    pub fn open(args: &'a ImportArgs, bucket: &str, connection: String) -> Result<Input<'a>, Failure> {
+        let open = || {
+            let is_stdin = args.file.as_os_str() == "-";
+            let mut file =
+                if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(&args.file)? };
+            let metadata = file.metadata()?;
+            let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            let modified_ms = u64::try_from(modified.unwrap_or_default().as_millis()).unwrap_or_default();
+            let options = Some(args.typed_options(""));
+            let state = Checkpoint { bucket: bucket.to_owned(), rows: 0, bytes: metadata.len(), modified_ms, options };
+            let start = metadata.is_file().then(|| file.stream_position()).transpose()?;
+            Ok(Input { args, connection, file, start, state })
+        };
+        open().map_err(|error| unreadable(args, &error))
+    }
+
+    pub fn can_be_read_twice(&self) -> bool {
+        self.start.is_some()
+    }
+
+    fn is_resumable(&self) -> bool {
+        self.can_be_read_twice() && self.args.file.as_os_str() != "-"
+    }
+
+    /// Returns the rows, from the first one.
+    pub fn rows(&self) -> Result<Pass<'_>, Failure> {
+        if let Some(start) = self.start {
+            (&self.file).seek(SeekFrom::Start(start)).map_err(|error| unreadable(self.args, &error))?;
+        }
+        let rows = Rows::open(&self.file, &self.args.options()).map_err(|error| self.invalid(&error))?;
+        Ok(Pass { input: self, rows })
+    }
+
+    /// Returns how many rows of this file an interrupted import has written.
+    pub fn rows_done(&self) -> Result<u64, Failure> {
+        let (path, state) = (&self.args.file, &self.state);
+        let refused = |why: &str| {
+            let what = format!("cannot continue the import of {}", path.display());
+            Err(Failure::usage(&what, why, "the same command without --resume"))
+        };
+        if !self.is_resumable() {
+            return refused("only a file with a name can be continued, not stdin or a pipe");
+        }
+        match checkpoint::load::<Checkpoint>(path)? {
+            None => Ok(0),
+            Some(before) if before.bucket != state.bucket => {
+                refused(&format!("it was into bucket `{}`", before.bucket))
+            }
+            Some(before) if (before.bytes, before.modified_ms) != (state.bytes, state.modified_ms) => {
+                refused("the file was changed since")
+            }
+            Some(before) if before.options.is_some() && before.options != state.options => {
+                refused("it had other options")
+            }
+            Some(before) => Ok(before.rows),
+        }
+    }
+
+    pub fn forget_progress(&self) -> Result<(), Failure> {
+        let has_progress = self.is_resumable() && checkpoint::path_of(&self.args.file).exists();
+        if has_progress { checkpoint::remove(&self.args.file) } else { Ok(()) }
+    }
+
+    fn invalid(&self, error: &drey_rows::Error) -> Failure {
+        let with = |options| format!("drey{} {}", self.connection, self.args.command_with(options));
+        let next = match error.advice.as_deref() {
+            Some(options) if options.starts_with("--") => with(options),
+            Some(advice) => advice.to_owned(),
+            None if error.line.is_some() => with("").trim_end().to_owned() + ", when that line is mended",
+            None => "drey import --help".to_owned(),
+        };
+        Failure::usage(&format!("cannot import {}", self.args.file.display()), &error.to_string(), &next)
+    }
+}
+
+fn unreadable(args: &ImportArgs, error: &io::Error) -> Failure {
+    Failure::usage(&format!("cannot read {}", args.file.display()), &error.to_string(), "drey import [BUCKET] FILE")
+}
+
+impl Source for Pass<'_> {
+    fn next_row(&mut self) -> Result<Option<Row>, Failure> {
+        self.rows.next_row().map_err(|error| self.input.invalid(&error))
+    }
+
+    fn describe(&self) -> (String, &Notes) {
+        (self.rows.recognized(), self.rows.notes())
+    }
+
+    fn bytes(&self) -> Option<(u64, u64)> {
+        self.input.start.and((&self.input.file).stream_position().ok()).map(|read| (read, self.input.state.bytes))
+    }
+
+    /// The file's directory may be read-only. That only rules out `--resume`.
+    fn save_progress(&self, rows: u64) -> Option<String> {
+        let Input { args, state, .. } = self.input;
+        let is_saved =
+            self.input.is_resumable() && checkpoint::save(&args.file, &Checkpoint { rows, ..state.clone() }).is_ok();
+        is_saved.then(|| args.command_with("--resume"))
+    }
+}

@@ -1,0 +1,224 @@
+//! `drey import`: writes the rows of a [`mod@file`], or the strings of a running [`redis`], to a
+//! bucket, in [`batches`].
+
+mod args;
+mod batches;
+mod file;
+mod redis;
+mod redis_url;
+
+use std::time::{Duration, Instant};
+
+use drey_client::{Code, Error};
+use drey_rows::{Notes, Row};
+use drey_service::text::numbers::{format_count, format_quantity};
+use serde::Serialize;
+
+use crate::keys::key_path::implied_bucket;
+use crate::output::progress::Progress;
+use crate::output::shell_word;
+use crate::{Context, Exit, Failure};
+pub use args::ImportArgs;
+use batches::Batches;
+use redis_url::RedisUrl;
+
+/// The limits of one batch: the number of rows, and the approximate number of bytes.
+const BATCH_ROWS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 512 << 10;
+
+/// How often the progress is saved.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+
+/// The shortest timeout of a batch. A batch waits for those before it, so a short `--timeout` would
+/// fail.
+const TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
+/// Where the rows come from.
+trait Source {
+    fn next_row(&mut self) -> Result<Option<Row>, Failure>;
+
+    /// Returns what the source is, and what was left out.
+    fn describe(&self) -> (String, &Notes);
+
+    /// Returns the number of bytes that were read, and of all bytes, if the source knows them.
+    fn bytes(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// Notes that this many rows are in the cluster. Returns the command that continues there.
+    fn save_progress(&self, _rows: u64) -> Option<String> {
+        None
+    }
+}
+
+/// The rows of a source, counted.
+struct Counted<'a> {
+    source: &'a mut dyn Source,
+    rows: u64,
+    expiring: u64,
+}
+
+#[derive(Serialize)]
+struct Summary<'a> {
+    bucket: &'a str,
+    rows: u64,
+    /// The number of rows that expire.
+    expiring: u64,
+    recognized: String,
+    notes: Vec<String>,
+    dry_run: bool,
+}
+
+pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
+    let (bucket, started) = (args.bucket.as_deref().unwrap_or(implied_bucket()), Instant::now());
+    let summary = if let Some(url) = RedisUrl::parse(&args)? {
+        let mut source = redis::Redis::connect(url, &args, context.client.timeout())?;
+        if args.dry_run { check(bucket, &mut source)? } else { copy(context, bucket, &mut source, 0).await? }
+    } else {
+        let input = file::Input::open(&args, bucket, context.connection_options.clone())?;
+        if args.dry_run {
+            check(bucket, &mut input.rows()?)?
+        } else {
+            let rows_done = if args.resume { input.rows_done()? } else { 0 };
+            if input.can_be_read_twice() {
+                // A wrong bucket or address shows before the check of a large file.
+                has_default_ttl(context, bucket).await?;
+                let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
+                checked.map_err(|failure| failure.and_because("nothing was imported"))?;
+            }
+            let summary = copy(context, bucket, &mut input.rows()?, rows_done).await?;
+            input.forget_progress()?;
+            summary
+        }
+    };
+    print(context, &summary, started.elapsed())
+}
+
+/// Reads all rows, and writes none.
+fn check<'a>(bucket: &'a str, source: &mut dyn Source) -> Result<Summary<'a>, Failure> {
+    let mut rows = Counted { source, rows: 0, expiring: 0 };
+    let (progress, mut batch) = (rows.progress("rows checked"), Vec::new());
+    while rows.fill(&mut batch)? {
+        batch.clear();
+        rows.show(&progress, rows.rows);
+    }
+    Ok(Summary { dry_run: true, ..rows.summary(bucket) })
+}
+
+/// Writes all rows after the first `rows_done`.
+async fn copy<'a>(
+    context: &Context,
+    bucket: &'a str,
+    source: &mut dyn Source,
+    rows_done: u64,
+) -> Result<Summary<'a>, Failure> {
+    let all_expire = has_default_ttl(context, bucket).await?;
+    let mut rows = Counted { source, rows: 0, expiring: 0 };
+    while rows.rows < rows_done && rows.next()?.is_some() {}
+    let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
+    let mut batches = Batches::new(client.bucket(bucket), rows.rows);
+    let outcome = send_all(&mut rows, &mut batches).await;
+    let done = format_quantity(batches.rows_done, "row");
+    let read = outcome.map_err(|error| {
+        let resume = (batches.rows_done > 0).then(|| rows.source.save_progress(batches.rows_done)).flatten();
+        let failure =
+            failed(context, bucket, format!("the import into bucket `{bucket}` stopped after {done}"), &error);
+        resume.iter().fold(failure, |failure, resume| failure.or(context.suggest(resume)))
+    })?;
+    read.map_err(|failure| failure.and_because(&format!("imported {done} before it")))?;
+    let mut summary = rows.summary(bucket);
+    if all_expire && summary.expiring < summary.rows {
+        summary.notes.push(format!("rows that get the bucket's time to live: {}", summary.rows - summary.expiring));
+        summary.expiring = summary.rows;
+    }
+    Ok(summary)
+}
+
+/// The inner error is that of the source. All rows before it are written.
+async fn send_all(rows: &mut Counted<'_>, batches: &mut Batches) -> Result<Result<(), Failure>, Error> {
+    let (progress, mut saved) = (rows.progress("rows"), Instant::now());
+    loop {
+        let mut batch = Vec::new();
+        let has_more = rows.fill(&mut batch);
+        batches.send(batch).await?;
+        if !matches!(has_more, Ok(true)) {
+            return batches.finish().await.map(|()| has_more.map(drop));
+        }
+        rows.show(&progress, batches.rows_done);
+        if saved.elapsed() >= SAVE_EVERY {
+            rows.source.save_progress(batches.rows_done);
+            saved = Instant::now();
+        }
+    }
+}
+
+/// Returns whether all keys of a bucket expire. Fails if it does not exist.
+async fn has_default_ttl(context: &Context, name: &str) -> Result<bool, Failure> {
+    let described = context.client.describe_bucket(name).await;
+    let what = format!("cannot import into bucket `{name}`");
+    Ok(described.map_err(|error| failed(context, name, what, &error))?.default_ttl_ms.is_some())
+}
+
+fn failed(context: &Context, bucket: &str, what: String, error: &Error) -> Failure {
+    if error.code != Code::BucketNotFound {
+        return Failure::of_call(what, error, |code| context.suggest_for(code));
+    }
+    let next = context.suggest(&format!("create {}", shell_word(bucket.as_bytes(), "BUCKET")));
+    Failure::new(Exit::NotFound, format!("bucket `{bucket}` does not exist"), "an import needs its bucket", next)
+}
+
+impl Counted<'_> {
+    fn next(&mut self) -> Result<Option<Row>, Failure> {
+        Ok(self.source.next_row()?.inspect(|row| {
+            self.rows += 1;
+            self.expiring += u64::from(row.ttl_ms.is_some());
+        }))
+    }
+
+    /// Fills an empty batch. Returns whether more rows may follow.
+    fn fill(&mut self, batch: &mut Vec<Row>) -> Result<bool, Failure> {
+        let mut bytes = 0;
+        while batch.len() < BATCH_ROWS_MAX && bytes < BATCH_BYTES_MAX {
+            let Some(row) = self.next()? else { return Ok(false) };
+            bytes += row.key.len() + row.value.len();
+            batch.push(row);
+        }
+        Ok(true)
+    }
+
+    fn progress(&self, what: &'static str) -> Progress {
+        let (read, all) = self.source.bytes().unzip();
+        let progress = Progress::new(true, all, what, self.rows);
+        progress.skip_bytes(read.unwrap_or(0));
+        progress
+    }
+
+    fn show(&self, progress: &Progress, rows: u64) {
+        progress.set_bytes(self.source.bytes().map_or(0, |(read, _)| read));
+        progress.set(rows);
+    }
+
+    fn summary<'a>(&self, bucket: &'a str) -> Summary<'a> {
+        let (recognized, notes) = self.source.describe();
+        Summary { bucket, rows: self.rows, expiring: self.expiring, recognized, notes: notes.lines(), dry_run: false }
+    }
+}
+
+fn print(context: &mut Context, summary: &Summary, took: Duration) -> Result<(), Failure> {
+    let output = &mut context.output;
+    if output.is_json() {
+        return Ok(output.json(summary)?);
+    }
+    let rows = format_quantity(summary.rows, "row");
+    let expiring = match summary.expiring {
+        0 => "none expires".to_owned(),
+        1 => "1 expires".to_owned(),
+        several => format!("{} expire", format_count(several)),
+    };
+    output.line(&match summary.dry_run {
+        true => format!("checked {rows}, and imported nothing; {expiring}"),
+        false => format!("imported {rows} into bucket `{}` in {:.1}s; {expiring}", summary.bucket, took.as_secs_f64()),
+    })?;
+    output.line(&format!("  read: {}", summary.recognized))?;
+    Ok(summary.notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?)
+}

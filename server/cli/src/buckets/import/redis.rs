@@ -1,0 +1,202 @@
+//! A running Redis or Valkey as the source of an import. It only gets commands that read.
+//!
+//! Each step of `SCAN` first asks for the types and sizes of its keys, so no value is fetched that
+//! drey cannot store.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drey_client::{CertificateFiles, Certificates, Credentials};
+use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
+use drey_core::name::Key;
+use drey_core::printable::printable;
+use drey_rows::{Notes, Row};
+use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
+
+use super::redis_url::{RedisUrl, USAGE};
+use super::{ImportArgs, Source};
+use crate::resp::Stream;
+use crate::{Exit, Failure};
+
+const KEYS_PER_STEP: &str = "500";
+/// About the most bytes of values that are requested at once.
+const FETCHED_BYTES_MAX: usize = 4 << 20;
+const SYSTEM_CAS: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+const GONE: &str = "skipped keys that expired or changed their type meanwhile";
+const TOO_LARGE: &str = "skipped keys whose value has more than 1 MiB";
+
+pub(super) struct Redis {
+    url: RedisUrl,
+    stream: Stream,
+    /// `None` after the last step.
+    cursor: Option<Bytes>,
+    /// The strings that are still to be fetched, with their sizes.
+    keys: VecDeque<(Bytes, usize)>,
+    rows: VecDeque<Row>,
+    fetched_at: Instant,
+    notes: Notes,
+}
+
+impl Redis {
+    pub fn connect(url: RedisUrl, args: &ImportArgs, timeout: Duration) -> Result<Redis, Failure> {
+        let credentials = url.has_tls.then(|| credentials(args.source_ca.clone())).transpose()?;
+        let stream = Stream::connect(&url.address, credentials.as_ref(), timeout).map_err(|error| {
+            let why = error.to_string().replace("--tls-ca", "--source-ca");
+            let next = "redis-cli -u URL PING, to see whether Redis runs there";
+            Failure::new(Exit::Unavailable, format!("cannot connect to Redis at {}", url.address), why, next).or(USAGE)
+        })?;
+        let (keys, rows, notes) = Default::default();
+        let mut redis = Redis { url, stream, cursor: Some("0".into()), keys, rows, fetched_at: Instant::now(), notes };
+        if !redis.url.login.is_empty() {
+            redis.ask([vec!["AUTH".into()], redis.url.login.clone()].concat())?;
+        }
+        if redis.url.database != 0 {
+            redis.ask(vec!["SELECT".into(), redis.url.database.to_string().into()])?;
+        }
+        redis.note_other_data()?;
+        Ok(redis)
+    }
+
+    /// Notes the keys that this import does not see. A user may lack the permission for `INFO`.
+    fn note_other_data(&mut self) -> Result<(), Failure> {
+        let info = self.stream.ask(&["INFO".into()]).map_err(|error| self.lost(&error))?;
+        let BulkString(info) = info else { return Ok(()) };
+        for line in String::from_utf8_lossy(&info).lines() {
+            let database = line.strip_prefix("db").and_then(|line| line.split(',').next()?.split_once(":keys="));
+            if let Some((Ok(number), Ok(keys))) = database.map(|(number, keys)| (number.parse::<u32>(), keys.parse()))
+                && number != self.url.database
+            {
+                self.notes.count(&format!("keys in database {number}, which redis://HOST/{number} copies"), keys);
+            } else if line == "cluster_enabled:1" {
+                self.notes.add("this is one node of a Redis Cluster: import from each of its primaries");
+            }
+        }
+        Ok(())
+    }
+
+    fn scan(&mut self, cursor: Bytes) -> Result<(), Failure> {
+        let reply = self.ask(vec!["SCAN".into(), cursor, "COUNT".into(), KEYS_PER_STEP.into()])?;
+        let Array(parts) = reply else { return Err(self.unexpected()) };
+        let Ok([BulkString(cursor), Array(found)]) = <[_; 2]>::try_from(parts) else { return Err(self.unexpected()) };
+        self.cursor = (cursor != b"0").then(|| cursor.into());
+        let mut keys = Vec::new();
+        for key in found {
+            let BulkString(key) = key else { return Err(self.unexpected()) };
+            match Key::new(key) {
+                Ok(key) => keys.push(key.as_bytes().clone()),
+                Err(_) => self.notes.count("skipped keys that are empty or too long", 1),
+            }
+        }
+        self.send_for_each(&keys, ["TYPE", "STRLEN"])?;
+        for key in keys {
+            let (SimpleString(kind), size) = (self.receive()?, self.receive()?) else { return Err(self.unexpected()) };
+            match (&*String::from_utf8_lossy(&kind), size) {
+                ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => self.notes.count(TOO_LARGE, 1),
+                ("string", Integer(size)) => self.keys.push_back((key, size as usize)),
+                ("string" | "none", _) => self.notes.count(GONE, 1),
+                (kind, _) => self.notes.count(&format!("skipped keys of the type {}", printable(kind, 32)), 1),
+            }
+        }
+        Ok(())
+    }
+
+    fn fetch(&mut self) -> Result<(), Failure> {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some((key, size)) = self.keys.pop_front_if(|_| bytes < FETCHED_BYTES_MAX) {
+            keys.push(key);
+            bytes += size;
+        }
+        self.send_for_each(&keys, ["GET", "PTTL"])?;
+        for key in keys {
+            match (self.receive()?, self.receive()?) {
+                (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.notes.count(TOO_LARGE, 1),
+                (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => {
+                    let ttl_ms = u64::try_from(ttl_ms).ok();
+                    if ttl_ms > Some(TTL_MS_MAX) {
+                        self.notes.count("keys whose time to live is cut to 100 years", 1);
+                    }
+                    self.rows.push_back(Row { key, value: value.into(), ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)) });
+                }
+                _ => self.notes.count(GONE, 1),
+            }
+        }
+        self.fetched_at = Instant::now();
+        Ok(())
+    }
+
+    fn send_for_each(&mut self, keys: &[Bytes], names: [&'static str; 2]) -> Result<(), Failure> {
+        let commands = keys.iter().flat_map(|key| names.map(|name| [name.into(), key.clone()]));
+        self.stream.send(commands).map_err(|error| self.lost(&error))
+    }
+
+    fn ask(&mut self, command: Vec<Bytes>) -> Result<OwnedFrame, Failure> {
+        self.stream.send([command]).map_err(|error| self.lost(&error))?;
+        self.receive()
+    }
+
+    /// Returns the next reply. Any error ends the import, except that a key is no string.
+    fn receive(&mut self) -> Result<OwnedFrame, Failure> {
+        match self.stream.receive().map_err(|error| self.lost(&error))? {
+            OwnedFrame::Error(error) if !error.starts_with("WRONGTYPE") => {
+                let next = match error.split(' ').next() {
+                    Some("NOAUTH" | "WRONGPASS") => {
+                        "drey import redis://USER:PASSWORD@HOST, or the password in REDISCLI_AUTH"
+                    }
+                    Some("NOPERM") => "a user of Redis that may run SCAN, TYPE, STRLEN, GET and PTTL on all keys",
+                    Some("LOADING" | "BUSY") => "the same command, when Redis is ready",
+                    Some("MOVED" | "ASK") => "the address of a primary, while no slots of its cluster move",
+                    _ => USAGE,
+                };
+                Err(Failure::new(Exit::Refused, format!("Redis at {} refuses", self.url.address), error, next))
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    fn lost(&self, error: &dyn std::fmt::Display) -> Failure {
+        let (what, next) = (format!("cannot read from Redis at {}", self.url.address), "the same command again");
+        let failure = Failure::new(Exit::Unavailable, what, error.to_string(), next);
+        if self.url.has_tls { failure } else { failure.or("rediss://HOST, if it needs TLS") }
+    }
+
+    fn unexpected(&self) -> Failure {
+        self.lost(&"its reply does not fit the command")
+    }
+}
+
+fn credentials(ca: Option<PathBuf>) -> Result<Credentials, Failure> {
+    let failed = |why: &str| Failure::usage("cannot use TLS", why, "--source-ca FILE, with the CA of Redis");
+    let ca = ca.or_else(|| SYSTEM_CAS.into_iter().map(PathBuf::from).find(|path| path.exists()));
+    let ca = Some(ca.ok_or_else(|| failed("this system has no list of CAs"))?);
+    let certificates = Certificates::open_for_client(CertificateFiles { ca, ..CertificateFiles::default() });
+    Ok(Credentials::Certificates(certificates.map_err(|error| failed(&error.to_string()))?.into()))
+}
+
+impl Source for Redis {
+    fn next_row(&mut self) -> Result<Option<Row>, Failure> {
+        loop {
+            if let Some(row) = self.rows.pop_front() {
+                let waited_ms = self.fetched_at.elapsed().as_millis() as u64;
+                return Ok(Some(Row {
+                    ttl_ms: row.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(waited_ms).max(1)),
+                    ..row
+                }));
+            }
+            if !self.keys.is_empty() {
+                self.fetch()?;
+            } else if let Some(cursor) = self.cursor.take() {
+                self.scan(cursor)?;
+            } else {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn describe(&self) -> (String, &Notes) {
+        (format!("the strings of Redis at {}, database {}", self.url.address, self.url.database), &self.notes)
+    }
+}

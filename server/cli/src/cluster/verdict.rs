@@ -1,0 +1,52 @@
+//! The health of a cluster in one line, as one node sees it.
+
+use drey_client::proto::{Member, StatusResponse, member::Role};
+use drey_service::json::status::node_view;
+use drey_service::text::numbers::format_quantity;
+use serde::Serialize;
+
+use crate::Exit;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Verdict {
+    /// `healthy`, `degraded` or `unavailable`.
+    pub health: &'static str,
+    pub verdict: String,
+    /// The exit code of `--check`.
+    #[serde(skip)]
+    pub exit: Exit,
+}
+
+impl Verdict {
+    pub fn of(status: &StatusResponse) -> Verdict {
+        let mut problems = Vec::new();
+        let mut name = |state: &str, is_so: &dyn Fn(&Member) -> bool| {
+            let names: Vec<&str> = status.members.iter().filter(|it| is_so(it)).map(|it| it.name.as_str()).collect();
+            if !names.is_empty() {
+                problems.push(format!("{} {} {state}", names.join(", "), if names.len() == 1 { "is" } else { "are" }));
+            }
+        };
+        let lacks_space = matches!(node_view(status).metadata.disk_space, "low" | "exhausted");
+        name("not reachable", &|member| !member.reachable);
+        name("still joining", &|member| member.reachable && member.role() == Role::Learner);
+        name("leaving", &|member| member.reachable && member.role() == Role::Leaving);
+        name("short of disk space", &|member| member.id == status.node && lacks_space);
+
+        let voters = || status.members.iter().filter(|member| member.role() == Role::Voter);
+        let (all, reachable) = (voters().count(), voters().filter(|voter| voter.reachable).count());
+        let (groups, leaderless) =
+            (status.groups.len(), status.groups.iter().filter(|group| group.leader == 0).count());
+        let (health, exit, conclusion) = if all > 0 && 2 * reachable <= all {
+            ("unavailable", Exit::Unavailable, format!("a majority needs {} of the {all} voters", all / 2 + 1))
+        } else if leaderless > 0 || groups == 0 {
+            ("unavailable", Exit::Unavailable, format!("{leaderless} of {groups} groups have no leader"))
+        } else if problems.is_empty() {
+            let members = format_quantity(status.members.len() as u64, "member");
+            ("healthy", Exit::Success, format!("{members}, none missing, and each group has a leader"))
+        } else {
+            ("degraded", Exit::ConditionFailed, "each group has a leader".to_owned())
+        };
+        problems.push(conclusion);
+        Verdict { health, verdict: problems.join("; "), exit }
+    }
+}
