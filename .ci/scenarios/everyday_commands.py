@@ -18,7 +18,7 @@ from harness import check
 from screen import Terminal
 
 DREY = str(pathlib.Path(PROGRAM).resolve())
-PROMPT = "\u3009"
+PROMPT = ">"
 
 
 def run(line):
