@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::log::GroupLog;
+use crate::machine::entry::EntryCommands;
 use crate::machine::{Machine, ValueRecord};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Entry;
@@ -50,7 +51,7 @@ pub struct Salvaged {
 /// How far a group's state goes after its log was applied to its store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replayed {
-    /// To the end of the log.
+    /// To the last command of the log.
     Whole,
     /// To this entry. The entries behind it may or may not have been acknowledged: other members
     /// voted too, and only their logs can tell. They were left out.
@@ -72,10 +73,13 @@ pub fn replay<S: Store>(store: &mut S, machine: &mut Machine, log: &GroupLog, no
         Configuration::decode(machine.configuration()).is_ok_and(|known| known.voters() == [node] && !known.is_joint());
     let changes = log.entries.iter().any(|entry| entry.kind != NORMAL && entry.index > machine.applied());
     let committed = if alone && !changes { log.last() } else { log.hard_state.commit.max(machine.applied()) };
+    // Members that stop together leave the first entries of a new leader, which hold no data.
+    let mut uncommitted = log.entries.iter().filter(|entry| entry.index > committed && entry.kind == NORMAL);
+    let is_whole = uncommitted.all(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.count() == 0));
     match apply_up_to(store, machine, log, committed) {
         Err((index, error)) => Replayed::Failed(index, error),
-        Ok(()) if committed < log.last() => Replayed::Unsure(committed),
-        Ok(()) => Replayed::Whole,
+        Ok(()) if is_whole => Replayed::Whole,
+        Ok(()) => Replayed::Unsure(committed),
     }
 }
 
@@ -291,6 +295,16 @@ mod tests {
                 assert_eq!(machine.applied(), LogIndex(applied));
             }
         }
+    }
+
+    #[test]
+    fn uncommitted_entries_without_commands_are_no_loss() {
+        let mut store = MemoryStore::new();
+        let (mut machine, mut log) = (machine_of(&store, &[1, 2]), log(4));
+        log.entries[2].data = Bytes::new();
+        assert_eq!(replay(&mut store, &mut machine, &log, NodeId(1)), Replayed::Unsure(LogIndex(2)));
+        log.entries[3].data = EntryBuilder::new().finish(0, Stamp::default()).into();
+        assert_eq!(replay(&mut store, &mut machine, &log, NodeId(1)), Replayed::Whole);
     }
 
     #[test]
