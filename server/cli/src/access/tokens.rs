@@ -93,9 +93,6 @@ async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> 
     let token = created.map_err(|error| {
         Failure::of_call(what, &error, |code| match code {
             Code::Refused if error.message.contains("the first one") => context.suggest("token create admin --admin"),
-            Code::Refused if error.message.contains("secret") => {
-                "drey secret > FILE, and start each node with --cluster-secret-file FILE".to_owned()
-            }
             Code::Refused => context.suggest("token ls"),
             code => context.suggest_for(code),
         })

@@ -4,13 +4,14 @@
 /// A part of a node's refusal, in each protocol.
 pub(crate) const NEEDS_TLS: &str = "serves clients only under TLS";
 
+pub(crate) const WITH_SECRET: &str = "the same command with --cluster-secret-file FILE, the file that the nodes have";
 pub(crate) const WITH_CERTIFICATE: &str = "the same command with --tls-cert FILE and --tls-key FILE";
 
 /// A part of each cause's message, and its advice. The first one that fits counts.
 const ADVICE: &[(&str, &str)] = &[
     (NEEDS_TLS, "the same command with --tls-ca FILE, the CA of the nodes' certificates"),
     ("without a cluster secret", "the same command without --cluster-secret-file and DREY_CLUSTER_SECRET"),
-    ("cluster secret", "the same command with --cluster-secret-file FILE, the file that the nodes have"),
+    ("cluster secret", WITH_SECRET),
     ("does not use TLS", "the same command without --tls-ca and DREY_TLS_CA"),
     (
         "not from a CA",

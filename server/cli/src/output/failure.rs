@@ -117,6 +117,9 @@ impl Failure {
             Code::Unauthenticated if error.message.contains("only clients with a certificate") => {
                 super::advice::WITH_CERTIFICATE.to_owned()
             }
+            Code::Unauthenticated | Code::PermissionDenied if error.message.contains("need its secret") => {
+                super::advice::WITH_SECRET.to_owned()
+            }
             code => next(code),
         };
         let failure = match &error.endpoint {
