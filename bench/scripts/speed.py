@@ -211,6 +211,7 @@ class Benchmark:
             for row, measure in (("puts a second, 4 writers", writers), ("p99 of a cached key, µs", reader)):
                 self.compare(row, measure, partial(beside_readers, measure))
                 note(rates, "gets a second of the readers meanwhile: {:,.0f}")
+            wait_until_quiet(node)
             table(f"{COLD_READERS} random reads in flight", "fio", "drey")
             self.compare("reads a second", partial(fio_rate, node, self.options.seconds), cold_gets)
             note(rates, f"busy cores under drey's reads: {{:.2f}} of {os.cpu_count()}")
@@ -285,13 +286,19 @@ def first_key_rate(system: System) -> float:
 
 
 def tables_of(node: Node) -> list[pathlib.Path]:
-    return [file for file in (node.directory / "store").rglob("*") if file.is_file() and file.stat().st_size > MIB]
+    """Returns the large files of a store. A compaction may delete them at any time."""
+    tables = []
+    for file in (node.directory / "store").rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            if file.is_file() and file.stat().st_size > MIB:
+                tables.append(file)
+    return tables
 
 
 def evict(node: Node) -> None:
     """Takes a node's store out of the page cache."""
     for file in tables_of(node):
-        with file.open("rb") as opened:
+        with contextlib.suppress(FileNotFoundError), file.open("rb") as opened:
             os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
