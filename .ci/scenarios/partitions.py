@@ -245,6 +245,13 @@ def script(cleanup, directory, arguments):
     for bucket in BUCKETS + COUNTED:
         until_answered(lambda: services["n1"].create(bucket), SERVED_WITHIN_S, "a bucket is created",
                        cluster.must_run)
+    # Buckets can have leaders before the system group has one, which draws the id.
+    ready_by = time.monotonic() + SERVED_WITHIN_S
+    for name, service in services.items():
+        while not until_answered(service.knows_cluster, SERVED_WITHIN_S, f"{name} answers", cluster.must_run):
+            if time.monotonic() > ready_by:
+                raise Failed(f"{name} does not learn the id of its cluster")
+            time.sleep(0.05)
 
     tests = PartitionTests(network, cluster, services)
     writers = Writers(services, BUCKETS, WRITERS, PacedWriter)

@@ -87,6 +87,10 @@ class Service:
         status = self.cluster.Status(self.messages.StatusRequest(), timeout=CALL_TIMEOUT_S)
         return {group.id: group.applied for group in status.groups}
 
+    def knows_cluster(self) -> bool:
+        """Returns whether the node has the id of its cluster, without which clients use no other member."""
+        return bool(self.cluster.Status(self.messages.StatusRequest(), timeout=CALL_TIMEOUT_S).unique_id)
+
     def leader(self, bucket):
         """Returns the name of the leader of the bucket's group."""
         described = self.buckets.Describe(self.messages.DescribeBucketRequest(name=bucket), timeout=CALL_TIMEOUT_S)
