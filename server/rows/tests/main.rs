@@ -93,6 +93,7 @@ fn values_keep_their_bytes() {
         (b"A=\"x\\n\\\"y\r\nz\"\nB='$HOME\\n'\nC=#fff\nD=\nE=a=b", "A=x\n\"y\nz|B=$HOME\\n|C=#fff|D=|E=a=b"),
         (br#"{"header":{"cluster_id":1,"raft_term":2}}"#, ""),
         (b"", ""),
+        (b"[\"a\",\"b\",null,null]\n[\"c\",\"d\",5,1]\n", "a=b|c=d@5"),
         (br#"A="C:\new\""#, r"A=C:\new\"),
         (br#"A="C:\\new""#, r"A=C:\new"),
         (br#"A="\\host\temp""#, r"A=\\host\temp"),

@@ -52,6 +52,12 @@ pub(crate) fn begins(head: &[u8]) -> bool {
     first == b'{' || matches!(text.skip_to_row(COMMENTS), Ok(None | Some(b'{' | b'[' | b']' | b'"')))
 }
 
+/// Returns whether the first array has the four fields of a row. Two texts may be a list of keys.
+fn is_row_in_brackets(head: &[u8]) -> bool {
+    let first = serde_json::Deserializer::from_slice(head).into_iter::<Fields>().next();
+    first.is_some_and(|first| first.is_ok_and(|fields| fields.0.len() == 4))
+}
+
 impl Json {
     pub fn new(options: &Options) -> Json {
         let dialect = match options.format {
@@ -191,6 +197,7 @@ impl Parser for Json {
                     (Some(b','), Some(Form::Lines)) => text.consume(1),
                     (Some(b'{'), Some(Form::Wrapped | Form::Object)) => self.object = Some(Open::enter(text, b'}')),
                     (Some(_), Some(Form::Wrapped | Form::Object)) => return Err(text.error("expected an object")),
+                    (Some(b'['), None) if is_row_in_brackets(text.peek()?) => self.form = Some(Form::Lines),
                     (Some(b'['), None | Some(Form::Array)) => {
                         (self.form, self.array) = (Some(Form::Array), Some(Open::enter(text, b']')));
                     }

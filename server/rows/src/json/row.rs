@@ -30,7 +30,7 @@ pub(super) enum Dialect {
     Etcd,
 }
 
-/// The fields of an object, in order. A pair in an array counts as a key and a value.
+/// The fields of an object, in order. An array has a key and a value, or all four fields.
 pub(super) struct Fields<'a>(pub Vec<(String, &'a RawValue)>);
 
 impl Fields<'_> {
@@ -153,9 +153,14 @@ impl<'de> Visitor<'de> for Fields<'de> {
         Ok(self)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Fields<'de>, A::Error> {
-        match (items.next_element()?, items.next_element()?, items.next_element::<IgnoredAny>()?) {
-            (Some(key), Some(value), None) => Ok(Fields(vec![("key".to_owned(), key), ("value".to_owned(), value)])),
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Fields<'de>, A::Error> {
+        for name in ["key", "value", "ttl_ms", "version"] {
+            let Some(item) = items.next_element()? else { break };
+            self.0.push((name.to_owned(), item));
+        }
+        let is_number = |(_, json): &(_, &RawValue)| json.get() == "null" || json.get().parse::<u64>().is_ok();
+        match (self.0.len(), items.next_element::<IgnoredAny>()?) {
+            (2 | 4, None) if self.0[2..].iter().all(is_number) => Ok(self),
             _ => Err(A::Error::custom("a row in brackets must be a key and a value")),
         }
     }
