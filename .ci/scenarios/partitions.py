@@ -227,11 +227,12 @@ TESTS = {
 }
 
 
-def script(cleanup, directory, arguments):
+def start_in_network(cleanup, directory, nodes):
+    """Starts a cluster, and returns its network, itself and its services when it is ready."""
     stubs = directory / "stubs"
     stubs.mkdir()
     generate_stubs(stubs)
-    network = Network([f"n{number}" for number in range(1, arguments.nodes + 1)])
+    network = Network([f"n{number}" for number in range(1, nodes + 1)])
     cleanup.callback(network.remove)
     network.make()
     secret = directory / "secret"
@@ -242,9 +243,6 @@ def script(cleanup, directory, arguments):
     cleanup.callback(cluster.kill)
     cluster.start()
     services = {node.name: Service(node.address) for node in cluster.nodes}
-    for bucket in BUCKETS + COUNTED:
-        until_answered(lambda: services["n1"].create(bucket), SERVED_WITHIN_S, "a bucket is created",
-                       cluster.must_run)
     # Buckets can have leaders before the system group has one, which draws the id.
     ready_by = time.monotonic() + SERVED_WITHIN_S
     for name, service in services.items():
@@ -252,6 +250,14 @@ def script(cleanup, directory, arguments):
             if time.monotonic() > ready_by:
                 raise Failed(f"{name} does not learn the id of its cluster")
             time.sleep(0.05)
+    return network, cluster, services
+
+
+def script(cleanup, directory, arguments):
+    network, cluster, services = start_in_network(cleanup, directory, arguments.nodes)
+    for bucket in BUCKETS + COUNTED:
+        until_answered(lambda: services["n1"].create(bucket), SERVED_WITHIN_S, "a bucket is created",
+                       cluster.must_run)
 
     tests = PartitionTests(network, cluster, services)
     writers = Writers(services, BUCKETS, WRITERS, PacedWriter)

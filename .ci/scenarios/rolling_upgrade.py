@@ -20,6 +20,7 @@ import urllib.request
 from cluster import PROGRAM, Cluster
 from counters import Counters
 from service import Service, generate_stubs, grpc, error_code, until_answered
+from shared_counter import SharedCounter
 from torture import compare
 from harness import Failed, check, note, run_scenario
 from writers import Writers
@@ -34,6 +35,7 @@ WRITING_S = 2
 READY_WITHIN_S = 60
 # Programs with an older format than this one mistake newer data for damaged data.
 FORMAT_THAT_KNOWS_NEWER = 6
+FORMAT_OF_RELEASE_WITH_SCRIPTS = 10
 
 
 def script(cleanup, directory):
@@ -52,6 +54,8 @@ def script(cleanup, directory):
     writers.start(large=True)
     counters.start()
     time.sleep(WRITING_S)
+    has_scripts = look(n1).get("format", 0) >= FORMAT_OF_RELEASE_WITH_SCRIPTS
+    scripts = SharedCounter(cluster.nodes, services, ["script", "script", "MULTI"] if has_scripts else [])
 
     upgrade.replace(n1, PROGRAM)
     for bucket in COUNTED:
@@ -72,6 +76,10 @@ def script(cleanup, directory):
     check(look(n1)["format"] > seen["format"], f"{time.monotonic() - ready_at:.1f} s later: {format_line(n1)}")
     time.sleep(WRITING_S)
     note(f"the longest time without a write to a bucket: {longest_pause(writers):.1f} s")
+    scripts.stop()
+    if has_scripts:
+        check(*scripts.verdict())
+        check("ERR" not in scripts.errors(), "no script is refused")
     knows_newer = seen["format"] >= FORMAT_THAT_KNOWS_NEWER
     unreadable = "cannot read its own data"
     upgrade.go_back_too_late(cluster.nodes, unreadable if knows_newer else "unknown format of the members")

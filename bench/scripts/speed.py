@@ -10,6 +10,7 @@ sections (without any: the first four):
   redis      one node of drey and of Valkey, which syncs each write
   isolation  writers and a reader of cached keys, beside 256 readers of 2 GiB on the disk
   growth     one node with a million keys, and one with ten million
+  scripts    scripts and transactions on one key, beside Valkey and on three nodes; an endless script
   tail       the p99.9 of 64 writers
 
 Both systems keep running, and the load alternates between them. The figures are medians of the
@@ -20,6 +21,7 @@ rounds, and a ratio is the median of the rounds' ratios. Any error of a call end
 import argparse
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import pathlib
@@ -33,6 +35,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+import hot_key
 import processes
 from processes import MIB, Node
 
@@ -178,6 +181,23 @@ class Benchmark:
                 row = command.upper() + (f", in pipelines of {depth}" if depth > 1 else "")
                 self.compare(row, *(partial(redis_rate, system, command, depth, count) for system in (peer, drey)))
 
+    def scripts(self) -> None:
+        def rate(system: System, load: str, clients: int) -> Measure:
+            return hot_key.Load(system.nodes, load, clients, self.options.seconds).rate
+
+        with self.running("drey", 1) as drey:
+            with self.running("before" if self.options.before else "Valkey", 1) as peer:
+                table("a second, on one key", peer.name, "drey")
+                for load, clients in itertools.product(hot_key.LOADS, (1, 50, 500)):
+                    self.compare(f"{load}, {clients}", rate(peer, load, clients), rate(drey, load, clients))
+            with self.running("drey", 3) as cluster:
+                table("a second, 50 clients", "one node", "three nodes")
+                for load in hot_key.LOADS:
+                    self.compare(f"{load}, on all nodes", rate(drey, load, 50), rate(cluster, load, 50))
+            table("µs", "alone", "beside an endless script in another bucket")
+            p99 = hot_key.Load(drey.nodes, "small script", 4, self.options.seconds).p99_us
+            self.compare("p99 of 4 clients' scripts", p99, partial(hot_key.beside_endless_script, drey.nodes[0], p99))
+
     def isolation(self) -> None:
         cold = f"--key-count {COLD_KEYS} --value-size 1024"
         readers = f"{cold} --puts 0 --clients {COLD_READERS} --connections 16"
@@ -318,7 +338,7 @@ def wait_until_quiet(node: Node) -> None:
 
 
 def main() -> None:
-    sections = ["leader", "spread", "redis", "isolation", "growth", "tail"]
+    sections = ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sections", nargs="*", metavar="SECTION", default=sections[:4])
     parser.add_argument("--directory", type=pathlib.Path, help="a directory on a disk")

@@ -18,6 +18,7 @@
 //! 4. [`log`] and [`wire`] have the formats of the log and of the messages between nodes.
 //!    [`system`] has the cluster's members.
 //! 5. [`recovery`] repairs what Raft cannot, and [`archive`] is the format of backups.
+//! 6. [`executor`] runs scripts and other programs that read, compute and write.
 //!
 //! # What the caller must do
 //!
@@ -49,6 +50,7 @@ mod clock_report;
 pub mod config;
 mod disk_space;
 pub mod error;
+pub mod executor;
 mod input;
 pub mod limits;
 pub mod log;

@@ -71,6 +71,12 @@ pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 pub const VIEW_IDLE_MS_MIN: u64 = 1_000;
 /// The maximum number of unanswered requests of a shard, without those that wait for a change.
 pub const REQUESTS_PENDING_MAX: usize = 16_384;
+/// The largest program of a task, and its largest reply, in bytes.
+pub const TASK_BYTES_MAX: usize = 8 << 20;
+/// The maximum size of the keys and values that a task reads.
+pub const TASK_READ_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of the unanswered tasks that a shard has received from its clients.
+pub const TASKS_PENDING_BYTES_MAX: usize = 128 << 20;
 /// The maximum number of watches of a shard that wait for a change.
 pub const WATCHES_WAITING_MAX: usize = 65_536;
 /// The maximum size of the changes that are kept for watchers while entries are applied together.

@@ -72,6 +72,9 @@ mutations! {
     ChunksDoNotRenew = 124, "the receiver of a snapshot counts its idle time from the first chunk";
     FormatRaisedForever = 125, "a leader proposes the cluster's format again and again";
     ViewOnlyWithReplies = 129, "a new view is published only after entries with replies, so a read uses one below its index";
+    ReceiptsNotKept = 130, "a round keeps no replies, so a task runs again after a change of the leader";
+    FenceIgnored = 131, "writes pass the fence of a round that has scanned their keys";
+    DoubtNotSettled = 132, "a node does not find out what became of a task whose leader was lost";
 }
 
 #[cfg(feature = "mutations")]

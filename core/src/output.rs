@@ -169,4 +169,10 @@ pub trait Effects {
     /// Announces the commands of an entry that is not committed yet, so that
     /// [their keys](crate::storage_jobs::StateView::keys_to_fetch) can be fetched meanwhile.
     fn announce(&mut self, _: GroupId, _commands: Bytes) {}
+
+    /// Sends a notice, on the same link as [`Output::Send`]. Only a shard that gets tasks has any.
+    fn send_notice(&mut self, _peer: NodeId, _: crate::wire::Notice) {}
+
+    /// Starts to [run a round](crate::executor). Only a shard that gets tasks has any.
+    fn run_round(&mut self, _: crate::executor::Round) {}
 }

@@ -38,6 +38,7 @@ pub mod calls;
 mod config;
 mod embedded;
 mod error;
+mod extension;
 mod files;
 #[cfg(feature = "join")]
 mod membership;
@@ -65,6 +66,7 @@ pub use embedded::{
     Entries, IntoBytes, PutOptions, PutReply, Scan, Txn, TxnReply, Watch, WatchStream,
 };
 pub use error::{EndError, StartError};
+pub use extension::{Extension, pool::lower_task_priority};
 pub use files::disk_space::{disk_space, has_space_to_start, is_disk_space_low};
 pub use files::identity::{
     BeforeJoin, DataDir, FoundingMember, IdentityError, JoinedCluster, Member, StandaloneNode, inspect_data_dir,

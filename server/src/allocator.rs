@@ -14,12 +14,12 @@ use rustix::time::{ClockId, clock_gettime};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How often an idle node returns freed memory.
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// A busy node does so only after this many intervals, because it would need the memory again.
 /// Without a delay, each burst would cost system calls.
 const BUSY_INTERVALS: u32 = 2;
 /// A node is idle if it uses less CPU time than this in an interval.
-const IDLE_CPU_TIME: Duration = Duration::from_millis(200);
+const IDLE_CPU_TIME: Duration = Duration::from_millis(100);
 
 /// mimalloc's option `purge_delay`: after this many milliseconds, any thread returns freed memory.
 const PURGE_DELAY: c_int = 15;

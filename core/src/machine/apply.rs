@@ -23,7 +23,7 @@ use crate::wire::format::FORMAT_OLDEST;
 pub type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
 
 /// The reply to a command. The outer error means that the shard must stop.
-type Answer = Result<Result<Reply, Error>, StoreError>;
+pub(super) type Answer = Result<Result<Reply, Error>, StoreError>;
 
 /// The hash of the request that an idempotency key was used for, and its reply.
 type KeptAnswer = (u64, Result<Reply, Error>);
@@ -98,7 +98,7 @@ impl Applier<'_> {
                 "entry {index} of group {group} has format {format}, this version reads up to {known}"
             )));
         }
-        let commands = match EntryCommands::new(entry.commands.clone()) {
+        let mut commands = match EntryCommands::new(entry.commands.clone()) {
             Ok(commands) => commands,
             Err(error) => return Ok(vec![Err(unreadable(error))]),
         };
@@ -123,20 +123,21 @@ impl Applier<'_> {
         let is_misplaced = |command: &Command| {
             command.format() > format.max(FORMAT_OLDEST) && !matches!(command.write, Write::CreateBucket { .. })
         };
-        for command in commands {
+        while let Some(command) = commands.next() {
             answers.push(match command {
                 // Older programs cannot read such a command either, and answer the same.
                 Ok(command) if is_misplaced(&command) => {
                     Err(unreadable(DecodeError("it came with a later format than its entry")))
                 }
-                Ok(command) => self.apply_command(&command)?,
+                Ok(command) if commands.receipts.is_empty() => self.apply_command(&command)?,
+                Ok(command) => self.apply_round(&command, &commands.receipts)?,
                 Err(error) => Err(unreadable(error)),
             });
         }
         Ok(answers)
     }
 
-    fn apply_command(&mut self, command: &Command) -> Answer {
+    pub(super) fn apply_command(&mut self, command: &Command) -> Answer {
         if let Err(error) = command.validate() {
             return Ok(Err(error));
         }

@@ -10,15 +10,16 @@
 //!
 //! If a later format of the cluster ([`crate::wire::format`]) brought one of the commands, the
 //! entry has the number of that format instead of 3. So an older program notices that it cannot
-//! read the entry.
+//! read the entry. From format 12 on, a command can have receipts in front: see `machine::receipts`.
 
 use bytes::Bytes;
 
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::cursor::{Cursor, DecodeError};
+use crate::machine::receipts::{self, Receipt};
 use crate::operation::Command;
 use crate::types::Term;
-use crate::wire::format::FORMAT_MAX;
+use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_TASKS};
 
 const FORMAT: u8 = 3;
 const FORMAT_WITHOUT_TERM: u8 = 2;
@@ -78,8 +79,16 @@ impl EntryBuilder {
 
     /// Adds a command, which must be valid.
     pub fn push(&mut self, command: &Command) {
+        self.push_with_receipts(command, &[]);
+    }
+
+    pub(crate) fn push_with_receipts(&mut self, command: &Command, receipts: &[Receipt]) {
         let at = self.bytes.len();
         self.bytes.extend_from_slice(&[0; COMMAND_HEADER_BYTES]);
+        if !receipts.is_empty() {
+            receipts::encode(receipts, &mut self.bytes);
+            self.bytes[0] = self.bytes[0].max(FORMAT_WITH_TASKS as u8);
+        }
         command.encode(&mut self.bytes);
         let len = (self.bytes.len() - at - COMMAND_HEADER_BYTES) as u32;
         self.bytes[at..at + COMMAND_HEADER_BYTES].copy_from_slice(&len.to_le_bytes());
@@ -140,6 +149,9 @@ pub struct EntryCommands {
     pub epoch: u64,
     /// The leader's stamp of the group's clock.
     pub stamp: Stamp,
+    /// Those of the last command.
+    pub(super) receipts: Vec<Receipt>,
+    format: u8,
     input: Cursor,
     remaining: u32,
 }
@@ -147,9 +159,16 @@ pub struct EntryCommands {
 impl EntryCommands {
     /// Reads the header. A leader's first entry has an empty payload, without commands.
     pub fn new(payload: Bytes) -> Result<EntryCommands, DecodeError> {
-        let mut input = Cursor::new(payload);
+        let (mut input, receipts) = (Cursor::new(payload), Vec::new());
         if input.remaining() == 0 {
-            return Ok(EntryCommands { epoch: 0, stamp: Stamp::default(), input, remaining: 0 });
+            return Ok(EntryCommands {
+                epoch: 0,
+                stamp: Stamp::default(),
+                receipts,
+                format: FORMAT,
+                input,
+                remaining: 0,
+            });
         }
         let format = input.u8()?;
         if !matches!(format, FORMAT_WITHOUT_STAMP..=FORMAT | FORMAT_RAISED_FIRST..) {
@@ -165,7 +184,7 @@ impl EntryCommands {
         if remaining == 0 && input.remaining() > 0 {
             return Err(DecodeError("an entry with bytes behind its end"));
         }
-        Ok(EntryCommands { epoch, stamp, input, remaining })
+        Ok(EntryCommands { epoch, stamp, receipts, format, input, remaining })
     }
 
     fn command(&mut self) -> Result<Command, DecodeError> {
@@ -175,7 +194,11 @@ impl EntryCommands {
             // commands become errors, so that none is found by chance.
             self.input = Cursor::new(Bytes::new());
         }
-        Command::decode(framed?)
+        let mut bytes = framed?;
+        if u16::from(self.format) >= FORMAT_WITH_TASKS {
+            (self.receipts, bytes) = receipts::split_off(bytes)?;
+        }
+        Command::decode(bytes)
     }
 }
 

@@ -136,7 +136,7 @@ impl Catalog {
         Ok(Reply::Members { id: NodeId(0), members: Arc::clone(members) })
     }
 
-    fn bucket(&self, name: &BucketName) -> Result<&Bucket, Error> {
+    pub(crate) fn bucket(&self, name: &BucketName) -> Result<&Bucket, Error> {
         self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
     }
 
@@ -199,6 +199,6 @@ impl Catalog {
         let record = ValueRecord::decode(bytes).map_err(|error| damaged(&store_key, error))?;
         let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.clock_ms };
         // The estimate is from the start of the read, and this state may be a later one.
-        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(self.clock_ms))))
+        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(expiry_clock_ms))))
     }
 }

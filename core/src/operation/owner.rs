@@ -11,7 +11,7 @@ use crate::system::Identity;
 
 /// An identity, as the owner of something that callers name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Owner(u64);
+pub struct Owner(pub(crate) u64);
 
 impl Owner {
     /// All callers without an identity. It is the lowest owner: see [`WriteId::key_owner`].
@@ -21,6 +21,11 @@ impl Owner {
     pub fn of(identity: &Identity) -> Owner {
         let (token, created_ms) = (identity.token.unwrap_or_default(), identity.created_ms.to_le_bytes());
         Owner(hash(&[&token, &created_ms, identity.name.as_bytes()]).max(Owner::ANONYMOUS.0 + 1))
+    }
+
+    /// Returns a number that stands for the owner on all nodes.
+    pub fn number(self) -> u64 {
+        self.0
     }
 
     /// Returns the number under which a group stores this owner's session or idempotency key.

@@ -57,6 +57,10 @@ impl WriteId {
     /// The bit of `session` that marks an idempotency key.
     const KEYED: u64 = 1 << 63;
 
+    /// Lets the node that receives a write of keys choose its id, and repeat it if the leader is
+    /// lost. No client can name this id: an idempotency key never has the sequence 0.
+    pub const AUTOMATIC: WriteId = WriteId { session: Self::KEYED, sequence: 0, first_unacked: u64::MAX };
+
     /// Returns the id for an idempotency key, which a client chooses for a write without a session.
     /// `request` is the whole request: if the same key comes with another request, that is refused.
     /// [`crate::limits::IDEMPOTENCY_KEY_MS_MAX`] says how long the key is known.

@@ -6,6 +6,7 @@ use crate::disk_space::{Verdict, check_bound};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::machine::BucketBounds;
+use crate::machine::receipts::Receipt;
 use crate::operation::Command;
 use crate::replica::proposals::Waiter;
 use crate::replica::{Replica, Turn};
@@ -30,17 +31,23 @@ pub(crate) struct RefusedCounts {
 impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
     pub fn write(&mut self, command: &Command, waiter: Waiter, turn: &mut Turn) {
-        match self.admit(command, turn) {
-            Ok(()) => self.proposals.push(command, waiter),
+        match self.admit(command, &[], turn) {
+            Ok(()) => self.write_admitted(command, &[], waiter),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
     }
 
-    fn admit(&mut self, command: &Command, turn: &mut Turn) -> Result<(), Error> {
+    /// Accepts a write that [`Replica::admit`] has just allowed.
+    pub fn write_admitted(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+        self.proposals.push(command, receipts, waiter);
+    }
+
+    /// Fails if the leader must refuse a write.
+    pub fn admit(&mut self, command: &Command, receipts: &[Receipt], turn: &mut Turn) -> Result<(), Error> {
         if !self.raft.is_leader() || self.reachability.leads_alone() || self.health.is_wrong() {
             return Err(Error::NoLeader);
         }
-        if !self.proposals.fits(command) {
+        if !self.proposals.fits(command, receipts) {
             let bytes = command.encoded_len();
             return Err(Error::invalid(format!("the write has {bytes} bytes, more than fit into a log segment")));
         }

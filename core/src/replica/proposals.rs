@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use crate::error::Error;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder, Stamp};
+use crate::machine::receipts::{self, Receipt};
 use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Reply};
 use crate::raft::ProposeError;
@@ -67,13 +68,14 @@ impl Proposals {
     }
 
     /// Returns whether an entry can hold the write.
-    pub fn fits(&self, command: &Command) -> bool {
-        ENTRY_HEADER_BYTES + COMMAND_HEADER_BYTES + command.encoded_len() <= self.entry_bytes_max
+    pub fn fits(&self, command: &Command, receipts: &[Receipt]) -> bool {
+        ENTRY_HEADER_BYTES + COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts)
+            <= self.entry_bytes_max
     }
 
     /// Adds a write to the next entry, or to another one if that is full.
-    pub fn push(&mut self, command: &Command, waiter: Waiter) {
-        let bytes = COMMAND_HEADER_BYTES + command.encoded_len();
+    pub fn push(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+        let bytes = COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts);
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
         let deletes_ranges = command.deletes_ranges();
         let is_full = |gathered: &GatheredEntry| {
@@ -83,7 +85,7 @@ impl Proposals {
             self.gathered.push_back(GatheredEntry::default());
         }
         let last = self.gathered.back_mut().expect("just made");
-        last.entry.push(command);
+        last.entry.push_with_receipts(command, receipts);
         last.deletes_ranges |= deletes_ranges;
         last.waiters.push(waiter);
     }
@@ -158,6 +160,11 @@ impl Proposals {
 }
 
 impl Replica {
+    /// Returns the index up to which the log has all accepted writes, once they are proposed.
+    pub fn index_of_accepted_writes(&self) -> Option<LogIndex> {
+        self.proposals.gathered.is_empty().then(|| self.raft.last_index())
+    }
+
     /// Proposes the writes of this turn. They wait while the group's clock is not settled, because
     /// each entry needs a stamp.
     pub(super) fn propose(&mut self, turn: &mut Turn) {

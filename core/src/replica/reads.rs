@@ -11,6 +11,11 @@ use crate::storage_jobs::StorageJob;
 use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {
+    /// Returns the time from which reads count the remaining times to live.
+    pub fn clock_estimate_ms(&self, now: crate::Tick) -> u64 {
+        self.clock.estimate_ms(now)
+    }
+
     /// Answers a read from the current state of the store, which may be stale.
     pub fn read_stale(&mut self, id: RequestId, op: ReadOp) {
         self.reads.push_stale(id, op);

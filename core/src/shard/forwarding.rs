@@ -6,10 +6,11 @@ use crate::disk_space::Verdict;
 use crate::error::Error;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Operation, ReadOp, Reply, Request};
+use crate::operation::{Command, Operation, ReadOp, Reply, Request, WriteId};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
+use crate::shard::execution::Work;
 use crate::shard::requests::{Forwarder, Pending, Stage};
 use crate::types::{GroupId, NodeId, RequestId, Tick};
 use crate::wire::{Body, Envelope};
@@ -48,9 +49,12 @@ impl Shard {
         Err(Error::Overloaded(format!("{REQUESTS_PENDING_MAX} requests are waiting, the maximum")))
     }
 
-    fn accept_write(&mut self, now: Tick, id: RequestId, deadline_ms: u64, command: Command) -> Result<(), Error> {
+    fn accept_write(&mut self, now: Tick, id: RequestId, deadline_ms: u64, mut command: Command) -> Result<(), Error> {
         command.validate()?;
         let group = command.group(self.config.groups);
+        if command.id.take_if(|id| *id == WriteId::AUTOMATIC).is_some() && self.repeats_calls(group) {
+            return self.accept_call(id, deadline_ms, Work::Write(command));
+        }
         if !self.replicas.contains_key(&group) {
             return Err(Error::NotReady(format!("group {group} is not on shard {}", self.config.shard)));
         }
@@ -81,13 +85,14 @@ impl Shard {
         }
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
-        if leader.is_none_or(|leader| leader == forwarder.peer) {
+        if leader.is_none_or(|leader| leader == forwarder.peer) && !self.is_fenced(group, &command) {
             return self.with_replica(now, group, out, |replica, turn| replica.write(&command, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
             return self.answers.push((waiter, Err(error)));
         }
-        // The write is forwarded in this turn. If the leader refuses it, the peer gets the answer.
+        // The write waits for a fence, or is forwarded in this turn. If the leader refuses it, the
+        // peer gets the answer.
         let until_ms = now.mono_ms + self.config.timing.tick_ms;
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
         self.requests.insert_of_peer(forwarder, deadline_ms, Stage::Leader { group, command, until_ms });
@@ -108,8 +113,13 @@ impl Shard {
         if matches!(stage, Some(Stage::Leader { command, .. }) if is_too_early(command)) {
             return false;
         }
+        let is_fenced = matches!(stage, Some(Stage::Leader { group, command, .. }) if self.is_fenced(*group, command));
         // Without a pending request, the write has been answered.
         let Some(pending) = self.requests.get_mut(id) else { return true };
+        if let (true, Stage::Leader { until_ms, .. }) = (is_fenced, &mut pending.stage) {
+            *until_ms = now.mono_ms + self.config.timing.leader_wait_ms;
+            return false;
+        }
         let deadline_in_ms = pending.deadline_ms.saturating_sub(now.mono_ms);
         let Stage::Leader { group, .. } = pending.stage else { return true };
         let Some(replica) = self.replicas.get(&group) else { return true };
@@ -236,6 +246,7 @@ impl Shard {
                         Some(Pending { forwarder: Some(Forwarder { peer, group, forward }), .. }) => {
                             out.push(reply_to(peer, group, forward, answer));
                         }
+                        Some(_) if id >= RequestId::OWN => self.execution.answers.push((id, answer)),
                         Some(_) => out.push(Output::Reply(id, answer)),
                         // The request was answered at its deadline.
                         None => self.close_view(id, &answer, out),

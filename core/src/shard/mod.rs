@@ -10,6 +10,7 @@
 //!   does the same for reads, [`peers`] takes messages and changes of links, [`completions`] the
 //!   results of the log and the store, and [`ticks`] lets time pass.
 //! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change.
+//! - [`execution`] runs tasks, and repeats them after the loss of a leader.
 //! - The cluster's members: [`members`] learns them, [`known_members`] decides which source is
 //!   right, [`system_leader`] has the tasks of the system group's leader.
 //! - Leadership: [`leadership`] transfers it, [`leader_balance`] decides which member should lead.
@@ -20,6 +21,7 @@
 mod completions;
 mod disk_space;
 mod disk_stall;
+mod execution;
 mod forwarding;
 mod known_members;
 mod leader_balance;
@@ -60,7 +62,7 @@ use crate::shard::log_retention::Retention;
 use crate::shard::requests::{Pending, Requests, Stage};
 use crate::shard::system_leader::SystemLeader;
 use crate::system::Members;
-use crate::types::{GroupId, NodeId, Tick, Ticket};
+use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 
 /// One executor's part of a node: the replicas of its groups.
 pub struct Shard {
@@ -78,6 +80,7 @@ pub struct Shard {
 
     requests: Requests,
     requests_refused: u64,
+    execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
     writes_paused: bool,
     /// The number of open views of the store, and of scans that were refused one.
@@ -160,11 +163,14 @@ impl Shard {
         let has_ticked = self.tick(now);
         // A write that is answered as not proposed must not be proposed in the same turn.
         self.send_answers(out);
+        self.advance_execution(now, has_ticked, out);
         self.send_to_leaders(now, out);
+        self.form_rounds(now, out);
         if has_ticked {
             self.do_periodic_tasks(now, out);
         }
         self.for_each_replica(now, out, |replica, turn| replica.finish(turn));
+        self.start_rounds(now);
         self.send_reads_to_leaders(now, out);
         self.tell_members(out);
         // This runs in every turn. With one segment per tick, an idle shard would take long to
@@ -183,6 +189,9 @@ impl Shard {
         self.report_log_disk(change, out);
         self.request_wake(now, out);
         self.send_answers(out);
+        if !self.execution.answers.is_empty() {
+            out.push(Output::Wake(0));
+        }
     }
 
     /// Calls a function for one replica, if this shard has it.
@@ -240,8 +249,9 @@ impl Shard {
                 Stage::Here | Stage::Peer { .. } => Error::OutcomeUnknown,
                 _ => Error::NotReady(why.clone()),
             };
-            out.push(Output::Reply(id, Err(error)));
+            out.extend((id < RequestId::OWN).then_some(Output::Reply(id, Err(error))));
         }
+        out.extend(self.execution.abandon().into_iter().map(|id| Output::Reply(id, Err(Error::OutcomeUnknown))));
         out.push(Output::Report(Event::Failed(why.clone())));
         self.failed = Some(why);
     }

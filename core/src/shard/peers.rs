@@ -81,6 +81,7 @@ impl Shard {
             replica.raft.unreachable(peer);
             replica.transfer_unlinked(peer, turn);
         });
+        self.doubt_calls_at(peer);
         for id in self.requests.with_peer(peer) {
             match self.requests.get_mut(id).map(|pending| &pending.stage) {
                 Some(Stage::ReadingAt { .. }) => self.read_again(id, false),

@@ -62,8 +62,8 @@ pub(super) struct Requests {
     /// The requests that a leader has refused. They wait until the next tick.
     refused: Vec<RequestId>,
     next_forward: u64,
-    /// The number of requests from peers so far.
-    of_peers: u64,
+    /// The number of ids that the shard has given out.
+    own_ids: u64,
     /// The number of requests in `Stage::Watching`.
     watching: usize,
 }
@@ -97,9 +97,18 @@ impl Requests {
 
     /// Adds a peer's request, with an id of this shard.
     pub fn insert_of_peer(&mut self, forwarder: Forwarder, deadline_ms: u64, stage: Stage) -> RequestId {
-        let id = RequestId(RequestId::OWN.0 + self.of_peers);
-        self.of_peers += 1;
-        self.insert(id, Pending { deadline_ms, stage, forwarder: Some(forwarder) });
+        self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: Some(forwarder) })
+    }
+
+    /// Adds a request that the shard makes to itself.
+    pub fn insert_own(&mut self, deadline_ms: u64, stage: Stage) -> RequestId {
+        self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: None })
+    }
+
+    fn insert_with_own_id(&mut self, pending: Pending) -> RequestId {
+        let id = RequestId(RequestId::OWN.0 + self.own_ids);
+        self.own_ids += 1;
+        self.insert(id, pending);
         id
     }
 

@@ -169,6 +169,7 @@ impl Shard {
             reads_for_leaders: Vec::new(),
             read_rounds: Vec::new(),
             appended: Vec::new(),
+            execution: Default::default(),
             config,
         })
     }

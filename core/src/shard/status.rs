@@ -12,7 +12,8 @@ impl Shard {
     /// Returns whether this shard still has something to do before the node stops: it leads other
     /// members, or has unanswered requests.
     pub fn is_needed(&self) -> bool {
-        self.failed.is_none() && (self.requests.len() > 0 || self.replicas.values().any(Replica::is_needed))
+        self.failed.is_none()
+            && (self.requests.len() > 0 || !self.execution.is_idle() || self.replicas.values().any(Replica::is_needed))
     }
 
     /// Returns why the shard has stopped, if it has.

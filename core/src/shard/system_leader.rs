@@ -111,8 +111,13 @@ impl Shard {
     /// Returns whether all members can read this write, as far as this node knows. A peer cannot
     /// raise the format either: only the leader knows what all members read.
     pub(super) fn is_readable_by_all(&self, command: &Command) -> bool {
-        let format = self.members.as_ref().map_or(FORMAT_OLDEST, |members| members.format());
+        let format = self.cluster_format();
         format >= FORMAT || command.format() <= format
+    }
+
+    /// Returns the format of the cluster, as far as this node knows.
+    pub(super) fn cluster_format(&self) -> u16 {
+        self.members.as_ref().map_or(FORMAT_OLDEST, |members| members.format())
     }
 
     /// Returns whether a removal must wait until the system group's leader has applied all entries

@@ -3,19 +3,23 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
+use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::Request;
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
-use crate::types::{RequestId, Tick};
+use crate::shard::execution::TaskInput;
+use crate::types::{NodeId, RequestId, Tick};
+use crate::wire::Notice;
 
 /// The inputs for the next turn. Only requests are limited. The number of completions is limited by
 /// the shard, which starts the jobs, and the number of messages by the links.
 #[derive(Debug, Default)]
 pub struct Inbox {
     inputs: VecDeque<Input>,
+    of_tasks: Vec<TaskInput>,
     requests: usize,
 }
 
@@ -27,11 +31,33 @@ impl Inbox {
 
     /// Adds a request, or refuses it if there are too many.
     pub fn request(&mut self, id: RequestId, request: Request) -> Result<(), Error> {
+        self.count_request()?;
+        self.inputs.push_back(Input::Request(id, request));
+        Ok(())
+    }
+
+    /// Adds a [task](crate::executor), which counts as a request.
+    pub fn task(&mut self, id: RequestId, deadline_ms: u64, task: Task) -> Result<(), Error> {
+        self.count_request()?;
+        self.of_tasks.push(TaskInput::Task { id, deadline_ms, task });
+        Ok(())
+    }
+
+    /// Adds a peer's message about a task.
+    pub fn task_message(&mut self, from: NodeId, message: Message) {
+        self.of_tasks.push(TaskInput::Message(from, message));
+    }
+
+    /// Adds the result of [`Effects::run_round`].
+    pub fn round_finished(&mut self, round: FinishedRound) {
+        self.of_tasks.push(TaskInput::Finished(round));
+    }
+
+    fn count_request(&mut self) -> Result<(), Error> {
         if self.requests >= REQUESTS_PENDING_MAX {
             return Err(Error::Overloaded(format!("{REQUESTS_PENDING_MAX} requests are waiting, the maximum")));
         }
         self.requests += 1;
-        self.inputs.push_back(Input::Request(id, request));
         Ok(())
     }
 
@@ -42,7 +68,7 @@ impl Inbox {
 
     /// Returns whether there are no inputs.
     pub fn is_empty(&self) -> bool {
-        self.inputs.is_empty()
+        self.inputs.is_empty() && self.of_tasks.is_empty()
     }
 }
 
@@ -50,6 +76,9 @@ impl Inbox {
 pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Output>, effects: &mut impl Effects) {
     for input in inbox.inputs.drain(..) {
         shard.step(now, input, out);
+    }
+    for input in inbox.of_tasks.drain(..) {
+        shard.step_task(now, input, out);
     }
     if !is_on(Mutation::InboxCountsOn) {
         inbox.requests = 0;
@@ -62,5 +91,7 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
             output => effects.perform(output),
         }
     }
+    shard.execution.messages.drain(..).for_each(|(peer, message)| effects.send_notice(peer, Notice::Task(message)));
+    shard.execution.rounds.drain(..).for_each(|round| effects.run_round(round));
     shard.appended.drain(..).for_each(|(group, commands)| effects.announce(group, commands));
 }

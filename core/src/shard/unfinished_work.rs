@@ -8,6 +8,7 @@ impl Shard {
     pub fn unfinished(&self) -> Option<String> {
         let own = [
             ("requests", self.requests.len() == 0),
+            ("tasks", self.execution.is_idle()),
             ("paused writes", !self.writes_paused),
             ("places for snapshots", self.transfers.is_idle()),
         ];

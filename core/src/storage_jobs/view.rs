@@ -17,7 +17,7 @@ use crate::types::{GroupId, LogIndex};
 pub struct StateView {
     /// In the order of groups.
     groups: Vec<Catalog>,
-    pub(super) store: Box<dyn Read + Send + Sync>,
+    pub(crate) store: Box<dyn Read + Send + Sync>,
 }
 
 impl StateView {
@@ -39,7 +39,7 @@ impl StateView {
         self.store.get(key).map(drop)
     }
 
-    pub(super) fn catalog(&self, group: GroupId) -> Result<&Catalog, StoreError> {
+    pub(crate) fn catalog(&self, group: GroupId) -> Result<&Catalog, StoreError> {
         let place = self.groups.binary_search_by_key(&group, |catalog| catalog.group);
         let place = place.map_err(|_| StoreError::Failed(format!("group {group} is not on this shard")))?;
         Ok(&self.groups[place])

@@ -81,6 +81,11 @@ impl Permission {
 }
 
 impl Grant {
+    /// Whether it gives this permission for a bucket.
+    pub fn allows(&self, permission: Permission, bucket: &str) -> bool {
+        self.permission >= permission && self.is_for(bucket)
+    }
+
     fn is_for(&self, bucket: &str) -> bool {
         match self.buckets.strip_suffix('*') {
             Some(beginning) => bucket.starts_with(beginning),
@@ -113,7 +118,7 @@ impl FromStr for Grant {
 impl Identity {
     /// Whether it has this permission for a bucket.
     pub fn may(&self, permission: Permission, bucket: &str) -> bool {
-        self.is_admin || self.grants.iter().any(|grant| grant.permission >= permission && grant.is_for(bucket))
+        self.is_admin || self.grants.iter().any(|grant| grant.allows(permission, bucket))
     }
 
     /// Whether it remains an administrator until it is revoked.

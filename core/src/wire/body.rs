@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::Body;
-use super::format::FORMAT_OLDEST;
+use super::format::{FORMAT_OLDEST, FORMAT_WITH_TASKS};
 use super::read;
+use super::{Body, Notice};
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::disk_space::DiskSpaceLevel;
 use crate::limits::SCRUB_PART_BYTES_MAX;
@@ -60,6 +60,7 @@ pub(super) fn since(kind: u8) -> u16 {
         DISK_SPACE => 3,
         SCRUB | SCRUBBED | DIFFERS => 4,
         READ => 5,
+        _ if Notice::has_kind(kind) => FORMAT_WITH_TASKS,
         _ => FORMAT_OLDEST,
     }
 }

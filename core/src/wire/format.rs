@@ -13,6 +13,7 @@
 //! | 9 | [`crate::system::SystemWrite::Move`], and leaders that know which members have lost their state |
 //! | 10 | [`crate::operation::Write::RenameBucket`] and [`crate::operation::Write::SkipVersions`] |
 //! | 11 | sessions and idempotency keys with an [`crate::operation::Owner`] |
+//! | 12 | [`super::Notice`], and the receipts of [tasks](crate::executor) |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -25,7 +26,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 11;
+pub const FORMAT: u16 = 12;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -45,5 +46,7 @@ pub const FORMAT_WITH_LOST_STATES: u16 = 9;
 pub const FORMAT_WITH_RENAMES: u16 = 10;
 /// The format that introduced owners of sessions and idempotency keys.
 pub const FORMAT_WITH_OWNERS: u16 = 11;
+/// The format that introduced notices, and the receipts of tasks.
+pub const FORMAT_WITH_TASKS: u16 = 12;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

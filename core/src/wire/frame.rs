@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::body;
 use super::format::FORMAT;
-use super::{Body, Envelope};
+use super::{Body, Envelope, Notice};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::types::GroupId;
 
@@ -59,11 +59,19 @@ pub(super) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
 
 /// Appends an envelope as a part of a frame.
 pub fn encode_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
-    out.extend_from_slice(&envelope.group.0.to_le_bytes());
-    out.push(body::kind(&envelope.body));
+    encode_part((envelope.group, body::kind(&envelope.body)), |out| body::encode(&envelope.body, out), out);
+}
+
+pub(super) fn encode_notice(notice: &Notice, out: &mut Vec<u8>) {
+    encode_part(notice.group_and_kind(), |out| notice.encode(out), out);
+}
+
+fn encode_part((group, kind): (GroupId, u8), encode_body: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
+    out.extend_from_slice(&group.0.to_le_bytes());
+    out.push(kind);
     let length_at = out.len();
     out.extend_from_slice(&[0; 4]);
-    body::encode(&envelope.body, out);
+    encode_body(out);
     let length = (out.len() - length_at - 4) as u32;
     out[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
 }
@@ -119,6 +127,15 @@ impl FrameReader {
 
     /// Reads a complete frame with its header. None: it arrived twice or late, and must be ignored.
     pub fn read(&mut self, frame: Bytes) -> Result<Option<Vec<Envelope>>, FrameError> {
+        self.read_with_notices(frame, &mut Vec::new())
+    }
+
+    /// Like [`FrameReader::read`], and appends the frame's notices.
+    pub fn read_with_notices(
+        &mut self,
+        frame: Bytes,
+        notices: &mut Vec<Notice>,
+    ) -> Result<Option<Vec<Envelope>>, FrameError> {
         let header = frame.first_chunk::<HEADER_BYTES>().ok_or(FrameError("cut short"))?;
         if frame.len() != HEADER_BYTES + length(header)? {
             return Err(FrameError("wrong length"));
@@ -130,7 +147,7 @@ impl FrameReader {
         if (link, sequence) <= (self.link, self.sequence) {
             return Ok(None);
         }
-        let envelopes = envelopes(frame.slice(HEADER_BYTES..), self.format)?;
+        let envelopes = envelopes(frame.slice(HEADER_BYTES..), self.format, notices)?;
         (self.link, self.sequence) = (link, sequence);
         Ok(Some(envelopes))
     }
@@ -140,7 +157,7 @@ impl FrameReader {
 /// or more, however few it has in the frame. No member sends that many.
 const ELEMENTS_MAX: usize = 1 << 18;
 
-fn envelopes(mut rest: Bytes, format: u16) -> Result<Vec<Envelope>, FrameError> {
+fn envelopes(mut rest: Bytes, format: u16, notices: &mut Vec<Notice>) -> Result<Vec<Envelope>, FrameError> {
     let (is_large, mut elements) = (rest.len() > ELEMENTS_MAX, 0);
     let mut envelopes = Vec::new();
     while rest.has_remaining() {
@@ -161,6 +178,10 @@ fn envelopes(mut rest: Bytes, format: u16) -> Result<Vec<Envelope>, FrameError> 
             if elements > ELEMENTS_MAX {
                 return Err(FrameError("too many envelopes or entries"));
             }
+        }
+        if Notice::has_kind(kind) {
+            notices.push(Notice::decode(group, kind, rest.split_to(length)).map_err(|error| FrameError(error.0))?);
+            continue;
         }
         let body: Body = body::decode(kind, rest.split_to(length)).map_err(FrameError)?;
         if body::format(&body) > format {

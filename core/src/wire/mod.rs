@@ -7,6 +7,7 @@ pub mod format;
 pub mod frame;
 pub mod handshake;
 pub mod known_peers;
+mod notice;
 pub mod outbox;
 mod read;
 pub mod redial;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::notice::Notice;
 pub(crate) use self::read::can_carry;
 
 use crate::clock_report::ClockReport;

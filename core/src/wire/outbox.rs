@@ -2,9 +2,10 @@
 //! Envelopes that exceed the limit are lost, and so are all envelopes while there is no link. Raft
 //! tolerates that. When a link breaks, everything that waits for it is lost too.
 
+use super::format::FORMAT_WITH_TASKS;
 use super::read::READ_BYTES_MAX;
-use super::{Body, Envelope, body, frame};
-use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX};
+use super::{Body, Envelope, Notice, body, frame};
+use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX, TASK_BYTES_MAX};
 
 /// The maximum size of the waiting frames, in bytes.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
@@ -14,6 +15,7 @@ const FRAME_BYTES_FULL: usize = 4 << 20;
 // A frame that still accepts envelopes may get the largest ones: a read, an entry, or the reply to
 // a forwarded request.
 const _: () = assert!(FRAME_BYTES_FULL + READ_BYTES_MAX + ENTRY_BYTES_MAX + REPLY_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(FRAME_BYTES_FULL + TASK_BYTES_MAX + (1 << 20) < FRAME_BYTES_MAX);
 
 /// Why an envelope cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub struct Outbox {
     /// The waiting frames. The last one may still accept envelopes.
     bytes: Vec<u8>,
     open: Option<frame::OpenFrame>,
+    /// Whether the last frame has notices. They share no frame with entries.
+    has_notices: bool,
 }
 
 impl Default for Outbox {
@@ -47,7 +51,7 @@ impl Default for Outbox {
 impl Outbox {
     /// Creates an outbox that accepts envelopes while at most `bytes_max` bytes wait.
     pub fn bounded(bytes_max: usize) -> Outbox {
-        Outbox { bytes_max, link: None, sequence: 0, bytes: Vec::new(), open: None }
+        Outbox { bytes_max, link: None, sequence: 0, bytes: Vec::new(), open: None, has_notices: false }
     }
 
     /// A new link is up, with this number and this format. Its frames are counted from 1.
@@ -75,28 +79,47 @@ impl Outbox {
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
     /// and the encoded envelope.
     pub fn push(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
-        let (link, format) = self.link.ok_or(SendError::NoLink)?;
-        if body::format(&envelope.body) > format {
-            return Err(SendError::Unreadable);
-        }
-        if self.bytes.len() > self.bytes_max {
-            return Err(SendError::Full);
-        }
         // The receiver keeps entries for long, and each of them keeps the memory of its whole
         // frame.
         let is_alone = matches!(envelope.body, Body::SnapshotChunk { .. });
-        let is_full = |open: &frame::OpenFrame| self.bytes.len() - open.start() > FRAME_BYTES_FULL;
-        if is_alone || self.open.as_ref().is_none_or(is_full) {
-            self.close();
-            self.sequence += 1;
-            self.open = Some(frame::begin(link, self.sequence, &mut self.bytes));
-        }
+        self.open_frame(body::format(&envelope.body), is_alone || self.has_notices)?;
+        self.has_notices = false;
         let start = self.bytes.len();
         frame::encode_envelope(envelope, &mut self.bytes);
         if is_alone {
             self.close();
         }
         Ok((self.sequence, &self.bytes[start..]))
+    }
+
+    /// Adds a notice, whose content has at most [`TASK_BYTES_MAX`]. Notices leave half of the outbox
+    /// to the messages of Raft.
+    pub fn push_notice(&mut self, notice: &Notice) -> Result<(), SendError> {
+        if self.bytes.len() > self.bytes_max / 2 {
+            return Err(SendError::Full);
+        }
+        self.open_frame(FORMAT_WITH_TASKS, !self.has_notices)?;
+        self.has_notices = true;
+        frame::encode_notice(notice, &mut self.bytes);
+        Ok(())
+    }
+
+    /// Makes sure that there is a frame for a message of this format.
+    fn open_frame(&mut self, needed_format: u16, needs_new: bool) -> Result<(), SendError> {
+        let (link, format) = self.link.ok_or(SendError::NoLink)?;
+        if needed_format > format {
+            return Err(SendError::Unreadable);
+        }
+        if self.bytes.len() > self.bytes_max {
+            return Err(SendError::Full);
+        }
+        let is_full = |open: &frame::OpenFrame| self.bytes.len() - open.start() > FRAME_BYTES_FULL;
+        if needs_new || self.open.as_ref().is_none_or(is_full) {
+            self.close();
+            self.sequence += 1;
+            self.open = Some(frame::begin(link, self.sequence, &mut self.bytes));
+        }
+        Ok(())
     }
 
     /// Moves the waiting frames into `out`, and reuses its memory for the next ones.

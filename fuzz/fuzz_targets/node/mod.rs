@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use drey_core::Error;
+use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply, Write};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -32,6 +34,7 @@ static NODE: LazyLock<Node> = LazyLock::new(|| {
         ..Config::in_memory().listen("127.0.0.1:0")
     };
     let node = Node::start_blocking(config).expect("it starts");
+    drey_redis::extend(&node.handle());
     let deadline = Instant::now() + PATIENCE;
     while block_on(node.handle().status()).expect("it answers").groups.iter().any(|(_, group)| group.leader.is_none()) {
         assert!(Instant::now() < deadline, "a group has no leader");
@@ -91,6 +94,10 @@ impl Backend for Alone {
     fn node(&self) -> Result<&NodeHandle, Error> {
         // Refuses the calls that would write archives to files.
         Err(Error::NoLeader)
+    }
+
+    fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        self.0.execute(task, timeout_ms)
     }
 
     fn groups(&self) -> u32 {

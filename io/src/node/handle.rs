@@ -153,11 +153,16 @@ impl NodeHandle {
         timeout_ms: u64,
         sender: ReplySender<Result<Reply, Error>>,
     ) -> Result<(), Error> {
+        self.send_mail(shard, Mail::Call(client, operation, timeout_ms, sender))
+    }
+
+    /// Sends a request to a shard, unless its mailbox is full.
+    pub(crate) fn send_mail(&self, shard: ShardId, mail: Mail) -> Result<(), Error> {
         let mailbox = self
             .mailboxes
             .get(shard.0 as usize)
             .ok_or_else(|| Error::NotReady(format!("there is no shard {shard} on this node")))?;
-        mailbox.send(Mail::Call(client, operation, timeout_ms, sender)).map_err(|error| match error {
+        mailbox.send(mail).map_err(|error| match error {
             SendError::Full(_) => {
                 self.shared.inbox_refused.fetch_add(1, Ordering::Relaxed);
                 Error::Overloaded("the shard's mailbox is full".into())

@@ -41,6 +41,7 @@ use crate::threads::mailbox::Mailbox;
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
 pub(super) struct ReadyShard {
+    task_pool: Arc<crate::extension::pool::Started>,
     shard: Shard,
     storage: StorageJobs,
     mailbox: Mailbox<Mail>,
@@ -65,7 +66,11 @@ pub(super) fn prepare(
     let mut shards = Vec::new();
     let (pool, thread) = ReadPool::start(std::thread::available_parallelism().map_or(1, usize::from))
         .map_err(|source| StartError::Io { operation: "start the threads that read".to_owned(), source })?;
-    let (pool, mut storage_threads) = (Arc::new(pool), vec![thread]);
+    let (task_pool, task_thread) = shared
+        .task_pool
+        .start()
+        .map_err(|source| StartError::Io { operation: "start the threads for tasks".to_owned(), source })?;
+    let (pool, task_pool, mut storage_threads) = (Arc::new(pool), Arc::new(task_pool), vec![thread, task_thread]);
     let store = match &shared.directories {
         Some(directories) => {
             let lsm = LsmOptions::for_handles(shared.shards);
@@ -97,6 +102,7 @@ pub(super) fn prepare(
         };
         storage_threads.push(thread);
         shards.push(ReadyShard {
+            task_pool: Arc::clone(&task_pool),
             shard,
             storage,
             mailbox,
@@ -183,7 +189,10 @@ pub(super) fn run(
         Box::pin(async move {
             let shard = ShardId(context.index as u32);
             let handle = Rc::new(ShardHandle::new(ready.node, shard));
+            // The pool ends with the last shard.
+            let _task_pool = ready.task_pool;
             let mut effects = ShardEffects {
+                questions: Default::default(),
                 handle: Rc::clone(&handle),
                 links: BTreeMap::new(),
                 storage: ready.storage,

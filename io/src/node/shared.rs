@@ -16,6 +16,8 @@ use super::roster::Roster;
 use super::sessions::Sessions;
 use crate::auth::trust::Trust;
 use crate::backup::Archives;
+use crate::extension::Extension;
+use crate::extension::pool::TaskPool;
 use crate::files::identity::{self, Identity};
 use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
@@ -90,6 +92,8 @@ pub(crate) struct Shared {
     pub sessions: Arc<Sessions>,
     /// Each archive that is being read or written holds a clone, which counts it.
     pub archives: Archives,
+    pub extension: OnceLock<&'static dyn Extension>,
+    pub task_pool: Arc<TaskPool>,
 }
 
 /// Removes the entry of a process when the link to it ends.

@@ -126,6 +126,8 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
         peer_addresses: PeerAddresses::new(config.peer_addresses(&identity)),
         roster: Roster::new(Members::bootstrap(&identity.first_members())),
         sessions: Arc::new(Sessions::new(identity.groups)),
+        extension: OnceLock::new(),
+        task_pool: Arc::default(),
         archives: Archives::default(),
         is_new,
         identity,

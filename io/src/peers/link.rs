@@ -12,43 +12,33 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
-use drey_core::placement::shard_of;
+use drey_core::Input;
 use drey_core::system::Member;
-use drey_core::wire::Envelope;
 use drey_core::wire::address_rotation::AddressRotation;
-use drey_core::wire::frame::{self, FrameReader};
 use drey_core::wire::handshake::{
     AnnouncedId, FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration,
 };
 use drey_core::wire::known_peers::Origin;
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
-use drey_core::{Input, NodeId, ShardId};
+use drey_core::wire::{Envelope, Notice};
 use drey_tls::Credentials;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use futures_rustls::{TlsConnector, TlsStream};
 
 use super::address_updates::update_address;
+use super::frames::read_frames;
 use crate::net::admission::{Admission, ConnectionClass};
 use crate::net::resolve::resolve;
 use crate::net::stream::{Proof, Stream};
 use crate::node::program::{Program, VERSION};
 use crate::node::shared::Shared;
-use crate::runtime::{self, ReadHalf, TaskHandle, TcpStream};
+use crate::runtime::{self, TaskHandle, TcpStream};
 use crate::shard::handle::ShardHandle;
-use crate::shard::mail::Mail;
 use crate::threads::notify::Notify;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-const READ_BYTES: usize = 64 << 10;
-/// The number of reads after which a link yields to other tasks.
-const READS_MAX: u32 = 8;
-/// The size above which a frame gets its own allocation. Smaller frames share one, and the log
-/// keeps entries that refer to it for a long time. A large frame in the same allocation would stay
-/// in memory for as long.
-const LARGE_FRAME_BYTES: usize = 64 << 10;
 
 /// The longest wait of a message with [`Urgency::Soon`].
 const SOON: Duration = Duration::from_millis(1);
@@ -98,8 +88,18 @@ impl PeerLink {
 
     /// Adds a message to the frame of this turn. Returns whether there was a link with room for it.
     pub fn send(&self, envelope: &Envelope, urgency: Urgency, shared: &Shared) -> bool {
-        self.urgency.set(self.urgency.get().max(urgency));
         let sent = self.outbox.borrow_mut().push(envelope).map(drop);
+        self.note_sent(sent, urgency, shared)
+    }
+
+    /// Like [`PeerLink::send`], for a notice.
+    pub fn send_notice(&self, notice: &Notice, shared: &Shared) -> bool {
+        let sent = self.outbox.borrow_mut().push_notice(notice);
+        self.note_sent(sent, Urgency::Now, shared)
+    }
+
+    fn note_sent(&self, sent: Result<(), SendError>, urgency: Urgency, shared: &Shared) -> bool {
+        self.urgency.set(self.urgency.get().max(urgency));
         if sent == Err(SendError::Full) {
             shared.link_refused.fetch_add(1, Ordering::Relaxed);
         }
@@ -375,70 +375,6 @@ fn refusal(error: &HandshakeError) -> Refusal {
         _ => RefusalDuration::Temporary,
     };
     Refusal { reason: error.to_string(), duration }
-}
-
-async fn read_frames(
-    handle: &ShardHandle,
-    from: NodeId,
-    format: u16,
-    mut read: ReadHalf<Stream>,
-) -> Result<(), String> {
-    let mut frames = FrameReader::of(format);
-    let mut buffer = BytesMut::new();
-    let mut landing = vec![0; READ_BYTES];
-    let mut reads = 0_u32;
-    loop {
-        while let Some(bytes) = next_frame(&mut buffer)? {
-            let envelopes = frames.read(bytes).map_err(|error| error.to_string())?;
-            deliver(handle, from, envelopes.unwrap_or_default()).await;
-        }
-        let read = read.read(&mut landing).await.map_err(|error| error.to_string())?;
-        if read == 0 {
-            return Err("closed by the peer".into());
-        }
-        buffer.extend_from_slice(&landing[..read]);
-        // A faulty peer that never stops sending must not block the executor.
-        reads += 1;
-        if reads.is_multiple_of(READS_MAX) {
-            runtime::yield_now().await;
-        }
-    }
-}
-
-/// Takes the first complete frame from the received bytes, if there is one.
-fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
-    let Some(header) = buffer.first_chunk::<{ frame::HEADER_BYTES }>() else { return Ok(None) };
-    let length = frame::HEADER_BYTES + frame::length(header).map_err(|error| error.to_string())?;
-    if buffer.len() < length {
-        buffer.reserve(length - buffer.len());
-        return Ok(None);
-    }
-    let frame = buffer.split_to(length).freeze();
-    if length > LARGE_FRAME_BYTES {
-        *buffer = BytesMut::from(&buffer[..]);
-    }
-    Ok(Some(frame))
-}
-
-/// Passes messages to the shards of their groups.
-async fn deliver(handle: &ShardHandle, from: NodeId, envelopes: Vec<Envelope>) {
-    let shards = handle.node.shared.shards;
-    if shards == 1 {
-        return envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
-    }
-    let mut others: Vec<Vec<Envelope>> = vec![Vec::new(); shards as usize];
-    for envelope in envelopes {
-        match shard_of(envelope.group, shards) {
-            shard if shard == handle.shard => handle.receive(from, envelope),
-            ShardId(shard) => others[shard as usize].push(envelope),
-        }
-    }
-    for (mailbox, envelopes) in handle.node.mailboxes.iter().zip(others) {
-        if !envelopes.is_empty() {
-            // A closed mailbox means that the node is stopping.
-            let _ = mailbox.send_when_free(Mail::Peer(from, envelopes)).await;
-        }
-    }
 }
 
 /// Reads a peer's handshake, and the version of its program.

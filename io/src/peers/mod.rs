@@ -4,5 +4,6 @@
 pub(crate) mod address_updates;
 pub(crate) mod cluster_id;
 pub(crate) mod extra_addresses;
+mod frames;
 pub(crate) mod link;
 pub(crate) mod own_address;

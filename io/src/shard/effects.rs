@@ -9,16 +9,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::executor::Round;
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::operation::{Command, Operation};
 use drey_core::system::Members;
-use drey_core::wire::Envelope;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, GroupId, Input, NodeId, Output, ReadRound, Ticket};
 
 use super::catch_up::CatchUp;
 use super::handle::ShardHandle;
 use super::mail::Mail;
 use super::storage_jobs::StorageJobs;
+use crate::extension::questions::Questions;
 use crate::files::log_files::{LogDirectory, LogFileError, Segment};
 use crate::metrics::ReadRounds;
 use crate::node::shared::StopReason;
@@ -45,6 +47,7 @@ pub(crate) struct ShardEffects {
     pub earlier_segments: Vec<SegmentId>,
     pub read_rounds: ReadRounds,
     pub catch_up: CatchUp,
+    pub questions: Questions,
     /// The time of the current turn.
     pub now_ms: u64,
 }
@@ -92,6 +95,16 @@ impl Effects for ShardEffects {
         }
     }
 
+    fn send_notice(&mut self, peer: NodeId, notice: Notice) {
+        if let Some(link) = self.links.get(&peer) {
+            link.send_notice(&notice, &self.handle.node.shared);
+        }
+    }
+
+    fn run_round(&mut self, round: Round) {
+        self.storage.push_round(round);
+    }
+
     fn announce(&mut self, group: GroupId, commands: Bytes) {
         self.storage.prefetch(group, commands, self.now_ms);
     }
@@ -111,6 +124,10 @@ impl ShardEffects {
         for stored in self.handle.stored.borrow_mut().drain(..) {
             self.storage.take(stored, now_ms, &self.handle);
         }
+        for request in self.handle.questions.take() {
+            self.questions.take(request, &self.links, &self.handle.node.shared, now_ms);
+        }
+        self.questions.finish(now_ms);
         // This turn takes all that has arrived.
         self.handle.arrived.lower();
     }

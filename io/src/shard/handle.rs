@@ -8,15 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, Request};
 use drey_core::placement::{SYSTEM_GROUP, shard_of};
 use drey_core::system::Members;
-use drey_core::wire::Envelope;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{Error, GroupId, Inbox, Input, NodeId, RequestId, ShardId};
 
 use super::storage_jobs::Stored;
 use super::waiting::Waiting;
 use crate::auth::access::AccessRules;
+use crate::extension::questions;
 use crate::metrics::{ExecutorMetrics, Measured, RoundTrips};
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
@@ -39,6 +41,7 @@ pub struct ShardHandle {
     pub(crate) stopping: Cell<bool>,
     /// The results of other threads that the next turn takes.
     pub(crate) stored: RefCell<Vec<Stored>>,
+    pub(crate) questions: RefCell<Vec<questions::Request>>,
     /// The links that peers opened, each with the flag that ends it.
     pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
     pub(crate) metrics: Arc<ExecutorMetrics>,
@@ -59,6 +62,7 @@ impl ShardHandle {
             arrived: Notify::new(),
             stopping: Cell::new(false),
             stored: RefCell::default(),
+            questions: RefCell::default(),
             incoming_links: RefCell::default(),
             waiting: RefCell::default(),
             next_request: Cell::new(0),
@@ -208,7 +212,17 @@ impl ShardHandle {
         if !has_served.load(Ordering::Relaxed) && !matches!(operation, Operation::Status) {
             has_served.store(true, Ordering::Relaxed);
         }
-        self.enqueue(client, operation, timeout_ms, sender);
+        self.enqueue(client, timeout_ms, sender, |inbox, id, deadline_ms| {
+            inbox.request(id, Request { deadline_ms, operation })
+        });
+    }
+
+    /// Adds a task to this shard's next turn.
+    pub(crate) fn accept_task(&self, task: Task, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+        self.node.shared.has_served.store(true, Ordering::Relaxed);
+        self.enqueue(ClientId::default(), timeout_ms, sender, |inbox, id, deadline_ms| {
+            inbox.task(id, deadline_ms, task)
+        });
     }
 
     /// Requests the read index of a group, by a read whose result is ignored. It does not count as
@@ -216,21 +230,22 @@ impl ShardHandle {
     pub(crate) fn ask_for_read_index(&self, group: GroupId) {
         // No bucket has a name with this prefix.
         let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
-        let read = Operation::Read(group, ReadMode::Linearizable, nothing);
-        self.enqueue(ClientId::default(), read, READ_INDEX_TIMEOUT_MS, reply().0);
+        let operation = Operation::Read(group, ReadMode::Linearizable, nothing);
+        self.enqueue(ClientId::default(), READ_INDEX_TIMEOUT_MS, reply().0, |inbox, id, deadline_ms| {
+            inbox.request(id, Request { deadline_ms, operation })
+        });
     }
 
     fn enqueue(
         &self,
         client: ClientId,
-        operation: Operation,
         timeout_ms: u64,
         sender: ReplySender<Result<Reply, Error>>,
+        add: impl FnOnce(&mut Inbox, RequestId, u64) -> Result<(), Error>,
     ) {
         let id = RequestId(self.next_request.get());
         self.next_request.set(id.0 + 1);
-        let request = Request { deadline_ms: runtime::now().mono_ms.saturating_add(timeout_ms), operation };
-        match self.inbox.borrow_mut().request(id, request) {
+        match add(&mut self.inbox.borrow_mut(), id, runtime::now().mono_ms.saturating_add(timeout_ms)) {
             Ok(()) => {
                 self.waiting.borrow_mut().insert(id, client, sender);
                 self.arrived.notify();
@@ -264,6 +279,14 @@ impl ShardHandle {
     pub(crate) fn receive(&self, from: NodeId, envelope: Envelope) {
         self.round_trips.received(from, &envelope);
         self.push(Input::Message(from, envelope));
+    }
+
+    pub(crate) fn receive_notice(&self, from: NodeId, notice: Notice) {
+        match notice {
+            Notice::Task(message) => self.inbox.borrow_mut().task_message(from, message),
+            notice => self.questions.borrow_mut().push(questions::Request::Received(from, notice)),
+        }
+        self.arrived.notify();
     }
 
     pub(crate) fn push(&self, input: Input) {

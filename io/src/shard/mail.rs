@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
+use drey_core::executor::{FinishedRound, Task};
 use drey_core::operation::{Operation, Reply};
 use drey_core::system::Members;
-use drey_core::wire::Envelope;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{DiskSpace, Error, NodeId};
 
 use super::storage_jobs::Stored;
+use crate::extension::questions;
 use crate::net::listener::Connection;
 use crate::read_pool::ClientId;
 use crate::threads::mailbox::ReplySender;
@@ -25,6 +27,14 @@ pub(crate) enum Mail {
     Call(ClientId, Operation, u64, ReplySender<Result<Reply, Error>>),
     /// Messages from a peer for replicas of this shard, which another shard received.
     Peer(NodeId, Vec<Envelope>),
+    /// The same for notices.
+    Notices(NodeId, Vec<Notice>),
+    /// A task, like a [`Mail::Call`].
+    Task(Task, u64, ReplySender<Result<Reply, Error>>),
+    /// The result of a round of tasks.
+    Round(Box<FinishedRound>),
+    /// A question to the other members.
+    Ask(questions::Request),
     /// The current members, from the shard of the system group.
     Members(Arc<Members>),
     /// A result of the storage thread or of the pool.

@@ -101,6 +101,16 @@ pub(crate) async fn take_mail(
             Mail::Peer(from, envelopes) => {
                 envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
             }
+            Mail::Notices(from, notices) => notices.into_iter().for_each(|notice| handle.receive_notice(from, notice)),
+            Mail::Task(task, timeout_ms, sender) => handle.accept_task(task, timeout_ms, sender),
+            Mail::Round(round) => {
+                handle.inbox.borrow_mut().round_finished(*round);
+                handle.arrived.notify();
+            }
+            Mail::Ask(request) => {
+                handle.questions.borrow_mut().push(request);
+                handle.arrived.notify();
+            }
             Mail::Members(members) => handle.push(Input::Members(members)),
             Mail::Stored(stored) => {
                 handle.stored.borrow_mut().push(stored);

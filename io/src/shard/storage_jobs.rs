@@ -9,6 +9,7 @@ use std::mem;
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
+use drey_core::executor::Round;
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, StorageDone, StorageJob};
 use drey_core::store::StoreError;
@@ -58,6 +59,8 @@ pub(crate) struct StorageJobs {
     /// The reads that wait for a view.
     admitted: VecDeque<Admitted>,
     admitted_reads: usize,
+    /// The rounds of tasks that wait for a view.
+    rounds: Vec<Round>,
     has_asked_for_view: bool,
     ordered: OrderedJobs,
 }
@@ -75,7 +78,14 @@ struct OrderedJobs {
 impl StorageJobs {
     pub fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<ToThread>, reads: Reads) -> StorageJobs {
         let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0 };
-        StorageJobs { reads, admitted: VecDeque::new(), admitted_reads: 0, has_asked_for_view: false, ordered }
+        StorageJobs {
+            reads,
+            admitted: VecDeque::new(),
+            admitted_reads: 0,
+            rounds: Vec::new(),
+            has_asked_for_view: false,
+            ordered,
+        }
     }
 
     /// Adds a job of this turn.
@@ -93,6 +103,11 @@ impl StorageJobs {
         }
     }
 
+    /// Adds a round of this turn.
+    pub fn push_round(&mut self, round: Round) {
+        self.rounds.push(round);
+    }
+
     /// Fetches the keys that an entry will read, if that is likely to help.
     pub fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
         if self.ordered.worker.wants_prefetch(now_ms)
@@ -104,7 +119,7 @@ impl StorageJobs {
 
     /// Starts the jobs of the turn that has ended.
     pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
-        if !self.admitted.is_empty()
+        if !(self.admitted.is_empty() && self.rounds.is_empty())
             && let Some(latest) = self.view()
         {
             self.start_reads(&latest, now_ms, handle);
@@ -140,6 +155,7 @@ impl StorageJobs {
     }
 
     fn start_reads(&mut self, latest: &Arc<Latest>, now_ms: u64, handle: &ShardHandle) {
+        self.rounds.drain(..).for_each(|round| handle.start_round(round, Arc::clone(latest)));
         self.admitted_reads = 0;
         for admitted in self.admitted.drain(..) {
             self.reads.start(latest, admitted, now_ms, handle);

@@ -2,37 +2,38 @@
 //!
 //! - Commands that only read become one read.
 //! - Commands that need no read before their writes become one write, with the reads among them.
-//! - Others run on a view of the bucket, which becomes one transaction ([`kv::update`]).
+//! - Others become one [`task`] for the executor of the bucket.
 //!
-//! If a write is refused, nothing of it was applied. The commands then run on a view, which
+//! If a write is refused, nothing of it was applied. The commands then run as a task, which
 //! separates the one that fails from the others. If they are too large for one write, they run in
 //! two parts.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
-use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write};
+use drey_core::operation::{
+    BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write, WriteId,
+};
 use drey_core::{Error, Version};
-use drey_service::overlay::Writes;
-use drey_service::{Call, Overlay, TIMEOUT_DEFAULT_MS, TimeSlice, buckets, kv};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, buckets, kv};
 
-use crate::commands::{Action, Command, Direct, Outcome, Stop, key};
+use crate::commands::{Action, Command, Direct, Outcome, key};
 use crate::refusal::Refusal;
-use crate::script;
-use crate::value::Value;
+use crate::subscriptions::publish::publish_of_script;
+use crate::task;
+use crate::value::{Protocol, Value};
 
 /// The maximum number of operations in a read or write that several commands share.
 const OPERATIONS_MAX: usize = 2_048;
 
-/// The maximum size of the values in a view while commands run on it. It is more than one write may
-/// have, because later commands may delete some.
-const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
-
-/// The time after which no further command runs on a view. Each script has a time limit, but a
-/// transaction can have thousands of scripts.
-const ON_VIEW_MAX: Duration = Duration::from_secs(30);
+/// Commands on keys, from one client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Batch<'a> {
+    pub bucket: &'a BucketName,
+    pub protocol: Protocol,
+    pub invocations: &'a [Invocation<'a>],
+    /// The watched keys of a transaction. None in a pipeline.
+    pub watched: Option<&'a [(Key, Version)]>,
+}
 
 /// A command on keys, with its arguments.
 #[derive(Clone, Copy, Debug)]
@@ -55,14 +56,9 @@ pub(crate) fn is_full(weight: usize) -> bool {
 
 /// Runs commands in order, and passes on their replies. Other clients can see the state between two
 /// commands.
-pub(crate) async fn run(
-    call: &Call,
-    bucket: &BucketName,
-    invocations: &[Invocation<'_>],
-    mut reply: impl AsyncFnMut(&Call, Vec<Value>),
-) {
+pub(crate) async fn run(call: &Call, batch: Batch<'_>, mut reply: impl AsyncFnMut(&Call, Vec<Value>)) {
     // The remaining parts, with the next one at the end.
-    let mut parts = vec![invocations];
+    let mut parts = vec![batch.invocations];
     let mut is_first = true;
     while let Some(part) = parts.pop() {
         // Each part has its own time limit, because the client may be slow to read the replies to
@@ -74,7 +70,7 @@ pub(crate) async fn run(
             later = call.new_part(TIMEOUT_DEFAULT_MS);
             &later
         };
-        let replies = match run_atomically(call, bucket, part, &[]).await {
+        let replies = match run_atomically(call, Batch { invocations: part, ..batch }).await {
             Ok(done) => done.unwrap_or_default(),
             Err(Error::InvalidArgument(_) | Error::QuotaExceeded(_)) if part.len() > 1 => {
                 let (first, second) = part.split_at(part.len() / 2);
@@ -83,46 +79,41 @@ pub(crate) async fn run(
             }
             Err(error) => part.iter().map(|_| Value::Error(error.clone().into())).collect(),
         };
+        parts.extend(part.get(replies.len()..).filter(|rest| !rest.is_empty()));
+        for reply in &replies {
+            publish_of_script(call, batch.bucket, reply).await;
+        }
         reply(call, replies).await;
         is_first = false;
     }
 }
 
 /// Runs commands atomically. Returns their replies, or `None` if a watched key has another version.
-/// After an error, none of the commands was applied.
-pub(crate) async fn run_atomically(
-    call: &Call,
-    bucket: &BucketName,
-    invocations: &[Invocation<'_>],
-    watched: &[(Key, Version)],
-) -> Result<Option<Vec<Value>>, Error> {
+/// Of a slow pipeline, only the first commands run.
+pub(crate) async fn run_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
     loop {
-        let done = try_atomically(call, bucket, invocations, watched).await;
+        let done = try_atomically(call, batch).await;
         match done.as_ref().map_err(Error::plain) {
-            Err(Error::BucketNotFound(_)) if is_numbered(bucket) => create(call, bucket).await?,
+            Err(Error::BucketNotFound(_)) if is_numbered(batch.bucket) => create(call, batch.bucket).await?,
             _ => return done,
         }
     }
 }
 
-async fn try_atomically(
-    call: &Call,
-    bucket: &BucketName,
-    invocations: &[Invocation<'_>],
-    watched: &[(Key, Version)],
-) -> Result<Option<Vec<Value>>, Error> {
+async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
+    let (Batch { bucket, invocations, .. }, watched) = (batch, batch.watched.unwrap_or_default());
     let writes = invocations.iter().any(|invocation| invocation.command.is_write());
     if !writes && watched.is_empty() {
         return read(call, bucket, invocations).await.map(Some);
     }
     if let Some(planned) = plan(invocations, watched) {
-        match write(call, bucket, invocations, planned, !watched.is_empty()).await {
+        match write(call, batch, planned).await {
             Err(error) if matches!(error.plain(), Error::InvalidArgument(_)) => {}
             done => return done,
         }
     }
     // Boxed, because it is rarer, and would make the future of every command larger.
-    Box::pin(update(call, bucket, invocations, watched)).await
+    Box::pin(task::execute(call, batch)).await
 }
 
 /// Returns whether this is one of the buckets `db1` to `db15`. They are created when they are
@@ -224,8 +215,8 @@ fn plan(invocations: &[Invocation<'_>], watched: &[(Key, Version)]) -> Option<Pl
     for Invocation { command, arguments } in invocations {
         let before = direct.success.len();
         let outcome = match &command.action {
-            Action::Write { direct: Some(plan), .. } => plan(arguments, &mut direct),
-            Action::Write { direct: None, .. } | Action::Script => return None,
+            Action::Plan(plan) => plan(arguments, &mut direct),
+            Action::Update(_) | Action::Script => return None,
             _ => command
                 .keys(arguments)
                 .try_for_each(|name| {
@@ -252,17 +243,18 @@ fn plan(invocations: &[Invocation<'_>], watched: &[(Key, Version)]) -> Option<Pl
 /// Makes a planned write.
 async fn write(
     call: &Call,
-    bucket: &BucketName,
-    invocations: &[Invocation<'_>],
+    batch: Batch<'_>,
     Planned { direct, outcomes }: Planned,
-    is_watching: bool,
 ) -> Result<Option<Vec<Value>>, Error> {
-    let (succeeded, results) = apply(call, bucket, direct).await?;
-    if !succeeded && is_watching {
+    // An id costs each replica two more changes, and a client can repeat a plain `SET` itself.
+    let only_sets = outcomes.iter().flatten().all(|(outcome, _)| matches!(outcome, Outcome::Done | Outcome::Read));
+    let id = (!only_sets || !direct.compare.is_empty() || batch.watched.is_some()).then_some(WriteId::AUTOMATIC);
+    let (succeeded, results) = apply(call, batch.bucket, id, direct).await?;
+    if !succeeded && batch.watched.is_some_and(|watched| !watched.is_empty()) {
         return Ok(None);
     }
     let mut rest = results.as_slice();
-    let replies = invocations.iter().zip(outcomes).map(|(Invocation { command, arguments }, outcome)| {
+    let replies = batch.invocations.iter().zip(outcomes).map(|(Invocation { command, arguments }, outcome)| {
         let (outcome, count) = outcome?;
         // After a failed comparison, there are fewer results.
         let (results, others) = rest.split_at(count.min(rest.len()));
@@ -281,7 +273,8 @@ async fn write(
 async fn apply(
     call: &Call,
     bucket: &BucketName,
-    Direct { compare, mut success, failure }: Direct,
+    id: Option<WriteId>,
+    Direct { compare, mut success, failure, .. }: Direct,
 ) -> Result<(bool, Vec<OpResult>), Error> {
     let write = if !compare.is_empty() {
         Write::Txn { compare, success, failure }
@@ -293,7 +286,7 @@ async fn apply(
         Write::Batch { ops: success }
     };
     let affected = |affected: bool| vec![OpResult { affected: affected.into(), ..OpResult::default() }];
-    match kv::write(call, CoreCommand { bucket: bucket.clone(), id: None, write }).await? {
+    match kv::write(call, CoreCommand { bucket: bucket.clone(), id, write }).await? {
         Reply::Put { .. } => Ok((true, affected(true))),
         Reply::Delete { existed, .. } | Reply::Expire { existed, .. } => Ok((true, affected(existed))),
         Reply::Batch { results, .. } => Ok((true, results)),
@@ -311,52 +304,4 @@ fn single(op: BatchOp) -> Write {
         BatchOp::Expire { key, ttl_ms } => Write::Expire { key, ttl_ms, condition: None },
         op => Write::Batch { ops: vec![op] },
     }
-}
-
-/// Runs commands on a view of the bucket.
-async fn update(
-    call: &Call,
-    bucket: &BucketName,
-    invocations: &[Invocation<'_>],
-    watched: &[(Key, Version)],
-) -> Result<Option<Vec<Value>>, Error> {
-    let names = invocations.iter().flat_map(|Invocation { command, arguments }| command.keys(arguments));
-    let mut keys: Vec<Key> = names.filter_map(|name| key(name).ok()).collect();
-    keys.sort_unstable();
-    keys.dedup();
-    let replies = kv::update(call, bucket, keys, watched, async |view| {
-        let replies = run_on_view(call, invocations, view).await;
-        if replies.is_err() {
-            view.set_pending(Writes::default());
-        }
-        replies
-    });
-    replies.await?.transpose()
-}
-
-/// Runs commands on a view. Stops as soon as their writes or their replies are too large: a few
-/// bytes of `SETRANGE` or `MGET` can stand for megabytes.
-async fn run_on_view(call: &Call, invocations: &[Invocation<'_>], view: &mut Overlay) -> Result<Vec<Value>, Error> {
-    let (began, mut slice) = (Instant::now(), TimeSlice::begin());
-    let (mut replies, mut reply_bytes) = (Vec::with_capacity(invocations.len()), 0);
-    for Invocation { command, arguments } in invocations {
-        let reply = match command.action {
-            Action::Script if began.elapsed() > ON_VIEW_MAX => return Err(Error::DeadlineExceeded),
-            Action::Script => script::run(call, command.name, arguments, view).await.map_err(Stop::from),
-            _ => command.run(arguments, view),
-        };
-        let reply = match reply {
-            Ok(value) => value,
-            Err(Stop::Refused(refusal)) => Value::Error(refusal),
-            Err(Stop::Unread) => Value::Null,
-        };
-        reply_bytes += reply.bytes();
-        call.check_reply_size(reply_bytes)?;
-        if view.pending_bytes() > PENDING_BYTES_MAX {
-            return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
-        }
-        replies.push(reply);
-        slice.yield_if_used().await;
-    }
-    Ok(replies)
 }

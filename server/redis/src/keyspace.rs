@@ -6,17 +6,19 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Command, Entry, Reply, Write};
+use drey_core::operation::{Command, Entry, Owner, Reply, Write};
 use drey_service::pattern::{Matcher, Pattern};
 use drey_service::scan::{Scan, scan};
-use drey_service::{Call, TimeSlice, buckets, kv};
+use drey_service::{Call, Overlay, TimeSlice, buckets, kv};
 use futures_lite::StreamExt;
 
 use crate::batch::is_unwritten;
-use crate::commands::{integer, is};
+use crate::commands::{Stop, integer, is};
 use crate::cursors;
 use crate::refusal::Refusal;
+use crate::task::Context;
 use crate::value::Value;
+use drey_core::system::Permission;
 
 /// The default number of keys that `SCAN` examines.
 const SCAN_COUNT_DEFAULT: u64 = 10;
@@ -43,11 +45,20 @@ impl Filter {
         Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), has_type })
     }
 
+    fn matches(&self, key: &[u8]) -> bool {
+        self.has_type && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(key))
+    }
+
+    /// Like [`Filter::select`], on a thread that has no other clients.
+    fn select_at_once(&self, entries: Vec<Entry>) -> Vec<Value> {
+        entries.into_iter().map(|entry| entry.key).filter(|key| self.matches(key)).map(Value::Bytes).collect()
+    }
+
     /// Returns the keys of a page that match.
     async fn select(&self, entries: Vec<Entry>) -> Vec<Value> {
         let (mut keys, mut slice) = (Vec::new(), TimeSlice::begin());
         for Entry { key, .. } in entries {
-            if self.has_type && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(&key)) {
+            if self.matches(&key) {
                 keys.push(Value::Bytes(key));
             }
             slice.yield_if_used().await;
@@ -71,8 +82,14 @@ impl Filter {
     }
 }
 
-/// `SCAN`.
-pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
+/// A step of `SCAN`.
+struct Step {
+    filter: Filter,
+    range: KeyRange,
+    limit: u64,
+}
+
+fn parse_step(owner: Owner, bucket: &BucketName, arguments: &[Bytes]) -> Result<Step, Refusal> {
     let cursor = std::str::from_utf8(&arguments[0]).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let cursor = cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
     let (mut pattern, mut has_type) = (None, true);
@@ -92,12 +109,35 @@ pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Byt
     let filter = Filter::new(pattern, has_type)?;
     let last_key = match cursor {
         0 => None,
-        cursor => Some(cursors::last_key(call.owner(), bucket, cursor).ok_or(Refusal::new(
+        cursor => Some(cursors::last_key(owner, bucket, cursor).ok_or(Refusal::new(
             "ERR the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0",
         ))?),
     };
-    let range = filter.range(last_key)?;
-    let limit = count.min(SCAN_PAGE_ENTRIES_MAX as u64);
+    Ok(Step { range: filter.range(last_key)?, filter, limit: count.min(SCAN_PAGE_ENTRIES_MAX as u64) })
+}
+
+/// `SCAN` in a script.
+pub(crate) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments: &[Bytes]) -> Result<Value, Stop> {
+    context.require(Permission::Read)?;
+    let Step { filter, range, limit } = parse_step(context.owner, &context.bucket, arguments)?;
+    let mut entries = view.scan(&range, limit as usize + 1, true)?;
+    let has_more = entries.len() as u64 > limit;
+    entries.truncate(limit as usize);
+    let last = entries.last().filter(|_| has_more);
+    let cursor = last.map_or(0, |last| cursors::remember(context.owner, &context.bucket, &last.key));
+    Ok(scanned(cursor, filter.select_at_once(entries)))
+}
+
+/// `KEYS` in a script.
+pub(crate) fn keys_in_view(context: &mut Context, view: &mut Overlay, pattern: &Bytes) -> Result<Value, Stop> {
+    context.require(Permission::Read)?;
+    let filter = Filter::new(Some(pattern), true)?;
+    Ok(Value::Array(filter.select_at_once(view.scan(&filter.range(None)?, usize::MAX, true)?)))
+}
+
+/// `SCAN`.
+pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
+    let Step { filter, range, limit } = parse_step(call.owner(), bucket, arguments)?;
     let options = Scan { range, limit, keys_only: true, ..Scan::default() };
     let mut pages = match scan(call, bucket.clone(), options).await {
         Ok(pages) => pages,

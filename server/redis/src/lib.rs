@@ -10,8 +10,9 @@
 //! - [`commands`] is the table of commands, and [`refusal`] that of errors;
 //! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets, with [`cursors`] and
 //!   [`drey_service::pattern`] for `SCAN`;
+//! - [`task`] brings commands to their bucket's executor, where [`extension`] runs them;
 //! - [`script`] runs scripts, and [`shared_cache`] keeps them and the cursors for their owners;
-//! - [`subscriptions`] sends notifications of changed keys;
+//! - [`subscriptions`] sends published messages, and notifications of changed keys;
 //! - [`clients`] and [`info`] have the information for Redis tools.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -21,6 +22,7 @@ mod batch;
 mod clients;
 mod commands;
 mod cursors;
+mod extension;
 mod info;
 mod keyspace;
 mod output;
@@ -34,6 +36,7 @@ mod script;
 mod session;
 mod shared_cache;
 mod subscriptions;
+mod task;
 mod transaction;
 mod value;
 
@@ -48,7 +51,8 @@ use bytes::Bytes;
 use drey_io::runtime;
 use drey_service::budgets::Closed;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
-use drey_service::{AnyBackend, Call, Caller, Client, Socket, TIMEOUT_DEFAULT_MS, TimeSlice};
+use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TIMEOUT_DEFAULT_MS, TimeSlice};
+pub use extension::extend;
 use futures_lite::future::{self, BoxedLocal};
 use output::Connection;
 use refusal::Refusal;
@@ -77,6 +81,7 @@ pub fn serve(
     caller: Caller,
     stream: Socket,
 ) -> BoxedLocal<io::Result<()>> {
+    backend.node().into_iter().for_each(extend);
     let closed = async {
         // An error means that the connection will never be closed from here.
         if closed.await.is_err() {
@@ -91,7 +96,7 @@ async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, s
     let connection = Connection::new(stream, client.limits().client_reply_bytes.max() as usize);
     let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
     let mut serving = pin!(serve_requests(&call, &connection));
-    let mut outcome = None;
+    let mut outcome: Option<io::Result<()>> = None;
     poll_fn(|context| {
         loop {
             if outcome.is_none()
@@ -102,7 +107,7 @@ async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, s
             let was_full = connection.is_full();
             let sent = connection.poll_send(&call, context)?;
             match &outcome {
-                Some(_) if sent.is_ready() => return Poll::Ready(io::Result::Ok(())),
+                Some(ended) if sent.is_ready() || ended.is_err() => return Poll::Ready(io::Result::Ok(())),
                 // The requests wait for room for their replies, and now there is some.
                 None if was_full && !connection.is_full() => {}
                 None if sent.is_ready() && connection.takes_sent() => {}
@@ -179,7 +184,7 @@ async fn serve_requests(call: &Call, connection: &Connection) -> io::Result<()> 
         }
         // Let the replies be sent, and give other clients a turn, however fast this one sends.
         runtime::yield_now().await;
-        let received = session.read(connection, parser.space()).await?;
+        let received = session.read(call, connection, parser.space()).await?;
         if received == 0 {
             return Ok(());
         }

@@ -12,12 +12,13 @@ use drey_io::runtime;
 use drey_service::{Call, TimeSlice, kv};
 use futures_lite::future;
 
-use crate::batch::{self, Invocation};
+use crate::batch::{self, Batch, Invocation};
 use crate::clients::{Registration, checked_name};
+use crate::commands::describe::describe;
 use crate::commands::{Action, Command, integer, is, key};
 use crate::output::Connection;
 use crate::refusal::{Refusal, repeat};
-use crate::subscriptions::{self, Subscriptions};
+use crate::subscriptions::{self, Subscriptions, publish};
 use crate::transaction::{Transaction, Watched};
 use crate::value::{Protocol, Value};
 use crate::{info, keyspace, script};
@@ -27,10 +28,6 @@ pub(crate) const DATABASES: u8 = 16;
 
 /// The commands that clients can use before they are authenticated.
 const BEFORE_LOGIN: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
-
-/// The maximum number of commands that `COMMAND` describes at once. A description takes a thousand
-/// times the memory of its name.
-const DESCRIBED_MAX: usize = 1_024;
 
 /// The state of a connection.
 pub(crate) struct Session {
@@ -97,8 +94,19 @@ impl Session {
                     // Large values must not accumulate while the client reads none.
                     connection.wait_for_room().await;
                 };
-                batch::run(call, &self.bucket, &invocations, reply).await;
+                batch::run(
+                    call,
+                    Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None },
+                    reply,
+                )
+                .await;
                 return invocations.len();
+            }
+            let publishing = requests.iter().take_while(|request| request.len() == 3 && is(&request[0], "PUBLISH"));
+            let pairs: Vec<Bytes> = publishing.flat_map(|request| &request[1..]).cloned().collect();
+            if !pairs.is_empty() {
+                connection.reply(call, self.protocol, &Box::pin(publish::publish(call, &self.bucket, &pairs)).await);
+                return pairs.len() / 2;
             }
         }
         let reply = match invocation(requests[0]) {
@@ -127,12 +135,12 @@ impl Session {
 
     /// Receives data from the client. Until some arrives, sends notifications. Returns 0 when the
     /// connection must end.
-    pub(crate) async fn read(&mut self, connection: &Connection, space: &mut [u8]) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, call: &Call, connection: &Connection, space: &mut [u8]) -> io::Result<usize> {
         let reading = connection.read(space);
         match &mut self.subscriptions {
             None => reading.await,
             Some(subscriptions) => {
-                Box::pin(future::or(subscriptions.send_notifications(connection, self.protocol), reading)).await
+                Box::pin(future::or(subscriptions.send(call, connection, self.protocol), reading)).await
             }
         }
     }
@@ -140,7 +148,7 @@ impl Session {
     /// Runs a command that subscribes or unsubscribes. It has a reply for each channel.
     async fn subscribe(&mut self, call: &Call, invocation: Invocation<'_>) -> Vec<Value> {
         let mut subscriptions = self.subscriptions.take().unwrap_or_default();
-        let replies = subscriptions.run(call, invocation).await;
+        let replies = subscriptions.run(call, &self.bucket, invocation).await;
         let (channels, patterns) = subscriptions.counts();
         self.registration.change(|client| (client.channels, client.patterns) = (channels, patterns));
         self.subscriptions = Some(subscriptions).filter(|_| channels + patterns > 0);
@@ -194,26 +202,29 @@ impl Session {
         }
         let watched = watched.in_bucket(&self.bucket)?;
         let invocations = transaction.invocations();
-        let (on_keys, others): (Vec<_>, Vec<_>) =
-            invocations.into_iter().enumerate().partition(|(_, one)| !matches!(one.command.action, Action::Session));
-        let on_keys_only: Vec<_> = on_keys.iter().map(|(_, invocation)| *invocation).collect();
-        let Some(done) = batch::run_atomically(call, &self.bucket, &on_keys_only, watched).await? else {
-            return Ok(Value::NullArray);
-        };
-        let mut replies: Vec<_> = on_keys.into_iter().map(|(place, _)| place).zip(done).collect();
+        let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
+        let on_keys: Vec<_> = invocations.iter().copied().filter(is_on_keys).collect();
+        let batch =
+            Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
+        let Some(done) = batch::run_atomically(call, batch).await? else { return Ok(Value::NullArray) };
+        let (mut done, mut replies) = (done.into_iter(), Vec::with_capacity(invocations.len()));
         let (mut bytes, mut slice) = (0, TimeSlice::begin());
-        for (place, invocation) in others {
+        for invocation in invocations {
+            if let Some(reply) = is_on_keys(&invocation).then(|| done.next()).flatten() {
+                publish::publish_of_script(call, &self.bucket, &reply).await;
+                replies.push(reply);
+                continue;
+            }
             // The writes are applied, so only the commands after the limit fail.
             let reply = match call.check_reply_size(bytes) {
                 Ok(()) => Value::from(self.run_command(call, invocation).await),
                 Err(error) => Value::Error(error.into()),
             };
             bytes += reply.bytes();
-            replies.push((place, reply));
+            replies.push(reply);
             slice.yield_if_used().await;
         }
-        replies.sort_by_key(|(place, _)| *place);
-        Ok(Value::Array(replies.into_iter().map(|(_, reply)| reply).collect()))
+        Ok(Value::Array(replies))
     }
 
     async fn watch(&mut self, call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
@@ -267,8 +278,10 @@ impl Session {
             .map(|()| Value::OK),
             "SELECT" => self.select(call, &arguments[0]).await,
             "SCRIPT" => script::manage(call, &arguments[0], &arguments[1..]).await,
+            "PUBLISH" => Ok(publish::publish(call, &self.bucket, arguments).await.remove(0)),
+            "PUBSUB" => publish::describe(call, &self.bucket, &arguments[0], &arguments[1..]).await,
             "CLIENT" => self.registration.run(call, &arguments[0], &arguments[1..]),
-            "COMMAND" => describe_commands(arguments),
+            "COMMAND" => describe(arguments),
             "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => info::settings(&arguments[1..]).await,
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
             "CONFIG" => Err(Refusal::new("ERR only CONFIG GET and CONFIG SET are supported")),
@@ -367,7 +380,7 @@ impl Session {
 }
 
 /// Parses a request. The command must exist, and must have a valid number of arguments.
-fn invocation<'a>(request: &'a [Bytes]) -> Result<Invocation<'a>, Refusal> {
+pub(crate) fn invocation<'a>(request: &'a [Bytes]) -> Result<Invocation<'a>, Refusal> {
     let Some((name, arguments)) = request.split_first() else { return Err(Refusal::SYNTAX) };
     let command = Command::find(name).ok_or_else(|| Refusal::unknown_command(name, arguments))?;
     command.check_arity(arguments)?;
@@ -415,35 +428,4 @@ fn bucket_of_number(number: u8) -> BucketName {
 pub(crate) fn time() -> Value {
     let now = Duration::from_millis(runtime::now().wall_ms);
     Value::Array(vec![Value::text(now.as_secs().to_string()), Value::text(now.subsec_micros().to_string())])
-}
-
-/// `COMMAND`.
-fn describe_commands(arguments: &[Bytes]) -> Result<Value, Refusal> {
-    let Some((subcommand, names)) = arguments.split_first() else {
-        return Ok(Value::Array(Command::all().map(Command::info).collect()));
-    };
-    let named: Vec<_> = names.iter().map(|name| Command::find(name)).collect();
-    let all = || Command::all().map(Some).collect();
-    let named = if names.is_empty() { all() } else { named };
-    match subcommand.to_ascii_uppercase().as_slice() {
-        b"DOCS" | b"INFO" if names.len() > DESCRIBED_MAX => {
-            Err(Refusal::error(format_args!("name at most {DESCRIBED_MAX} commands, or none for all of them")))
-        }
-        b"COUNT" => Ok(Value::Integer(Command::all().count() as i64)),
-        b"DOCS" => {
-            let docs = named.into_iter().flatten().map(|command| (command.lowercase_name(), command.docs()));
-            Ok(Value::Map(docs.collect()))
-        }
-        b"INFO" => Ok(Value::Array(named.iter().map(|found| found.map_or(Value::NullArray, Command::info)).collect())),
-        b"LIST" => Ok(Value::Array(Command::all().map(Command::lowercase_name).collect())),
-        b"GETKEYS" => {
-            let Invocation { command, arguments } = invocation(names)?;
-            let keys: Vec<_> = command.keys(arguments).cloned().map(Value::Bytes).collect();
-            if keys.is_empty() {
-                return Err(Refusal::new("ERR The command has no key arguments"));
-            }
-            Ok(Value::Array(keys))
-        }
-        _ => Err(Refusal::unknown_subcommand("COMMAND", subcommand)),
-    }
 }

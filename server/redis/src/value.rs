@@ -39,6 +39,20 @@ pub(crate) enum Value {
     Map(Vec<(Value, Value)>),
     /// An error.
     Error(Refusal),
+    /// In RESP2, it is 1 or 0.
+    Boolean(bool),
+    /// A number with a fraction, as text. In RESP2, it is bytes.
+    Double(String),
+    /// A number of any size, in one line. In RESP2, it is bytes.
+    BigNumber(String),
+    /// Text with its format, such as `txt`.
+    Verbatim([u8; 3], Bytes),
+    /// Values without an order. In RESP2, they are an array.
+    Set(Vec<Value>),
+    /// A reply that an executor has encoded.
+    Encoded(Bytes),
+    /// The same, with the pairs of channel and message that its script has published.
+    Publishing(Box<(Bytes, Vec<Bytes>)>),
 }
 
 impl Value {
@@ -50,6 +64,11 @@ impl Value {
         bytes.map_or(Value::Null, Value::Bytes)
     }
 
+    /// Returns the reply of an executor.
+    pub(crate) fn encoded(reply: Bytes, published: Vec<Bytes>) -> Value {
+        if published.is_empty() { Value::Encoded(reply) } else { Value::Publishing(Box::new((reply, published))) }
+    }
+
     /// Returns text as bytes.
     pub(crate) fn text(text: impl Into<String>) -> Value {
         Value::Bytes(text.into().into())
@@ -58,10 +77,11 @@ impl Value {
     /// Returns about how much memory the reply takes once it is encoded, or before that.
     pub(crate) fn bytes(&self) -> usize {
         let content = match self {
-            Value::Simple(_) | Value::Integer(_) | Value::Null | Value::NullArray => 0,
-            Value::Bytes(bytes) => bytes.len(),
-            Value::Status(text) | Value::Text(text) => text.len(),
-            Value::Array(values) | Value::Push(values) => values.iter().map(Value::bytes).sum(),
+            Value::Simple(_) | Value::Integer(_) | Value::Null | Value::NullArray | Value::Boolean(_) => 0,
+            Value::Publishing(publishing) => publishing.0.len(),
+            Value::Bytes(bytes) | Value::Verbatim(_, bytes) | Value::Encoded(bytes) => bytes.len(),
+            Value::Status(text) | Value::Text(text) | Value::Double(text) | Value::BigNumber(text) => text.len(),
+            Value::Array(values) | Value::Push(values) | Value::Set(values) => values.iter().map(Value::bytes).sum(),
             Value::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             Value::Error(refusal) => refusal.bytes(),
         };
@@ -77,20 +97,27 @@ impl Value {
             }
             Value::Integer(number) => number_line(b':', *number, out),
             Value::Bytes(bytes) => string(b'$', bytes, out),
-            Value::Text(text) => match protocol {
-                Protocol::Resp2 => string(b'$', text.as_bytes(), out),
-                Protocol::Resp3 => {
-                    number_line(b'=', text.len() as i64 + 4, out);
-                    out.put_slice(b"txt:");
-                    line(text.as_bytes(), out);
-                }
-            },
+            Value::Encoded(bytes) => out.put_slice(bytes),
+            Value::Publishing(publishing) => out.put_slice(&publishing.0),
+            Value::Text(text) => verbatim(*b"txt", text.as_bytes(), protocol, out),
+            Value::Verbatim(format, text) => verbatim(*format, text, protocol, out),
+            Value::Boolean(truth) if protocol == Protocol::Resp2 => number_line(b':', (*truth).into(), out),
+            Value::Boolean(truth) => line(if *truth { b"#t" } else { b"#f" }, out),
+            Value::Double(text) | Value::BigNumber(text) if protocol == Protocol::Resp2 => {
+                string(b'$', text.as_bytes(), out)
+            }
+            Value::Double(text) => one_line(b',', text, out),
+            Value::BigNumber(text) => one_line(b'(', text, out),
             Value::Null | Value::NullArray if protocol == Protocol::Resp3 => out.put_slice(b"_\r\n"),
             Value::Null => out.put_slice(b"$-1\r\n"),
             Value::NullArray => out.put_slice(b"*-1\r\n"),
-            Value::Array(values) | Value::Push(values) => {
-                let is_push = matches!(self, Value::Push(_)) && protocol == Protocol::Resp3;
-                number_line(if is_push { b'>' } else { b'*' }, values.len() as i64, out);
+            Value::Array(values) | Value::Push(values) | Value::Set(values) => {
+                let kind = match (self, protocol) {
+                    (Value::Push(_), Protocol::Resp3) => b'>',
+                    (Value::Set(_), Protocol::Resp3) => b'~',
+                    _ => b'*',
+                };
+                number_line(kind, values.len() as i64, out);
                 values.iter().for_each(|value| value.encode(protocol, out));
             }
             Value::Map(pairs) => {
@@ -125,6 +152,13 @@ fn one_line(kind: u8, text: &str, out: &mut BytesMut) {
     out.put_u8(kind);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
     out.put_slice(b"\r\n");
+}
+
+fn verbatim(format: [u8; 3], text: &[u8], protocol: Protocol, out: &mut BytesMut) {
+    match protocol {
+        Protocol::Resp2 => string(b'$', text, out),
+        Protocol::Resp3 => string(b'=', &[&format[..], b":", text].concat(), out),
+    }
 }
 
 fn number_line(kind: u8, number: i64, out: &mut BytesMut) {

@@ -1,19 +1,35 @@
 //! Refuses scripts, in a program that is built without the feature `scripts`.
 
 use bytes::Bytes;
+use drey_core::operation::Owner;
 use drey_service::{Call, Overlay};
 
 use crate::refusal::Refusal;
+use crate::task::Context;
 use crate::value::Value;
 
-const NO_SCRIPTS: &str = "ERR this drey was built without the feature `scripts`";
+const NO_SCRIPTS: Refusal = Refusal::new("ERR this drey was built without the feature `scripts`");
 
-/// `EVAL` and `EVALSHA`.
-pub(crate) async fn run(_: &Call, _: &str, _: &[Bytes], _: &mut Overlay) -> Result<Value, Refusal> {
-    Err(Refusal::new(NO_SCRIPTS))
+pub(crate) struct Sources;
+
+impl Sources {
+    pub(crate) fn find<'a>(_: Owner, mut names: impl Iterator<Item = &'a Bytes>, _: &[Bytes]) -> Option<Sources> {
+        names.next().is_none().then_some(Sources)
+    }
 }
 
-/// `SCRIPT`.
+pub(crate) fn resolve(_: &Call, _: &str, _: &[Bytes]) -> Result<(Bytes, Bytes), Refusal> {
+    Err(NO_SCRIPTS)
+}
+
+pub(crate) fn run(_: &str, _: &[Bytes], _: &Sources, _: &mut Context, _: &mut Overlay) -> Result<Value, Refusal> {
+    Err(NO_SCRIPTS)
+}
+
 pub(crate) async fn manage(_: &Call, _: &Bytes, _: &[Bytes]) -> Result<Value, Refusal> {
-    Err(Refusal::new(NO_SCRIPTS))
+    Err(NO_SCRIPTS)
+}
+
+pub(crate) fn kill(_: Option<u64>) -> u32 {
+    0
 }

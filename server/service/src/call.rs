@@ -38,7 +38,7 @@ pub struct Call<B = AnyBackend> {
     backend: B,
     client: Rc<Client>,
     caller: Caller,
-    protocol: Protocol,
+    pub(crate) protocol: Protocol,
     left_ms: Cell<u64>,
     /// The time until the deadline of the caller, if it has set one.
     deadline_in_ms: Cell<Option<u64>>,
@@ -48,7 +48,7 @@ pub struct Call<B = AnyBackend> {
     /// The memory of the last reply.
     reply: Cell<Option<Reserved>>,
     /// The call may have changed something, so the caller must receive the reply.
-    has_changed: Cell<bool>,
+    pub(crate) has_changed: Cell<bool>,
 }
 
 impl<B: Backend> Call<B> {

@@ -280,7 +280,12 @@ impl Caller {
         if matches!(operation, Operation::Read(_, _, ReadOp::ScanEnd { .. })) {
             return Ok(());
         }
-        match (self.rights(rules), required_permission(operation)) {
+        self.check(rules, required_permission(operation))
+    }
+
+    /// Fails if the caller is not served, or lacks this permission for a bucket.
+    pub(crate) fn check(&self, rules: &AccessRules, required: Option<(Permission, &str)>) -> Result<(), Error> {
+        match (self.rights(rules), required) {
             (Rights::None(_), _) => self.authenticate(rules),
             (Rights::Identity(identity, _), Some((permission, bucket))) if !identity.may(permission, bucket) => {
                 let (name, verb) = (&identity.name, permission.name());

@@ -54,6 +54,9 @@ pub fn write<B: Backend>(call: &Call<B>, command: Command) -> impl Future<Output
 ///
 /// Returns `None` and writes nothing if a key in `watched` does not have the version given there.
 /// Version 0 means that the key does not exist.
+///
+/// A closure cannot travel to the bucket's leader, so calls on the same key compete with each
+/// other. Those of [`Call::execute`] do not.
 pub async fn update<B: Backend, T>(
     call: &Call<B>,
     bucket: &BucketName,

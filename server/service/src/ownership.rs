@@ -62,7 +62,7 @@ impl<B: Backend> Call<B> {
     pub(crate) fn bind(&self, operation: &mut Operation) -> Option<Box<UncertainSession>> {
         let Operation::Write(command) = operation else { return None };
         let opens_session = matches!(command.write, Write::OpenSession);
-        if command.id.is_none() && !opens_session {
+        if command.id.is_none_or(|id| id == WriteId::AUTOMATIC) && !opens_session {
             return None;
         }
         let rules = self.backend().access();

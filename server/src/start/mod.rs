@@ -144,6 +144,7 @@ fn run_node(
 ) -> Result<End, NodeFailure> {
     let scheme = if config.certificates.certificate.is_some() { "https" } else { "http" };
     let node = start_node(config, args)?;
+    drey_redis::extend(&node.handle());
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
     if let Some(token) = admin_token {

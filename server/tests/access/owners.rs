@@ -147,3 +147,24 @@ async fn redis_clients_share_nothing_with_other_identities() {
     assert!(other_app.request(&next).starts_with("-ERR the cursor is unknown"));
     assert_eq!(same_app.request(&next), "0 b");
 }
+
+#[tokio::test]
+async fn grants_cover_channels_and_each_command_of_a_script() {
+    let setup = Setup::start().await;
+    let [mut root, mut app] = [&setup.root, &setup.app].map(|token| setup.redis(token));
+    assert_eq!(app.request("EVAL \"return 1\" 0"), ":1");
+    for command in ["PUBLISH news 1", "SUBSCRIBE news", "PUBSUB CHANNELS", "INCRBYFLOAT a 1"] {
+        assert!(app.request(command).starts_with("-NOPERM"), "{command}");
+    }
+    for command in ["GET a", "SET a 1", "KEYS *", "SCAN 0", "PUBLISH news 1"] {
+        assert!(
+            app.request(&format!("EVAL \"redis.call(unpack(ARGV))\" 0 {command}")).starts_with("-NOPERM"),
+            "{command}"
+        );
+    }
+    assert_eq!([app.request("SELECT app"), app.request("SUBSCRIBE news")], ["+OK", "subscribe news :1"]);
+    let replies =
+        ["SELECT hidden", "PUBLISH news secret", "SELECT app", "PUBLISH news hello"].map(|one| root.request(one));
+    assert_eq!(replies, ["+OK", ":0", "+OK", ":1"]);
+    assert_eq!(app.reply(), "message news hello");
+}

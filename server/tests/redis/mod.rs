@@ -1,5 +1,6 @@
 //! Tests the Redis interface of a real node on a real socket, byte by byte.
 
+mod cluster;
 mod commands;
 mod hostile;
 mod notifications;

@@ -130,12 +130,9 @@ fn clients_can_enable_notifications_which_always_are() {
 }
 
 #[test]
-fn other_channels_are_refused_with_a_reason() {
+fn impossible_subscriptions_are_refused_with_a_reason() {
     let server = Server::start();
     let mut client = server.connect();
-    for refused in ["SUBSCRIBE news", "PSUBSCRIBE news.*", "SUBSCRIBE __keyspace@0__:a news"] {
-        assert!(client.request(refused).starts_with("-ERR drey has no publish/subscribe"), "{refused}");
-    }
     client.check("SUBSCRIBE __keyspace@missing__:a", "-NOBUCKET~bucket~\"missing\"~does~not~exist");
     let many: String = (0..1_025).map(|key| format!(" __keyspace@0__:{key}")).collect();
     assert!(client.request(&format!("SUBSCRIBE{many}")).starts_with("-ERR a connection can have 1024 subscriptions"));

@@ -28,6 +28,16 @@ fn concurrent_scripts_lose_no_update() {
     server.connect().check("GET sum", "$3 100");
 }
 
+/// Returns clients whose scripts do not wait for each other.
+fn in_own_buckets(server: &Server, count: usize) -> Vec<Client> {
+    let connect = |number| {
+        let mut client = server.connect();
+        client.check(&format!("SELECT {number}"), "+OK");
+        client
+    };
+    (0..count).map(connect).collect()
+}
+
 #[test]
 fn an_endless_script_is_stopped_and_writes_nothing() {
     const ENDLESS: [&str; 5] = [
@@ -38,7 +48,7 @@ fn an_endless_script_is_stopped_and_writes_nothing() {
         "local function f() return xpcall(f, f) end while true do f() end",
     ];
     let server = Server::start();
-    let mut clients = ENDLESS.map(|_| server.connect());
+    let mut clients = in_own_buckets(&server, ENDLESS.len());
     for (client, script) in clients.iter_mut().zip(ENDLESS) {
         eval(client, script, "");
     }
@@ -70,7 +80,7 @@ fn the_time_limit_also_applies_without_a_loop() {
         format!("local x {}", "x = s + u ".repeat(40_000)),
     ];
     let server = Server::start();
-    let mut clients = scripts.each_ref().map(|_| server.connect());
+    let mut clients = in_own_buckets(&server, scripts.len());
     for (client, script) in clients.iter_mut().zip(&scripts) {
         eval_long(client, &format!("{LONG} {script}"));
     }
@@ -168,7 +178,7 @@ fn scripts_handle_errors_and_many_arguments_as_in_redis() {
     eval(&mut client, "return {#ARGV, ARGV[12000]}", &"x ".repeat(12_000));
     client.expect("*2 :12000 $1 x");
     eval(&mut client, "return {tostring(3), tostring(0.5), 2^50 .. '', 7 / 2 .. ''}", "");
-    client.expect("*4 $1 3 $3 0.5 $16 1125899906842624 $3 3.5");
+    client.expect("*4 $1 3 $3 0.5 $19 1.1258999068426e+15 $3 3.5");
     // Sent as an array, because an inline command cannot contain line breaks.
     let source = "#!lua flags=no-writes\nreturn 7";
     client
@@ -184,7 +194,8 @@ fn scripts_have_no_access_to_the_machine() {
     let mut client = server.connect();
     for name in ["io", "os", "debug", "package", "require", "dofile", "loadfile", "loadstring", "load", "print"] {
         eval(&mut client, &format!("return type({name})"), "");
-        client.expect("$3 nil");
+        let expected = format!("-ERR user_script:1: Script attempted to access nonexistent global variable '{name}'");
+        assert_eq!(client.line(), expected);
     }
     eval(&mut client, "return redis.call('FLUSHALL')", "");
     client.expect("-ERR~This~Redis~command~is~not~allowed~from~script");
@@ -201,15 +212,18 @@ fn scripts_cannot_change_the_environment_of_later_ones() {
     ];
     let server = Server::start();
     let mut client = server.connect();
-    // Enough scripts to reach both threads.
-    for script in SCRIPTS.iter().cycle().take(50) {
+    for script in SCRIPTS.iter().cycle().take(10) {
         eval(&mut client, script, "");
         client.expect(":1");
-        eval(&mut client, "return {type(x), type(redis.call), #KEYS, string.rep('a', 2), pcall(error, 'e')}", "");
+        eval(
+            &mut client,
+            "return {type(rawget(getfenv(0), 'x')), type(redis.call), #KEYS, string.rep('a', 2), pcall(error, 'e')}",
+            "",
+        );
         client.expect("*6 $3 nil $8 function :0 $2 aa $-1 $1 e");
         eval(&mut client, "return redis.error_reply('word')", "");
         client.expect("-ERR~word");
-        eval(&mut client, "return type(getfenv(pcall).left)", "");
+        eval(&mut client, "return type(rawget(getfenv(pcall), 'left'))", "");
         client.expect("$3 nil");
     }
 }
@@ -228,4 +242,54 @@ fn a_node_caches_scripts() {
     assert!(client.line().starts_with("-ERR Error compiling script"));
     client.check("SCRIPT FLUSH", "+OK");
     client.check(&format!("EVALSHA {name} 1 a b"), unknown);
+}
+
+#[test]
+fn a_script_without_memory_or_stack_leaves_no_effects() {
+    let server = Server::start();
+    let mut client = server.connect();
+    for (script, expected) in [
+        ("local s = 'x' while true do s = s .. s end", "not enough memory"),
+        ("local t = {} while true do t[#t + 1] = cmsgpack.pack(#t .. string.rep('x', 1e6)) end", "not enough memory"),
+        ("local function f() return f() + 1 end return f()", "stack overflow"),
+    ] {
+        eval(&mut client, &format!("redis.call('SET', 'a', 1) {script}"), "");
+        let line = client.line();
+        assert!(line.contains(expected), "{script}: {line}");
+        client.check("EXISTS a", ":0");
+    }
+}
+
+#[test]
+fn scripts_find_the_libraries_and_replies_of_redis() {
+    let server = Server::start();
+    let mut client = server.connect();
+    for (script, expected) in [
+        ("return cjson.encode(cjson.decode('[0.1, null, {}]'))", "$13 [0.1,null,{}]"),
+        ("return {cmsgpack.unpack(cmsgpack.pack({1, 'a'}, -300))}", "*2 *2 :1 $1 a :-300"),
+        ("return {bit.bnot(0), bit.tohex(bit.rol(1, 31))}", "*2 :-1 $8 80000000"),
+        ("return table.concat({0.1 + 0.2, ('%s'):format(1e15)}, ',')", "$9 0.3,1e+15"),
+        ("return {{double = 0.5}, {map = {a = 1}}, {set = {b = true}}}", "*3 $3 0.5 *2 $1 a :1 *1 $1 b"),
+        ("redis.call('MSET', 'k1', 1, 'k3', 3, 'l', 4)", "$-1"),
+        ("redis.call('RENAME', 'k1', 'k2') return redis.call('KEYS', 'k*')", "*2 $2 k2 $2 k3"),
+        (
+            "#!lua flags=no-writes\\nredis.call('DEL', 'l')",
+            "-ERR~Write~commands~are~not~allowed~from~read-only~scripts.",
+        ),
+    ] {
+        eval(&mut client, script, "");
+        client.expect(expected);
+    }
+    for (script, expected) in [
+        ("cjson.decode(string.rep('[', 1e5))", "recursion limit"),
+        ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+        ("cjson.encode(string.rep('x', 9e6))", "too large"),
+        ("cmsgpack.unpack(string.rep(string.char(145), 1e5))", "excessive nesting"),
+        ("cmsgpack.unpack(string.char(221, 255, 255, 255, 255))", "Missing bytes"),
+        ("cmsgpack.pack(table.create(1000, string.rep('x', 1e6)))", "too large"),
+    ] {
+        eval(&mut client, script, "");
+        let line = client.line();
+        assert!(line.starts_with("-ERR user_script:1: ") && line.contains(expected), "{script}: {line}");
+    }
 }

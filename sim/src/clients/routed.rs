@@ -357,6 +357,7 @@ fn kind(operation: &Operation) -> Kind {
         | Operation::Status
         | Operation::PauseWrites(_) => Kind::LocalRead,
         Operation::Write(command) => match (&command.write, command.id) {
+            (_, Some(drey_core::operation::WriteId::AUTOMATIC)) => Kind::Write,
             // A second session does no harm, and to join or to leave twice has the same effect as
             // once.
             (Write::OpenSession | Write::System(_), _) | (_, Some(_)) => Kind::RepeatableWrite,

@@ -60,7 +60,7 @@ impl WorkloadPlan {
             drops: some(350, 60, 200) as u32,
             clears: *Rng::stream(seed, "clears", 0).pick(&[0, 100, 300]),
             local_reads: some(500, 100, 400) as u32,
-            counters: some(300, 2, 4) as usize,
+            counters: some(300, 2, 8) as usize,
             locks: some(250, 2, 4) as usize,
             tables: some(80, 2, 3) as usize,
             journals: some(300, 2, 4) as usize,

@@ -20,7 +20,7 @@ const fn bug(mutation: Mutation, invariant: &'static str, seed: u64) -> PlantedB
 /// All planted bugs, in the order of their numbers.
 pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReplyBeforeSync, "what was confirmed stays on disk", 0),
-    bug(Mutation::VoteBeforeSync, "one leader per term", 12),
+    bug(Mutation::VoteBeforeSync, "one leader per term", 87),
     bug(Mutation::ReadIndexKept, "a read shows each acknowledged write", 8),
     bug(Mutation::LocalReadForLinearizable, "versions never fall", 0),
     bug(Mutation::TruncatedBeforeDurable, "a node starts from what its disk kept", 0),
@@ -61,6 +61,9 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ChunksDoNotRenew, "what is used does not time out", 14),
     bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),
     bug(Mutation::ViewOnlyWithReplies, "a read uses no view below its index", 0),
+    bug(Mutation::ReceiptsNotKept, "no increment is done twice", 0),
+    bug(Mutation::FenceIgnored, "no increment is lost", 0),
+    bug(Mutation::DoubtNotSettled, "a node finds out what became of its calls", 0),
 ];
 
 #[cfg(test)]
@@ -119,6 +122,7 @@ mod tests {
                 "each request is answered once",
                 "large values are as they were written",
                 "leaders are spread evenly",
+                "other writes starve no task",
                 "queues are bounded",
                 "replicas agree though peers lie",
                 "replicas converge",

@@ -15,19 +15,24 @@ pub struct Selection {
     /// Skip the seeds that have none of these drills. Without a value, any drill counts.
     #[arg(long = "drill", value_enum, value_delimiter = ',', num_args = 0..=1)]
     drills: Option<Vec<Drill>>,
+    /// Skip the seeds without shared counters, whose clients also send tasks to executors.
+    #[arg(long)]
+    counters: bool,
 }
 
 impl Selection {
     /// Returns whether no seed is skipped.
     pub fn is_everything(&self) -> bool {
-        self.scenarios.is_none() && self.drills.is_none()
+        self.scenarios.is_none() && self.drills.is_none() && !self.counters
     }
 
     /// Returns the selected seeds of a range.
     pub fn of(&self, seeds: Range<u64>) -> impl Iterator<Item = u64> {
         seeds.filter(|&seed| {
             let plan = Plan::draw(seed);
-            is_among(Scenario::draw(&plan), self.scenarios.as_deref()) && is_among(plan.drill, self.drills.as_deref())
+            (!self.counters || plan.workloads.counters > 0)
+                && is_among(Scenario::draw(&plan), self.scenarios.as_deref())
+                && is_among(plan.drill, self.drills.as_deref())
         })
     }
 }

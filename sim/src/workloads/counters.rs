@@ -1,11 +1,13 @@
-//! A workload that increments shared counters in three ways: an increment; a read and a put of the
+//! A workload that increments shared counters in four ways: an increment; a task; a read and a put of the
 //! sum, if the version is still the same; or a read and an increment in a transaction that compares
 //! the version. Each successful increment returns the sum. [`crate::checkers::counters`] checks
 //! that the sums add up.
 
 use drey_core::GroupId;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BatchOp, Command, Condition, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::operation::{
+    BatchOp, Command, Condition, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write, WriteId,
+};
 use drey_core::placement::group_of;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
@@ -52,6 +54,10 @@ enum Method {
     Increment,
     PutIfVersion,
     Txn,
+    /// An increment that its node repeats.
+    Repeated,
+    /// A task for the executor, which may only read.
+    Task,
     /// It only reads.
     ReadOnly,
 }
@@ -119,16 +125,18 @@ impl Counters {
         Operation::Read(self.group(counter), ReadMode::Linearizable, ReadOp::Get { bucket, key })
     }
 
-    fn write(&self, counter: usize, write: impl Fn(Key) -> Write) -> Operation {
+    fn write(&self, counter: usize, id: Option<WriteId>, write: impl Fn(Key) -> Write) -> Operation {
         let (bucket, key) = self.keys[counter].clone();
-        Operation::Write(Command { bucket, id: None, write: write(key) })
+        Operation::Write(Command { bucket, id, write: write(key) })
     }
 
     fn add(&self, method: Method, counter: usize, by: u64, found: Option<(u64, u64)>) -> Operation {
         let (sum, version) = found.unwrap_or_default();
         let condition = Condition::VersionIs(drey_core::Version(version));
         let increment = |key| BatchOp::Increment { key, by: by as i64 };
-        self.write(counter, |key| match method {
+        let id = matches!(method, Method::Repeated | Method::Task).then_some(WriteId::AUTOMATIC);
+        self.write(counter, id, |key| match method {
+            Method::Task => Write::Txn { compare: Vec::new(), success: vec![increment(key)], failure: Vec::new() },
             Method::PutIfVersion => Write::Put {
                 key,
                 value: (sum + by).to_string().into(),
@@ -141,7 +149,7 @@ impl Counters {
                 success: vec![increment(key)],
                 failure: Vec::new(),
             },
-            Method::Increment | Method::ReadOnly => Write::Batch { ops: vec![increment(key)] },
+            Method::Increment | Method::Repeated | Method::ReadOnly => Write::Batch { ops: vec![increment(key)] },
         })
     }
 }
@@ -161,9 +169,14 @@ impl Workload for Counters {
             Method::PutIfVersion,
             Method::Txn,
             Method::ReadOnly,
+            Method::Repeated,
+            Method::Task,
+            Method::Task,
+            Method::Task,
+            Method::Task,
         ]);
-        if method == Method::Increment {
-            let by = self.rng.between(1, BY_MAX);
+        if matches!(method, Method::Increment | Method::Repeated | Method::Task) {
+            let by = self.rng.between((method != Method::Task).into(), BY_MAX);
             self.states[client] = State::Adding { method, counter, by, sum: None, called };
             return Some(Request::any(self.add(method, counter, by, None)));
         }
@@ -237,7 +250,9 @@ fn added(method: Method, by: u64, sum: Option<u64>, reply: &Reply) -> Option<Cou
         _ => None,
     };
     match (method, reply) {
-        (Method::Increment, Reply::Batch { results, .. }) => made(results),
+        (Method::Task, Reply::Entry(entry)) if by == 0 => Some(Counted::Read(sum_of(entry.as_ref())?.0)),
+        (Method::Task, Reply::Entry(entry)) => Some(Counted::Made(sum_of(entry.as_ref())?.0)),
+        (Method::Increment | Method::Repeated, Reply::Batch { results, .. }) => made(results),
         (Method::PutIfVersion, Reply::Put { applied: true, .. }) => Some(Counted::Made(sum? + by)),
         (Method::PutIfVersion, Reply::Put { applied: false, .. }) => Some(Counted::Nothing),
         (Method::Txn, Reply::Txn { succeeded: true, results, .. }) => made(results),

@@ -118,7 +118,7 @@ pub(super) fn validate(op: &BatchOp) -> Result<(), Error> {
 }
 
 /// Returns the size of an operation's keys and values, which the limit of a batch counts.
-pub(super) fn size(op: &BatchOp) -> usize {
+pub(crate) fn size(op: &BatchOp) -> usize {
     match op {
         BatchOp::Put { key, value, .. } | BatchOp::Append { key, value } | BatchOp::Replace { key, value } => {
             key.as_bytes().len() + value.len()

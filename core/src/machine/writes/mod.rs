@@ -51,6 +51,7 @@ use crate::wire::format::{
     FORMAT_OLDEST, FORMAT_WITH_IDENTITIES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES,
     FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
 };
+pub(crate) use batch_op::size as op_bytes;
 
 const FORMAT: u8 = 1;
 const KIND_AT: usize = 1;

@@ -17,12 +17,16 @@ pub(super) type Key = SmallVec<[u8; 40]>;
 
 /// About the memory that a change needs in addition to its key and value.
 const CHANGE_OVERHEAD_BYTES: usize = 120;
+/// A delete counts as this much more. Deletes come in order, which leaves the map's nodes half
+/// empty, and they cannot reuse the memory that the allocator keeps for values.
+const DELETE_SURCHARGE_BYTES: usize = 512;
 
 /// Changed keys in order, each with its new value. None removes the key.
 #[derive(Clone, Default)]
 pub(super) struct Buffer {
     changes: OrdMap<Key, Option<Bytes>>,
     bytes: usize,
+    deletes: usize,
 }
 
 impl Buffer {
@@ -31,7 +35,10 @@ impl Buffer {
         let key_bytes = CHANGE_OVERHEAD_BYTES + key.len();
         let bytes = |change: &Option<Bytes>| key_bytes + change.as_ref().map_or(0, Bytes::len);
         self.bytes += bytes(&change);
-        self.bytes -= self.changes.insert(Key::from_slice(key), change).as_ref().map_or(0, bytes);
+        self.deletes += usize::from(change.is_none());
+        let replaced = self.changes.insert(Key::from_slice(key), change);
+        self.bytes -= replaced.as_ref().map_or(0, bytes);
+        self.deletes -= usize::from(replaced == Some(None));
     }
 
     /// Returns the change of a key, if there is one.
@@ -42,6 +49,11 @@ impl Buffer {
     /// Returns the approximate memory of all changes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns by how much the buffer may grow the node's memory.
+    pub fn charged_bytes(&self) -> usize {
+        self.bytes + self.deletes * DELETE_SURCHARGE_BYTES
     }
 
     /// Returns all changes in the order of their keys.

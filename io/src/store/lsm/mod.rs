@@ -236,7 +236,13 @@ impl LsmStore {
 
     /// Returns whether the buffer is halfway to a limit at which writes wait for the last flush.
     fn is_half_full(&self) -> bool {
-        2 * self.buffer.bytes() >= self.buffer_bytes_max || self.written_bytes >= self.options.buffer_bytes
+        self.is_filled_to(2) || self.written_bytes >= self.options.buffer_bytes
+    }
+
+    /// Returns whether the buffer has this part of its maximum: 1 for all, 2 for a half.
+    fn is_filled_to(&self, part: usize) -> bool {
+        part * self.buffer.bytes() >= self.buffer_bytes_max
+            || part * self.buffer.charged_bytes() >= self.options.buffer_bytes
     }
 }
 
@@ -310,7 +316,7 @@ impl Store for LsmStore {
         if self.written_bytes >= 2 * self.options.buffer_bytes {
             self.wait_for_flush()?;
         }
-        if self.buffer.bytes() < self.buffer_bytes_max {
+        if !self.is_filled_to(1) {
             return Ok(());
         }
         self.tree.note_full_buffer();

@@ -35,8 +35,8 @@ impl Command {
         match self.name {
             "PING" | "ECHO" | "HELLO" | "AUTH" | "SELECT" | "RESET" | "QUIT" | "CLIENT" => "connection",
             "MULTI" | "EXEC" | "DISCARD" | "WATCH" | "UNWATCH" => "transactions",
-            "EVAL" | "EVALSHA" | "SCRIPT" => "scripting",
-            "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" => "pubsub",
+            "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "SCRIPT" => "scripting",
+            "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "PUBLISH" | "PUBSUB" => "pubsub",
             "SCAN" | "KEYS" | "RANDOMKEY" => "generic",
             _ if matches!(self.action, Action::Session) => "server",
             _ if super::strings::COMMANDS.iter().chain(super::numbers::COMMANDS).any(|it| it.name == self.name) => {
@@ -49,7 +49,7 @@ impl Command {
     /// Returns the reply to `COMMAND INFO`.
     pub(crate) fn info(&self) -> Value {
         let (flags, category): (&[_], _) = match &self.action {
-            Action::Write { .. } => (&["write", "denyoom"], "@write"),
+            Action::Plan(_) | Action::Update(_) => (&["write", "denyoom"], "@write"),
             Action::Script => (&["noscript", "movablekeys"], "@scripting"),
             Action::Read(_) => (&["readonly"], "@read"),
             Action::Session => (&["loading", "stale"], "@connection"),

@@ -51,10 +51,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Sets the time to live of a key in seconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| expire(Unit::SECONDS, "EXPIRE", arguments, view),
-            direct: Some(|arguments, direct| expire_direct(Unit::SECONDS, "EXPIRE", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| expire(Unit::SECONDS, "EXPIRE", arguments, direct)),
     ),
     Command::new(
         "PEXPIRE",
@@ -62,10 +59,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.6.0",
         "Sets the time to live of a key in milliseconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| expire(Unit::MILLISECONDS, "PEXPIRE", arguments, view),
-            direct: Some(|arguments, direct| expire_direct(Unit::MILLISECONDS, "PEXPIRE", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| expire(Unit::MILLISECONDS, "PEXPIRE", arguments, direct)),
     ),
     Command::new(
         "EXPIREAT",
@@ -73,10 +67,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.2.0",
         "Sets when a key expires, as a Unix time in seconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| expire(Unit::UNIX_SECONDS, "EXPIREAT", arguments, view),
-            direct: Some(|arguments, direct| expire_direct(Unit::UNIX_SECONDS, "EXPIREAT", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| expire(Unit::UNIX_SECONDS, "EXPIREAT", arguments, direct)),
     ),
     Command::new(
         "PEXPIREAT",
@@ -84,10 +75,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.6.0",
         "Sets when a key expires, as a Unix time in milliseconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| expire(Unit::UNIX_MILLISECONDS, "PEXPIREAT", arguments, view),
-            direct: Some(|arguments, direct| expire_direct(Unit::UNIX_MILLISECONDS, "PEXPIREAT", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| expire(Unit::UNIX_MILLISECONDS, "PEXPIREAT", arguments, direct)),
     ),
     Command::new(
         "PERSIST",
@@ -95,7 +83,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.2.0",
         "Removes the time to live of a key. Returns 1 if it had one.",
         Keys::First(1),
-        Action::Write { update: persist, direct: None },
+        Action::Update(persist),
     ),
 ];
 
@@ -149,27 +137,16 @@ impl When {
     }
 }
 
-fn expire(unit: Unit, command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+fn expire(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let key = key(&arguments[0])?;
     let expiry = unit.expiry(&arguments[1], command)?;
     let when = When::parse(&arguments[2..])?;
-    let Some(entry) = view.get(&key)? else { return Ok(Value::Integer(0)) };
-    let ttl_ms = if let Expiry::In(ttl_ms) = expiry { ttl_ms } else { 0 };
-    if !when.allows(entry.ttl_ms, ttl_ms) {
-        return Ok(Value::Integer(0));
-    }
-    let existed = match expiry {
-        Expiry::In(ttl_ms) => view.expire(&key, Some(ttl_ms))?,
-        Expiry::Past => view.delete(&key)?,
-    };
-    Ok(Value::Integer(existed.into()))
-}
-
-fn expire_direct(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
-    let key = key(&arguments[0])?;
-    let expiry = unit.expiry(&arguments[1], command)?;
-    if When::parse(&arguments[2..])? != When::default() {
-        return Ok(Outcome::NeedsRead);
+    if when != When::default() {
+        let Some(entry) = &direct.first_entry else { return Ok(Outcome::NeedsRead) };
+        let ttl_ms = if let Expiry::In(ttl_ms) = expiry { ttl_ms } else { 0 };
+        if !entry.as_ref().is_some_and(|entry| when.allows(entry.ttl_ms, ttl_ms)) {
+            return Ok(Outcome::Count);
+        }
     }
     direct.success.push(match expiry {
         Expiry::In(ttl_ms) => BatchOp::Expire { key, ttl_ms: Some(ttl_ms) },

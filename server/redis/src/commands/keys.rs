@@ -1,7 +1,6 @@
 //! Commands on keys that do not depend on their values.
 
 use bytes::Bytes;
-use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Entry};
 use drey_service::Overlay;
 
@@ -18,24 +17,10 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Deletes keys. Returns how many of them existed.",
         Keys::All,
-        Action::Write { update: delete, direct: Some(delete_direct) },
+        Action::Plan(delete),
     ),
-    Command::new(
-        "DELETE",
-        "key [key ...]",
-        "1.0.0",
-        "Deletes keys, as DEL does.",
-        Keys::All,
-        Action::Write { update: delete, direct: Some(delete_direct) },
-    ),
-    Command::new(
-        "UNLINK",
-        "key [key ...]",
-        "4.0.0",
-        "Deletes keys, as DEL does.",
-        Keys::All,
-        Action::Write { update: delete, direct: Some(delete_direct) },
-    ),
+    Command::new("DELETE", "key [key ...]", "1.0.0", "Deletes keys, as DEL does.", Keys::All, Action::Plan(delete)),
+    Command::new("UNLINK", "key [key ...]", "4.0.0", "Deletes keys, as DEL does.", Keys::All, Action::Plan(delete)),
     Command::new(
         "EXISTS",
         "key [key ...]",
@@ -66,7 +51,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Moves a value to another key, and replaces the value there.",
         Keys::First(2),
-        Action::Write { update: |arguments, view| rename(arguments, view).map(|_| Value::OK), direct: None },
+        Action::Update(|arguments, view| rename(arguments, view).map(|_| Value::OK)),
     ),
     Command::new(
         "RENAMENX",
@@ -74,7 +59,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Moves a value to another key, but only if that does not exist.",
         Keys::First(2),
-        Action::Write { update: renamenx, direct: None },
+        Action::Update(renamenx),
     ),
     Command::new(
         "COPY",
@@ -82,7 +67,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "6.2.0",
         "Copies a value to another key of the same bucket.",
         Keys::First(2),
-        Action::Write { update: copy, direct: None },
+        Action::Update(copy),
     ),
 ];
 
@@ -90,16 +75,7 @@ fn count(_: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
     Ok(Value::Integer(found.iter().flatten().count() as i64))
 }
 
-fn delete(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let keys: Vec<Key> = arguments.iter().map(key).collect::<Result<_, _>>()?;
-    // Try all keys before one that was not read stops the command, so that all of them are read at
-    // once.
-    let deleted: Vec<_> = keys.iter().map(|key| view.delete(key)).collect();
-    let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
-    Ok(Value::Integer(deleted.into_iter().map(i64::from).sum()))
-}
-
-fn delete_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn delete(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let deletes = arguments.iter().map(|name| Ok(BatchOp::Delete { key: key(name)? }));
     direct.success.extend(deletes.collect::<Result<Vec<_>, Refusal>>()?);
     Ok(Outcome::Count)

@@ -2,15 +2,18 @@
 //!
 //! - [`strings`], [`numbers`], [`keys`] and [`expiry`] have the commands on keys: functions of the
 //!   entries of these keys, which never wait;
+//! - [`on_view`] runs planned commands in scripts;
 //! - [`options`] parses their common options;
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
 //!   [`session`](crate::session) runs;
-//! - [`docs`] describes all commands for clients.
+//! - [`docs`] and [`describe`] describe all commands for clients.
 
+pub(crate) mod describe;
 pub(crate) mod docs;
 mod expiry;
 mod keys;
 mod numbers;
+mod on_view;
 mod options;
 mod server;
 mod strings;
@@ -80,13 +83,10 @@ type Plan = fn(&[Bytes], &mut Direct) -> Result<Outcome, Refusal>;
 pub(crate) enum Action {
     /// It reads its keys.
     Read(Reply),
-    /// It changes its keys.
-    Write {
-        /// Runs on a view of the bucket, which was read before.
-        update: Update,
-        /// Writes without a read, if the arguments allow it.
-        direct: Option<Plan>,
-    },
+    /// It changes its keys with operations of core, so it needs no executor.
+    Plan(Plan),
+    /// It computes its changes on a view of the bucket.
+    Update(Update),
     /// It runs a script, which may use any key.
     Script,
     /// It concerns the connection, the server or a whole bucket.
@@ -96,7 +96,7 @@ pub(crate) enum Action {
 /// The reason why a command stopped before its end.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// It needs a key that was not read. It runs again after the key was read.
+    /// The view cannot read a key.
     Unread,
     /// It fails.
     Refused(Refusal),
@@ -129,6 +129,8 @@ pub(crate) struct Direct {
     pub success: Vec<BatchOp>,
     /// The operations if a condition is not met.
     pub failure: Vec<BatchOp>,
+    /// The entry of the command's key, after [`Outcome::NeedsRead`].
+    first_entry: Option<Option<Entry>>,
 }
 
 /// The way in which the reply to a command follows from the results of its operations.
@@ -208,7 +210,7 @@ impl Command {
 
     /// Returns whether the command changes keys.
     pub(crate) fn is_write(&self) -> bool {
-        matches!(self.action, Action::Write { .. } | Action::Script)
+        matches!(self.action, Action::Plan(_) | Action::Update(_) | Action::Script)
     }
 
     /// Returns whether the command needs the values of its keys, and not only their existence.
@@ -241,13 +243,11 @@ impl Command {
     /// Runs the command on a view of the bucket.
     pub(crate) fn run(&self, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         match &self.action {
-            Action::Write { update, .. } => update(arguments, view),
+            Action::Plan(plan) => on_view::run(*plan, arguments, view),
+            Action::Update(update) => update(arguments, view),
             Action::Read(reply) => {
-                let keys: Vec<Key> = self.keys(arguments).map(key).collect::<Result<_, _>>()?;
-                // Look up all keys before one that was not read stops the command, so that all of
-                // them are read at once.
-                let found: Vec<_> = keys.iter().map(|key| view.get(key).map(Option::<&Entry>::cloned)).collect();
-                let found: Vec<_> = found.into_iter().collect::<Result<_, _>>()?;
+                let found = self.keys(arguments).map(|name| Ok(view.get(&key(name)?)?.cloned()));
+                let found = found.collect::<Result<Vec<_>, Stop>>()?;
                 Ok(reply(arguments, &found)?)
             }
             Action::Script | Action::Session => {

@@ -17,10 +17,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Adds 1 to the number under a key. A missing key counts as 0.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| increment(&arguments[0], 1, view),
-            direct: Some(|arguments, direct| increment_direct(&arguments[0], 1, direct)),
-        },
+        Action::Plan(|arguments, direct| increment(&arguments[0], 1, direct)),
     ),
     Command::new(
         "DECR",
@@ -28,10 +25,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Subtracts 1 from the number under a key. A missing key counts as 0.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| increment(&arguments[0], -1, view),
-            direct: Some(|arguments, direct| increment_direct(&arguments[0], -1, direct)),
-        },
+        Action::Plan(|arguments, direct| increment(&arguments[0], -1, direct)),
     ),
     Command::new(
         "INCRBY",
@@ -39,10 +33,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Adds to the number under a key. A missing key counts as 0.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| increment(&arguments[0], integer(&arguments[1])?, view),
-            direct: Some(|arguments, direct| increment_direct(&arguments[0], integer(&arguments[1])?, direct)),
-        },
+        Action::Plan(|arguments, direct| increment(&arguments[0], integer(&arguments[1])?, direct)),
     ),
     Command::new(
         "DECRBY",
@@ -50,10 +41,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Subtracts from the number under a key. A missing key counts as 0.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| increment(&arguments[0], decrement(&arguments[1])?, view),
-            direct: Some(|arguments, direct| increment_direct(&arguments[0], decrement(&arguments[1])?, direct)),
-        },
+        Action::Plan(|arguments, direct| increment(&arguments[0], decrement(&arguments[1])?, direct)),
     ),
     Command::new(
         "INCRBYFLOAT",
@@ -61,7 +49,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.6.0",
         "Adds to the number under a key, which may have decimal places.",
         Keys::First(1),
-        Action::Write { update: increment_float, direct: None },
+        Action::Update(increment_float),
     ),
 ];
 
@@ -69,15 +57,7 @@ fn decrement(number: &[u8]) -> Result<i64, Refusal> {
     integer(number)?.checked_neg().ok_or(Refusal::new("ERR decrement would overflow"))
 }
 
-fn increment(name: &Bytes, by: i64, view: &mut Overlay) -> Result<Value, Stop> {
-    let key = key(name)?;
-    let before = view.get(&key)?.map_or(Ok(0), |entry| integer(&entry.value))?;
-    let sum = before.checked_add(by).ok_or(Refusal::OVERFLOW)?;
-    view.replace(&key, sum.to_string().into())?;
-    Ok(Value::Integer(sum))
-}
-
-fn increment_direct(name: &Bytes, by: i64, direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn increment(name: &Bytes, by: i64, direct: &mut Direct) -> Result<Outcome, Refusal> {
     direct.success.push(BatchOp::Increment { key: key(name)?, by });
     Ok(Outcome::Number)
 }

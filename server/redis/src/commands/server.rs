@@ -48,11 +48,13 @@ pub(super) static COMMANDS: &[Command] = &[
         "SUBSCRIBE",
         "channel [channel ...]",
         "2.0.0",
-        "Sends a message for each change: __keyspace@0__:KEY is about a key, __keyevent@0__:EVENT about an event.",
+        "Subscribes to channels. __keyspace@0__:KEY and __keyevent@0__:EVENT report the changes of keys.",
     ),
     session("PSUBSCRIBE", "pattern [pattern ...]", "2.0.0", "Subscribes to the channels that match a pattern."),
     session("UNSUBSCRIBE", "[channel [channel ...]]", "2.0.0", "Ends subscriptions to these channels, or to all."),
     session("PUNSUBSCRIBE", "[pattern [pattern ...]]", "2.0.0", "Ends subscriptions to these patterns, or to all."),
+    session("PUBLISH", "channel message", "2.0.0", "Sends a message to the subscribers on all nodes, and counts them."),
+    session("PUBSUB", "subcommand [argument ...]", "2.8.0", "Describes the subscriptions: CHANNELS, NUMSUB, NUMPAT."),
     session("INFO", "[section ...]", "1.0.0", "Describes the server."),
     session("DBSIZE", "", "1.0.0", "Returns how many keys the bucket has; beyond 10,000, a lower bound."),
     session(
@@ -72,5 +74,7 @@ pub(super) static COMMANDS: &[Command] = &[
     session("UNWATCH", "", "2.2.0", "Stops watching all keys."),
     script("EVAL", "script numkeys [key ...] [arg ...]", "2.6.0", "Runs a script in Lua as one transaction."),
     script("EVALSHA", "sha1 numkeys [key ...] [arg ...]", "2.6.0", "Runs a script that this node knows."),
-    session("SCRIPT", "subcommand [argument ...]", "2.6.0", "Manages the scripts for EVALSHA: LOAD, EXISTS, FLUSH."),
+    script("EVAL_RO", "script numkeys [key ...] [arg ...]", "7.0.0", "Runs a script that must not write."),
+    script("EVALSHA_RO", "sha1 numkeys [key ...] [arg ...]", "7.0.0", "Runs a known script that must not write."),
+    session("SCRIPT", "subcommand [argument ...]", "2.6.0", "Manages scripts: LOAD, EXISTS, FLUSH, KILL."),
 ];

@@ -21,7 +21,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Sets the value of a key, optionally with a time to live or a condition.",
         Keys::First(1),
-        Action::Write { update: set, direct: Some(set_direct) },
+        Action::Plan(set),
     ),
     Command::new(
         "GETDEL",
@@ -29,7 +29,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "6.2.0",
         "Returns the value of a key and deletes the key.",
         Keys::First(1),
-        Action::Write { update: getdel, direct: Some(getdel_direct) },
+        Action::Plan(getdel),
     ),
     Command::new(
         "GETEX",
@@ -37,7 +37,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "6.2.0",
         "Returns the value of a key and changes its time to live.",
         Keys::First(1),
-        Action::Write { update: getex, direct: None },
+        Action::Update(getex),
     ),
     Command::new(
         "GETSET",
@@ -45,7 +45,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Sets the value of a key and returns the previous value.",
         Keys::First(1),
-        Action::Write { update: getset, direct: Some(getset_direct) },
+        Action::Plan(getset),
     ),
     Command::new(
         "MGET",
@@ -61,7 +61,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.1",
         "Sets the values of several keys at once.",
         Keys::Alternate,
-        Action::Write { update: mset, direct: Some(mset_direct) },
+        Action::Plan(mset),
     ),
     Command::new(
         "MSETNX",
@@ -69,7 +69,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.1",
         "Sets the values of several keys at once, but only if none of them exists.",
         Keys::Alternate,
-        Action::Write { update: msetnx, direct: Some(msetnx_direct) },
+        Action::Plan(msetnx),
     ),
     Command::new(
         "SETNX",
@@ -77,7 +77,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Sets the value of a key, but only if the key does not exist.",
         Keys::First(1),
-        Action::Write { update: msetnx, direct: Some(msetnx_direct) },
+        Action::Plan(msetnx),
     ),
     Command::new(
         "SETEX",
@@ -85,10 +85,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.0.0",
         "Sets the value of a key, and its time to live in seconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| setex(Unit::SECONDS, "SETEX", arguments, view),
-            direct: Some(|arguments, direct| setex_direct(Unit::SECONDS, "SETEX", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| setex(Unit::SECONDS, "SETEX", arguments, direct)),
     ),
     Command::new(
         "PSETEX",
@@ -96,10 +93,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.6.0",
         "Sets the value of a key, and its time to live in milliseconds.",
         Keys::First(1),
-        Action::Write {
-            update: |arguments, view| setex(Unit::MILLISECONDS, "PSETEX", arguments, view),
-            direct: Some(|arguments, direct| setex_direct(Unit::MILLISECONDS, "PSETEX", arguments, direct)),
-        },
+        Action::Plan(|arguments, direct| setex(Unit::MILLISECONDS, "PSETEX", arguments, direct)),
     ),
     Command::new(
         "APPEND",
@@ -107,7 +101,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.0.0",
         "Appends to the value of a key. Returns its new length.",
         Keys::First(1),
-        Action::Write { update: append, direct: Some(append_direct) },
+        Action::Plan(append),
     ),
     Command::new(
         "STRLEN",
@@ -139,7 +133,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.2.0",
         "Overwrites a part of a value, and fills a gap with zero bytes.",
         Keys::First(1),
-        Action::Write { update: setrange, direct: None },
+        Action::Update(setrange),
     ),
 ];
 
@@ -197,13 +191,13 @@ impl SetOptions {
         let mut rest = arguments.iter();
         while let Some(option) = rest.next() {
             let has_ttl = set.expiry.is_some() || set.keeps_ttl;
-            if is(option, "NX") && set.exists.is_none() {
+            if is(option, "NX") && set.exists != Some(true) {
                 set.exists = Some(false);
-            } else if is(option, "XX") && set.exists.is_none() {
+            } else if is(option, "XX") && set.exists != Some(false) {
                 set.exists = Some(true);
             } else if is(option, "GET") {
                 set.returns_previous = true;
-            } else if is(option, "KEEPTTL") && !has_ttl {
+            } else if is(option, "KEEPTTL") && set.expiry.is_none() {
                 set.keeps_ttl = true;
             } else if let Some(unit) = Unit::of_option(option)
                 && !has_ttl
@@ -218,27 +212,7 @@ impl SetOptions {
     }
 }
 
-fn set(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
-    let set = SetOptions::parse(&arguments[2..])?;
-    let previous = if set.exists.is_some() || set.returns_previous { view.get(&key)?.cloned() } else { None };
-    let applied = set.exists.is_none_or(|exists| exists == previous.is_some());
-    if applied {
-        match set.expiry {
-            _ if set.keeps_ttl => view.replace(&key, value)?,
-            Some(Expiry::Past) => drop(view.delete(&key)?),
-            Some(Expiry::In(ttl_ms)) => view.put(&key, value, Some(ttl_ms)),
-            None => view.put(&key, value, None),
-        }
-    }
-    Ok(match applied {
-        _ if set.returns_previous => reply_of(&previous),
-        true => Value::OK,
-        false => Value::Null,
-    })
-}
-
-fn set_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn set(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
     let set = SetOptions::parse(&arguments[2..])?;
     if let Some(exists) = set.exists {
@@ -259,16 +233,7 @@ fn set_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refus
     Ok(if set.returns_previous { Outcome::Value } else { Outcome::Done })
 }
 
-fn setex(unit: Unit, command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let (key, value) = (key(&arguments[0])?, value(&arguments[2])?);
-    match unit.positive_expiry(&arguments[1], command)? {
-        Expiry::In(ttl_ms) => view.put(&key, value, Some(ttl_ms)),
-        Expiry::Past => drop(view.delete(&key)?),
-    }
-    Ok(Value::OK)
-}
-
-fn setex_direct(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn setex(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[2])?);
     direct.success.push(match unit.positive_expiry(&arguments[1], command)? {
         Expiry::In(ttl_ms) => BatchOp::Put { key, value, ttl_ms: Some(ttl_ms) },
@@ -277,28 +242,14 @@ fn setex_direct(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Dir
     Ok(Outcome::Done)
 }
 
-fn getset(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
-    let previous = view.get(&key)?.cloned();
-    view.put(&key, value, None);
-    Ok(reply_of(&previous))
-}
-
-fn getset_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn getset(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
     direct.success.push(BatchOp::Get { key: key.clone() });
     direct.success.push(BatchOp::Put { key, value, ttl_ms: None });
     Ok(Outcome::Value)
 }
 
-fn getdel(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let key = key(&arguments[0])?;
-    let previous = view.get(&key)?.cloned();
-    view.delete(&key)?;
-    Ok(reply_of(&previous))
-}
-
-fn getdel_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn getdel(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let key = key(&arguments[0])?;
     direct.success.push(BatchOp::Get { key: key.clone() });
     direct.success.push(BatchOp::Delete { key });
@@ -333,46 +284,20 @@ fn pairs(arguments: &[Bytes]) -> impl Iterator<Item = Result<(Key, Bytes), Refus
     pairs.map(|[name, bytes]: &[Bytes; 2]| Ok((key(name)?, value(bytes)?)))
 }
 
-fn mset(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    for (key, value) in pairs(arguments).collect::<Result<Vec<_>, _>>()? {
-        view.put(&key, value, None);
-    }
-    Ok(Value::OK)
-}
-
-fn mset_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn mset(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let puts = pairs(arguments).map(|pair| pair.map(|(key, value)| BatchOp::Put { key, value, ttl_ms: None }));
     direct.success.extend(puts.collect::<Result<Vec<_>, _>>()?);
     Ok(Outcome::Done)
 }
 
-fn msetnx(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let pairs: Vec<_> = pairs(arguments).collect::<Result<_, _>>()?;
-    let found: Vec<_> = pairs.iter().map(|(key, _)| view.get(key).map(|entry| entry.is_some())).collect();
-    let exists = found.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&true);
-    if !exists {
-        pairs.into_iter().for_each(|(key, value)| view.put(&key, value, None));
-    }
-    Ok(Value::Integer((!exists).into()))
-}
-
-fn msetnx_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
-    mset_direct(arguments, direct)?;
+fn msetnx(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+    mset(arguments, direct)?;
     let absent = pairs(arguments).map(|pair| pair.map(|(key, _)| (key, Condition::Exists(false))));
     direct.compare.extend(absent.collect::<Result<Vec<_>, _>>()?);
     Ok(Outcome::Applied)
 }
 
-fn append(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let key = key(&arguments[0])?;
-    let before = bytes_of(&view.get(&key)?.cloned());
-    let joined = value(&[&before[..], &arguments[1][..]].concat().into())?;
-    let length = joined.len() as i64;
-    view.replace(&key, joined)?;
-    Ok(Value::Integer(length))
-}
-
-fn append_direct(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
+fn append(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
     direct.success.push(BatchOp::Append { key: key.clone(), value });
     direct.success.push(BatchOp::Get { key });

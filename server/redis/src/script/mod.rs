@@ -1,23 +1,37 @@
-//! `EVAL`: scripts in Lua 5.1, on a view of the bucket.
+//! `EVAL`: scripts that are written for Lua 5.1, and run by Luau at the executor of their bucket.
 //!
-//! A script runs on the node that receives it ([`lua`]), on one of a few [`threads`]. Its reads and
-//! writes become one transaction, as with `MULTI`, so replicas never run Lua. A script may run
-//! several times before its writes are applied. [`steps`] and `library.lua` keep it within its time.
+//! - [`lua`] is the interpreter, and [`execution`] the state of a running script;
+//! - [`steps`] and `library.lua` keep a script within its time;
+//! - [`shebang`], [`numbers`], [`replies`], [`codecs`], `packages.lua` and `prelude.lua` give it
+//!   what it finds in Redis.
 
+mod codecs;
+mod execution;
 mod lua;
+mod numbers;
+mod replies;
+mod shebang;
 mod steps;
-mod threads;
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use drey_service::{Call, Overlay};
+use drey_core::name::BucketName;
+use drey_core::operation::Owner;
+use drey_service::{Backend, Call, Overlay};
 use sha1::{Digest, Sha1};
 
 use crate::commands::{count_of_keys, is};
+use crate::extension::{Topic, ask_all};
 use crate::refusal::Refusal;
 use crate::shared_cache::SharedCache;
+use crate::task::Context;
 use crate::value::Value;
+pub(crate) use execution::kill;
+use shebang::Shebang;
+
+const UNKNOWN: Refusal = Refusal::new("NOSCRIPT No matching script. Please use EVAL.");
 
 /// The maximum number of scripts that a process remembers, and their maximum total size.
 const SCRIPTS_MAX: usize = 1_000;
@@ -29,28 +43,62 @@ const SOURCE_BYTES_MAX: usize = 512 << 10;
 /// The SHA-1 of a script, in small hexadecimal digits.
 type Name = [u8; 40];
 
+/// Fails once the running script must stop.
+type Check<'a> = &'a dyn Fn() -> mlua::Result<()>;
+
 /// A script with its arguments.
-#[derive(Clone, Debug)]
-struct Script {
-    source: Bytes,
-    keys: Vec<Bytes>,
-    arguments: Vec<Bytes>,
+struct Script<'a> {
+    name: Name,
+    body: &'a [u8],
+    is_read_only: bool,
+    keys: &'a [Bytes],
+    arguments: &'a [Bytes],
 }
 
-/// `EVAL` and `EVALSHA`, on a view of the bucket.
-pub(crate) async fn run(call: &Call, command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Refusal> {
-    call.may_use_buckets()?;
-    let source = match command {
-        "EVALSHA" => find(call, &arguments[0]).ok_or(Refusal::new("NOSCRIPT No matching script. Please use EVAL."))?,
-        _ => {
-            check_size(&arguments[0])?;
-            remember(call, &arguments[0]);
-            arguments[0].clone()
+/// The scripts of a task. The cache may forget them while it runs.
+pub(crate) struct Sources(BTreeMap<Name, Bytes>);
+
+impl Sources {
+    /// Finds scripts in the cache, or among those that were sent. None if one is missing.
+    pub(crate) fn find<'a>(owner: Owner, names: impl Iterator<Item = &'a Bytes>, sent: &[Bytes]) -> Option<Sources> {
+        let sent = sent.iter().filter(|source| check_size(source).is_ok());
+        let mut sources: BTreeMap<_, _> = sent.map(|source| (remember(owner, source), source.clone())).collect();
+        for name in names {
+            if !sources.contains_key(&name[..]) {
+                sources.extend([find(owner, name)?]);
+            }
         }
+        Some(Sources(sources))
+    }
+}
+
+/// Returns the name and the source of the script that a client wants to run.
+pub(crate) fn resolve(call: &Call, command: &str, arguments: &[Bytes]) -> Result<(Bytes, Bytes), Refusal> {
+    call.may_use_buckets()?;
+    count_of_keys(arguments)?;
+    let (name, source) = match command.starts_with("EVALSHA") {
+        true => find(call.owner(), &arguments[0]).ok_or(UNKNOWN)?,
+        false => check_size(&arguments[0]).map(|()| (remember(call.owner(), &arguments[0]), arguments[0].clone()))?,
     };
+    Ok((Bytes::copy_from_slice(&name), source))
+}
+
+/// Runs the script that the first argument names.
+pub(crate) fn run(
+    command: &str,
+    arguments: &[Bytes],
+    sources: &Sources,
+    context: &mut Context,
+    view: &mut Overlay,
+) -> Result<Value, Refusal> {
+    let (&name, source) = sources.0.get_key_value(&arguments[0][..]).ok_or(UNKNOWN)?;
     let (keys, arguments) = arguments[2..].split_at(count_of_keys(arguments)?);
-    let script = Script { source, keys: keys.to_vec(), arguments: arguments.to_vec() };
-    threads::run(call.owner(), view, move |interpreter, view| lua::run(interpreter, &script, view)).await
+    let Shebang { writes, body } = Shebang::of(source)?;
+    let is_read_only = command.ends_with("_RO") || writes == Some(false);
+    if is_read_only && writes == Some(true) {
+        return Err(Refusal::new("ERR Can not execute a script with write flag using *_ro command."));
+    }
+    lua::run(&Script { name, body, is_read_only, keys, arguments }, context, view)
 }
 
 /// `SCRIPT`.
@@ -59,17 +107,21 @@ pub(crate) async fn manage(call: &Call, subcommand: &Bytes, arguments: &[Bytes])
         (b"LOAD", [source]) => {
             call.may_use_buckets()?;
             check_size(source)?;
-            let checked = source.clone();
-            threads::run(call.owner(), &mut (), move |_, ()| lua::check(&checked)).await?;
-            Ok(Value::Bytes(Bytes::copy_from_slice(&remember(call, source))))
+            let body = source.slice_ref(Shebang::of(source)?.body);
+            call.backend().node()?.compute(call.owner(), move || lua::check(&body)).await??;
+            Ok(Value::Bytes(Bytes::copy_from_slice(&remember(call.owner(), source))))
         }
-        (b"EXISTS", [_, ..]) => {
-            Ok(Value::Array(arguments.iter().map(|name| Value::Integer(find(call, name).is_some().into())).collect()))
-        }
+        (b"EXISTS", [_, ..]) => Ok(Value::Array(
+            arguments.iter().map(|name| Value::Integer(find(call.owner(), name).is_some().into())).collect(),
+        )),
         (b"FLUSH", []) => Ok(flush(call)),
         (b"FLUSH", [option]) if is(option, "SYNC") || is(option, "ASYNC") => Ok(flush(call)),
         (b"FLUSH", _) => Err(Refusal::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
-        (b"LOAD" | b"EXISTS", _) => Err(Refusal::arity("script")),
+        (b"KILL", []) => match ask_all(call, Topic::Kill, &BucketName::DEFAULT, Vec::new()).await?.counts[..] {
+            [0] => Err(Refusal::new("NOTBUSY No scripts in execution right now.")),
+            _ => Ok(Value::OK),
+        },
+        (b"LOAD" | b"EXISTS" | b"KILL", _) => Err(Refusal::arity("script")),
         _ => Err(Refusal::unknown_subcommand("SCRIPT", subcommand)),
     }
 }
@@ -89,16 +141,16 @@ fn known_scripts() -> MutexGuard<'static, SharedCache<Name, Bytes>> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn remember(call: &Call, source: &[u8]) -> Name {
-    let (owner, name) = (call.owner(), sha1_hex(source));
+fn remember(owner: Owner, source: &[u8]) -> Name {
+    let name = sha1_hex(source);
     // Copy the script, because the buffer in which it arrived may be larger.
     known_scripts().insert_with(owner, &name, source.len(), || Bytes::copy_from_slice(source));
     name
 }
 
-fn find(call: &Call, name: &[u8]) -> Option<Bytes> {
+fn find(owner: Owner, name: &[u8]) -> Option<(Name, Bytes)> {
     let name = Name::try_from(name).ok()?.map(|digit| digit.to_ascii_lowercase());
-    known_scripts().get(call.owner(), &name).cloned()
+    known_scripts().get(owner, &name).map(|source| (name, source.clone()))
 }
 
 /// Forgets the scripts of the caller. An administrator removes those of everybody.

@@ -1,13 +1,16 @@
 -- The environment of scripts, in addition to the standard libraries of Lua 5.1. `run` runs a
 -- command, and `check` fails when the script must stop. After `retire`, no other script runs here.
-local run, check, sha1hex, retire = ...
+local run, check, sha1hex, retire, use_resp3, version = ...
 local error, ipairs, pcall, tostring, type, xpcall = error, ipairs, pcall, tostring, type, xpcall
 
 redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   pcall = run,
   sha1hex = sha1hex,
+  REDIS_VERSION = version,
+  REDIS_VERSION_NUM = tonumber(string.format('%02x%02x%02x', unpack(version:split('.'))), 16),
 }
+server = redis
 
 function redis.call(...)
   local reply = run(...)
@@ -35,10 +38,11 @@ function redis.set_repl() end
 function redis.replicate_commands()
   return true
 end
-function redis.setresp(version)
-  if version ~= 2 then
-    error('RESP version must be 2.', 2)
+function redis.setresp(number)
+  if number ~= 2 and number ~= 3 then
+    error('RESP version must be 2 or 3.', 2)
   end
+  use_resp3(number == 3)
 end
 
 -- A script must not catch the error that stops it. If it catches the error of a command, it gets
@@ -67,6 +71,7 @@ function _G.setfenv(target, environment)
 end
 
 _VERSION = 'Lua 5.1'
+math.mod, string.gfind = math.fmod, string.gmatch
 
 -- These functions read files, run unverified bytecode, or stop the script in other ways.
 for _, name in ipairs { 'coroutine', 'dofile', 'load', 'loadfile', 'loadstring', 'module', 'print', 'require' } do
@@ -74,13 +79,31 @@ for _, name in ipairs { 'coroutine', 'dofile', 'load', 'loadfile', 'loadstring',
 end
 collectgarbage, newproxy, string.dump = nil, nil, nil
 
--- Each script gets its own seed, so that no script chooses the random numbers of the next one.
-local randomseed = math.randomseed
-return function(script, seed)
+-- The global variables of the running script.
+local variables
+local clear, randomseed, rawget = table.clear, math.randomseed, rawget
+
+local function find_variable(_, name)
+  local value = variables and rawget(variables, name)
+  if value == nil and variables then
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end
+  return value
+end
+
+setmetatable(_G, { __index = find_variable, __metatable = false })
+
+-- Returns the result of a script, or nil and the text of its error. Each script gets its own seed,
+-- so that no script chooses the random numbers of the next one.
+local function execute(script, environment, keys, arguments, seed)
   randomseed(seed)
+  clear(environment)
+  variables, environment.KEYS, environment.ARGV = environment, keys, arguments
   local ok, result = pcall(script)
   if ok or type(result) == 'table' and result.err then
     return result
   end
-  return { err = 'ERR ' .. tostring(result) }
+  return nil, tostring(result)
 end
+
+return execute, { __index = _G, __metatable = false }

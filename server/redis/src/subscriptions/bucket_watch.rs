@@ -89,14 +89,7 @@ impl BucketWatch {
                     _ => (source.database.as_str(), kind.message(&source.database, event, &key)),
                 };
                 if subscription.matches(&channel) {
-                    let rest = [channel.clone(), text.clone()].map(Value::Bytes);
-                    let begin = match subscription {
-                        Subscription::Channel(_) => vec![Value::text("message")],
-                        Subscription::Pattern(pattern) => {
-                            vec![Value::text("pmessage"), Value::Bytes(pattern.as_bytes().clone())]
-                        }
-                    };
-                    messages.push(Value::Push(begin.into_iter().chain(rest).collect()));
+                    messages.push(subscription.message(&channel, &text));
                 }
                 last = Some((database, (channel, text)));
             }

@@ -12,11 +12,6 @@ use crate::session::{DATABASES, bucket_named};
 /// The events that a node can only distinguish if it knows the previous value of the key.
 const EVENTS_OF_PUTS: [&str; 3] = ["set", "expire", "persist"];
 
-const OTHER_CHANNEL: Refusal = Refusal::new(
-    "ERR drey has no publish/subscribe, but only notifications of changed keys: subscribe to __keyspace@0__:KEY or \
-     __keyevent@0__:EVENT",
-);
-
 /// What a client can subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subscription {
@@ -110,7 +105,7 @@ impl Subscription {
         }
     }
 
-    /// Returns the changes that this subscription needs. Fails if there are no such channels.
+    /// Returns the changes that this subscription needs.
     pub(super) fn sources(&self) -> Result<Vec<Source>, Refusal> {
         // A pattern can match several databases. As in Redis, these are the numbered ones.
         let databases = match database_in(&self.common_prefix()) {
@@ -131,7 +126,7 @@ impl Subscription {
                 database,
             });
         }
-        if sources.is_empty() { Err(OTHER_CHANNEL) } else { Ok(sources) }
+        Ok(sources)
     }
 
     /// Returns the range of the keys whose own channels belong to this subscription.
@@ -205,12 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn other_channels_are_refused() {
+    fn other_channels_need_no_changes() {
         for name in ["news", "__keyspace@0__", "__keyspace@0:a", "__other@0__:a", ""] {
-            assert_eq!(Subscription::Channel(name.into()).sources(), Err(OTHER_CHANNEL), "{name}");
+            assert_eq!(Subscription::Channel(name.into()).sources(), Ok(Vec::new()), "{name}");
         }
         for name in ["news.*", "__keyspace@user*__:a", ""] {
-            assert_eq!(pattern(name).sources(), Err(OTHER_CHANNEL), "{name}");
+            assert_eq!(pattern(name).sources(), Ok(Vec::new()), "{name}");
         }
         assert!(Subscription::Channel("__keyspace@16__:a".into()).sources().is_err());
     }

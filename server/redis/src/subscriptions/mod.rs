@@ -1,9 +1,10 @@
-//! `SUBSCRIBE` and `PSUBSCRIBE`: notifications of changed keys.
+//! `SUBSCRIBE` and `PSUBSCRIBE`: published messages, and notifications of changed keys.
 //!
 //! There is one watch for each bucket, whatever the number of subscriptions. It reads the next
 //! changes when the messages about the previous ones were sent, so nothing is queued for a client
 //! that reads slowly.
 //!
+//! - [`publish`] passes a message to the [`hub`] of each node, and [`messages`] to the clients;
 //! - [`channels`] knows the names of channels, and which keys a subscription needs;
 //! - [`bucket_watch`] makes the messages for all subscriptions to a bucket;
 //! - [`changes`] has the changes of a bucket without an end.
@@ -11,6 +12,9 @@
 mod bucket_watch;
 mod changes;
 mod channels;
+pub(crate) mod hub;
+mod messages;
+pub(crate) mod publish;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -21,8 +25,10 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Change;
+use drey_core::system::Permission;
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice};
+use futures_lite::future;
 
 use crate::batch::Invocation;
 use crate::commands::Command;
@@ -32,6 +38,7 @@ use crate::value::{Protocol, Value};
 use bucket_watch::BucketWatch;
 use changes::{Start, present};
 use channels::Subscription;
+use hub::Subscriber;
 
 /// The maximum number of subscriptions of a connection.
 const SUBSCRIPTIONS_MAX: usize = 1_024;
@@ -64,6 +71,13 @@ pub(crate) fn reply_to_subscriber(Invocation { command, arguments }: Invocation)
 /// The subscriptions of a connection.
 pub(crate) struct Subscriptions {
     names: BTreeSet<Subscription>,
+    subscriber: Subscriber,
+    notifications: Notifications,
+}
+
+/// The changes of keys that a connection has subscribed to.
+#[derive(Default)]
+struct Notifications {
     /// The watches. The one that waits longest for its turn is the first.
     watches: VecDeque<BucketWatch>,
     /// Changes whose messages were not sent yet.
@@ -78,7 +92,11 @@ struct Unsent {
 
 impl Default for Box<Subscriptions> {
     fn default() -> Box<Subscriptions> {
-        Box::new(Subscriptions { names: BTreeSet::new(), watches: VecDeque::new(), unsent: None })
+        Box::new(Subscriptions {
+            names: BTreeSet::new(),
+            subscriber: Subscriber::new(),
+            notifications: Notifications::default(),
+        })
     }
 }
 
@@ -93,6 +111,7 @@ impl Subscriptions {
     pub(crate) async fn run(
         &mut self,
         call: &Call,
+        bucket: &BucketName,
         Invocation { command, arguments }: Invocation<'_>,
     ) -> Result<Vec<Value>, Refusal> {
         let is_pattern = command.name.starts_with('P');
@@ -104,7 +123,7 @@ impl Subscriptions {
         let mut named: Vec<_> = arguments.iter().map(named).collect();
         let subscribes = !command.name.ends_with("UNSUBSCRIBE");
         if subscribes {
-            self.subscribe(call, &named).await?;
+            self.subscribe(call, bucket, &named).await?;
         } else if named.is_empty() {
             let is_same_kind = |name: &&Subscription| matches!(name, Subscription::Pattern(_)) == is_pattern;
             named = self.names.iter().filter(is_same_kind).cloned().collect();
@@ -118,20 +137,25 @@ impl Subscriptions {
             if subscribes {
                 self.names.insert(name);
             } else if self.names.remove(&name) {
-                self.watches.iter_mut().for_each(|watch| drop(watch.interests.remove(&name)));
+                self.subscriber.remove(&name);
+                self.notifications.watches.iter_mut().for_each(|watch| drop(watch.interests.remove(&name)));
             }
             messages.push(message(text, self.names.len()));
         }
         if messages.is_empty() {
             messages.push(message(Value::Null, self.names.len()));
         }
-        self.watches.retain(|watch| !watch.interests.is_empty());
-        self.watches.iter_mut().for_each(|watch| watch.adapt(call));
+        self.notifications.watches.retain(|watch| !watch.interests.is_empty());
+        self.notifications.watches.iter_mut().for_each(|watch| watch.adapt(call));
+        if !subscribes {
+            // No message may follow the end of its subscription.
+            messages.splice(..0, self.subscriber.take_messages(call));
+        }
         Ok(messages)
     }
 
     /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
-    async fn subscribe(&mut self, call: &Call, names: &[Subscription]) -> Result<(), Refusal> {
+    async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
         let new: BTreeSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
         let bytes = self.names.iter().chain(new.iter().copied()).map(|name| name.name().len()).sum::<usize>();
         if self.names.len() + new.len() > SUBSCRIPTIONS_MAX || bytes > NAME_BYTES_MAX {
@@ -143,10 +167,15 @@ impl Subscriptions {
         let mut starts = BTreeMap::new();
         let mut interests = Vec::with_capacity(new.len());
         let mut slice = TimeSlice::begin();
+        let mut published = Vec::new();
         for subscription in new {
             slice.yield_if_used().await;
             let (before, mut denied) = (interests.len(), None);
-            for source in subscription.sources()? {
+            let sources = subscription.sources()?;
+            // Clients cannot publish notifications. `*` and the like get both kinds of messages.
+            let gets_messages = sources.is_empty() || !subscription.name().starts_with(b"__key");
+            published.extend(gets_messages.then_some(subscription));
+            for source in sources {
                 let place = (source.bucket.clone(), source.with_previous);
                 let start = match starts.get(&place) {
                     Some(start) => Result::clone(start),
@@ -163,11 +192,13 @@ impl Subscriptions {
                     Err(error) => return Err(error.into()),
                 }
             }
-            if let Some(error) = denied.filter(|_| interests.len() == before) {
-                return Err(error.into());
+            match denied.filter(|_| !gets_messages) {
+                _ if interests.len() > before => {}
+                Some(error) => return Err(error.into()),
+                None => call.require(Permission::Read, bucket, "subscribe")?,
             }
         }
-        let watched = self.watches.iter().map(|watch| &watch.bucket);
+        let watched = self.notifications.watches.iter().map(|watch| &watch.bucket);
         let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, source, _)| &source.bucket)).collect();
         let limit = &call.client().limits().client_watches;
         if buckets.len() as u64 > limit.max() {
@@ -179,22 +210,32 @@ impl Subscriptions {
                 limit.flag
             )));
         }
+        self.subscriber.add(&published, &call.permissions()?.grants.into())?;
         for (subscription, source, start) in interests {
-            match self.watches.iter_mut().find(|watch| watch.bucket == source.bucket) {
+            match self.notifications.watches.iter_mut().find(|watch| watch.bucket == source.bucket) {
                 Some(watch) => watch.add(subscription.clone(), source, start),
-                None => self.watches.push_back(BucketWatch::new(call, subscription.clone(), source, start)),
+                None => {
+                    self.notifications.watches.push_back(BucketWatch::new(call, subscription.clone(), source, start))
+                }
             }
         }
         Ok(())
     }
 
+    /// Sends messages and notifications. Returns only if the connection must end.
+    pub(crate) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
+        future::or(
+            self.notifications.send(connection, protocol),
+            self.subscriber.send_messages(call, connection, protocol),
+        )
+        .await
+    }
+}
+
+impl Notifications {
     /// Sends messages about changes. Returns only if the connection must end, because the client
     /// has lost the permission to read a bucket. Continues where it was if it is called again.
-    pub(crate) async fn send_notifications(
-        &mut self,
-        connection: &Connection,
-        protocol: Protocol,
-    ) -> io::Result<usize> {
+    async fn send(&mut self, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
         loop {
             let mut slice = TimeSlice::begin();
             while let Some(unsent) = &mut self.unsent {

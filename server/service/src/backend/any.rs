@@ -4,7 +4,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use drey_core::Error;
+use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -111,6 +113,7 @@ delegate! {
     ---
     fn call(operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
     fn call_for(client: ClientId, operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
+    fn execute(task: Task, timeout_ms: u64) -> Result<Bytes, Error>;
     fn status() -> Result<NodeStatus, Error>;
     fn invite(offer: Invitation, timeout_ms: u64) -> Result<InvitedMember, Error>;
     fn accept_invitation(offer: Invitation) -> Result<(), Error>;

@@ -6,7 +6,9 @@ mod shards;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use drey_core::Error;
+use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -57,6 +59,11 @@ pub trait Backend: Clone + Unpin + 'static {
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> {
         self.call(operation, timeout_ms)
+    }
+
+    /// Runs a task at the executor of its bucket, within `timeout_ms`.
+    fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        async move { self.node()?.execute(task, timeout_ms).await }
     }
 
     /// Returns the node's view of itself and its cluster. Never waits for another node.

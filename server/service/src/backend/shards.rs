@@ -4,7 +4,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drey_core::Error;
+use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -80,6 +82,10 @@ impl Backend for Shards {
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> {
         self.handle.call_for(client, operation, timeout_ms)
+    }
+
+    fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        self.handle.execute(task, timeout_ms)
     }
 
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {

@@ -24,7 +24,7 @@ use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello, PeerStatus}
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
-use drey_core::wire::{Envelope, frame};
+use drey_core::wire::{Envelope, Notice, frame};
 use drey_core::{ClusterId, Incarnation, NodeId};
 
 use crate::clients::operator::{address_of, host_of_address, hosts_of};
@@ -182,6 +182,7 @@ impl Links {
             link,
             hellos: Vec::new(),
             start: 0,
+            notices: Vec::new(),
             readers: BTreeMap::new(),
             out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
             last: vec![None; shards as usize],
@@ -260,6 +261,17 @@ impl Links {
                 encoded(envelope, &mut self.lost)
             }
         }
+    }
+
+    /// Like [`Links::send`], for a notice.
+    pub fn send_notice(&mut self, to: NodeId, shard: usize, notice: &Notice) {
+        let sent = self.peers.get_mut(&to).map(|peer| peer.out[shard].push_notice(notice));
+        self.dropped_full += u64::from(sent == Some(Err(SendError::Full)));
+    }
+
+    /// Takes the notices that a peer's datagrams had.
+    pub fn take_notices(&mut self, from: NodeId) -> Vec<Notice> {
+        self.peers.get_mut(&from).map(|peer| std::mem::take(&mut peer.notices)).unwrap_or_default()
     }
 
     /// Reads a peer's datagram. Returns an error if the peer has a wrong identity or the datagram

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT;
-use drey_core::wire::frame;
 use drey_core::wire::handshake::Hello;
 use drey_core::wire::outbox::Outbox;
 use drey_core::wire::redial::Redial;
+use drey_core::wire::{Notice, frame};
 
 use super::{LINKS_PER_START, Received, ReceivedFrame};
 
@@ -37,6 +37,8 @@ pub(super) struct Peer {
     /// The number of the peer's process, which its link numbers contain.
     pub(super) start: u64,
     pub(super) readers: BTreeMap<u32, frame::FrameReader>,
+    /// The notices that have arrived.
+    pub(super) notices: Vec<Notice>,
     /// The send queues of this node's shards.
     pub(super) out: Vec<Outbox>,
     /// For each shard of this node: the frame that contains its last message, and the position
@@ -79,7 +81,7 @@ impl Peer {
         }
         let reader = self.readers.entry(hello.shard).or_insert_with(|| frame::FrameReader::of(format));
         for frame in frames {
-            match reader.read(frame.clone()).map_err(|error| error.to_string())? {
+            match reader.read_with_notices(frame.clone(), &mut self.notices).map_err(|error| error.to_string())? {
                 Some(envelopes) => received.frames.push(ReceivedFrame { shard: hello.shard, bytes: frame, envelopes }),
                 None => received.late += 1,
             }

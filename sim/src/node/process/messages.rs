@@ -2,9 +2,9 @@
 
 use drey_core::operation::{Command, Operation, Reply, Request};
 use drey_core::system::SystemWrite;
-use drey_core::wire::Envelope;
 use drey_core::wire::frame::HEADER_BYTES;
 use drey_core::wire::known_peers::KnownPeers;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{Error, Input, NodeId, RequestId};
 
 use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
@@ -64,7 +64,7 @@ impl Process {
                 Some(event.in_group(group).with_kind(EventKind::Received(CLIENTS, MessageId::Request(id.0))))
             });
             self.unanswered.insert(id, shared.now_ms + asked.deadline_in_ms);
-            if let Err(error) = self.shards[shard].inbox.request(id, request) {
+            if let Err(error) = self.accept(shard, id, request) {
                 self.answer(id, Err(error), shared);
             }
         }
@@ -133,6 +133,11 @@ impl Process {
             }
             self.send_to_all_shards(&Input::PeerUp(peer, received.format), shared);
         }
+        for notice in self.links.take_notices(peer) {
+            let Notice::Task(message) = notice else { continue };
+            let shard = self.shard_of(message.group());
+            self.shards[shard].inbox.task_message(peer, message);
+        }
         for frame in received.frames {
             // The header contains a checksum of the whole frame.
             let header = frame.bytes.first_chunk::<HEADER_BYTES>();
@@ -162,6 +167,7 @@ impl Process {
         if id.0 >= SUBMITTED {
             return self.collect(id, &answer, shared);
         }
+        self.check_outcome(id, &answer, shared);
         if let Err(error) = &answer {
             shared.coverage.error(error);
         }

@@ -1,6 +1,7 @@
 //! A node's running process: its shards, driven by core's own `turn`, and the effects that they
 //! have asked for and that are not complete yet.
 
+mod checks;
 pub mod effects;
 mod inspection;
 mod jobs;
@@ -8,19 +9,19 @@ mod messages;
 mod pending;
 mod reads;
 mod status;
+mod tasks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use drey_core::config::{Config, LiveSettings, Timing};
+use drey_core::config::{Config, LiveSettings};
 use drey_core::log::SegmentId;
-use drey_core::operation::{Operation, Request};
 use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
-use drey_core::{DiskSpace, Error, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
+use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
 
 use crate::checkers::Violation;
 use crate::driver::Net;
@@ -45,10 +46,6 @@ pub use pending::{Completion, Pending};
 
 /// The most rounds of turns within one tick. A disk without latency must not stop time.
 const ROUNDS_MAX: usize = 6;
-/// A request that is not answered this long after its deadline was forgotten.
-const FORGOTTEN_AFTER_MS: u64 = 1_000;
-/// The most storage jobs of a shard. The shard limits them itself, to less than this.
-const JOBS_MAX: usize = 4_096;
 
 /// How long to wait before a segment is tried again that could not be created.
 pub const PREPARE_RETRY_MS: u64 = 500;
@@ -90,6 +87,7 @@ pub struct Process {
     shards: Vec<Running>,
     links: Links,
     pending: Pending,
+    tasks: tasks::Tasks,
     /// Requests of clients that are not answered, with their deadlines.
     unanswered: BTreeMap<RequestId, u64>,
     /// Requests that all shards answer together.
@@ -158,6 +156,7 @@ impl Process {
             shards,
             links,
             pending: Pending::default(),
+            tasks: tasks::Tasks::new(plan, host),
             unanswered: BTreeMap::new(),
             statuses: Vec::new(),
             submitted: 0,
@@ -343,6 +342,7 @@ impl Process {
             };
             self.pass_on(number, input, disk, shared);
         }
+        self.finish_rounds(shared);
         while let Some((number, done)) = self.finish_read(shared) {
             self.pass_on(number, Input::Storage(done), disk, shared);
         }
@@ -425,11 +425,13 @@ impl Process {
                 submitted: Vec::new(),
                 carried: &mut self.carried,
             };
-            let mut effects = KeepingReads { runner: &mut runner, is_store_stalled, admitted: Vec::new() };
+            let mut effects =
+                KeepingReads { runner: &mut runner, is_store_stalled, admitted: Vec::new(), rounds: Vec::new() };
             turn(shard, now, inbox, &mut self.outputs, &mut effects);
-            let admitted = effects.admitted;
+            let KeepingReads { admitted, rounds, .. } = effects;
             let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
             admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
+            rounds.into_iter().for_each(|round| self.run_round(number, round, shared));
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }
@@ -455,58 +457,9 @@ impl Process {
         any
     }
 
-    fn check_shard(&mut self, number: usize, shared: &mut Shared) {
-        let running = &self.shards[number];
-        if let Some(why) = running.shard.failed() {
-            if self.disk_failed {
-                // The content of the disk is unknown now. The process ends, and the next one reads
-                // what there is.
-                self.died = Some(CrashKind::Kill);
-                return self.check_failed_shard(number, shared);
-            }
-            let seen = format!("node {} shard {number}: {why}", self.node);
-            shared.record_violation(Violation::new("a shard serves while nothing failed", seen));
-        }
-        if let cleared @ 2.. = running.shard.segments_being_cleared() {
-            let seen = format!("node {} shard {number}: {cleared} segments are being cleared", self.node);
-            shared.record_violation(Violation::new("new entries wait for the copies of one segment at most", seen));
-        }
-        if running.jobs.len() > JOBS_MAX {
-            let seen = format!("node {} shard {number}: {} storage jobs wait", self.node, running.jobs.len());
-            shared.record_violation(Violation::new("queues are bounded", seen));
-        }
-    }
-
-    /// A real process needs a moment to end. Requests that arrive meanwhile must be refused.
-    fn check_failed_shard(&mut self, number: usize, shared: &mut Shared) {
-        let (now, mut outputs) = (self.clock.read(shared.now_ms), Vec::new());
-        let request = Request { deadline_ms: u64::MAX, operation: Operation::Status };
-        self.shards[number].shard.step(now, Input::Request(RequestId(0), request), &mut outputs);
-        if !matches!(outputs[..], [Output::Reply(_, Err(Error::NotReady(_)))]) {
-            let seen = format!("node {} shard {number} has failed, and answers {outputs:?}", self.node);
-            shared.record_violation(Violation::new("each request is answered once", seen));
-        }
-    }
-
     fn release_earlier_epochs(&mut self, disk: &mut Disk) {
         if self.carried == self.shards.len() {
             std::mem::take(&mut self.earlier_epochs).into_iter().for_each(|segment| disk.delete(segment));
-        }
-    }
-
-    fn check_unanswered(&mut self, shared: &mut Shared) {
-        // Requests are numbered in the order in which they are sent, so the oldest come first, give
-        // or take the length of a deadline.
-        let Timing { leader_wait_ms, .. } = self.config.timing;
-        let Some((&id, &deadline_ms)) = self.unanswered.first_key_value() else { return };
-        let since_pause_ms = shared.now_ms.saturating_sub(self.paused_until_ms);
-        if shared.now_ms > deadline_ms + FORGOTTEN_AFTER_MS && since_pause_ms > FORGOTTEN_AFTER_MS {
-            let seen = format!(
-                "node {} forgot {id}: its deadline passed {} ms ago (a leader is waited for {leader_wait_ms} ms)",
-                self.node,
-                shared.now_ms - deadline_ms
-            );
-            shared.record_violation(Violation::new("each request is answered once", seen));
         }
     }
 }

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drey_core::executor::Round;
 use drey_core::storage_jobs::{BackgroundRead, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead};
-use drey_core::{Effects, GroupId, LogIndex, Output};
+use drey_core::wire::Notice;
+use drey_core::{Effects, GroupId, LogIndex, NodeId, Output};
 
-use super::Process;
 use super::effects::EffectRunner;
+use super::{Process, Running};
 use crate::checkers::Violation;
 use crate::node::store::noting_reads;
 use crate::world::shared::Shared;
@@ -44,9 +46,22 @@ pub(super) struct KeepingReads<'a, 'b> {
     pub runner: &'a mut EffectRunner<'b>,
     pub is_store_stalled: bool,
     pub admitted: Vec<Admitted>,
+    pub rounds: Vec<Round>,
 }
 
 impl Effects for KeepingReads<'_, '_> {
+    fn send_notice(&mut self, peer: NodeId, notice: Notice) {
+        let EffectRunner { node, number, shared, links, died, .. } = self.runner;
+        if died.is_none() {
+            shared.trace.event_hashed_as(&(peer, &notice), format_args!("n{node}.{number} -> n{peer} {notice:?}"));
+            links.send_notice(peer, *number, &notice);
+        }
+    }
+
+    fn run_round(&mut self, round: Round) {
+        self.rounds.push(round);
+    }
+
     fn perform(&mut self, output: Output) {
         if !self.runner.begin(&output) {
             return;
@@ -85,13 +100,19 @@ impl Reads {
     }
 }
 
+impl Running {
+    /// After a failure there is no view, and the shard stops.
+    pub(super) fn published_view(&mut self) -> Option<Arc<StateView>> {
+        self.reads.view = self.reads.view.take().or_else(|| self.worker.view().map(Arc::new));
+        self.reads.view.clone()
+    }
+}
+
 impl Process {
     /// Starts reads on the published view.
     pub(super) fn start_reads(&mut self, number: usize, (group, reads, times): Admitted, shared: &mut Shared) {
         let running = &mut self.shards[number];
-        // After a failure there is no view, and the shard stops.
-        let Some(view) = running.reads.view.clone().or_else(|| running.worker.view().map(Arc::new)) else { return };
-        running.reads.view = Some(Arc::clone(&view));
+        let Some(view) = running.published_view() else { return };
         let index = running.reads.applied.get(&group).copied();
         if view.applied(group) < index {
             let seen =

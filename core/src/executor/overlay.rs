@@ -1,20 +1,23 @@
 //! A view of a bucket's keys for a transaction that reads, computes and then writes.
 //!
 //! Writes stay pending in the view, and later reads see them. In the end, the reads become the
-//! comparisons of one transaction, and the writes become its operations
-//! ([`kv::update`](crate::kv::update)). So several commands, or a whole script, are atomic,
-//! although only this node runs them.
+//! comparisons of one transaction, and the writes become its operations. So several commands, or a
+//! whole script, are atomic, although only one node runs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drey_core::Version;
-use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
-use drey_core::name::Key;
-use drey_core::operation::{BatchOp, Condition, Entry};
 
-/// The error for a key that was not read before the computation started. The computation must stop.
-/// It runs again after the key was read.
+use super::source::{Reads, Source};
+use crate::Version;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
+use crate::name::{Key, KeyRange};
+use crate::operation::{BatchOp, Condition, Entry};
+
+/// The version of a key that an earlier task of the round has written. Its real one is not known yet.
+const WRITTEN: Version = Version(u64::MAX);
+
+/// The error for a key that the view cannot read. The computation must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unread;
 
@@ -43,6 +46,12 @@ pub struct Overlay {
     used: BTreeSet<Key>,
     pending: Writes,
     unread: BTreeSet<Key>,
+    /// In a round: the bucket, from which further keys are read.
+    source: Option<Source>,
+    /// The writes of the round's earlier tasks.
+    written: BTreeMap<Key, Option<Entry>>,
+    /// The keys that the current task was the first to read.
+    newly_read: Vec<Key>,
 }
 
 /// A pending write of a key.
@@ -61,6 +70,10 @@ impl Pending {
 }
 
 impl Overlay {
+    pub(super) fn on(source: Source) -> Overlay {
+        Overlay { source: Some(source), ..Overlay::default() }
+    }
+
     /// Returns the value and the time to live of a key, including the writes so far. The version is
     /// meaningful only for a key that was not written.
     pub fn get(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
@@ -68,18 +81,46 @@ impl Overlay {
         if self.pending.by_key.contains_key(key) {
             return Ok(self.pending.by_key.get(key).and_then(|pending| pending.entry.as_ref()));
         }
+        if let Some(entry) = self.written.get(key) {
+            return Ok(entry.as_ref());
+        }
+        if let Some(source) = self.source.as_mut().filter(|_| !self.read.contains_key(key)) {
+            self.read.insert(key.clone(), source.get(key)?);
+            self.newly_read.push(key.clone());
+        }
         let Some(entry) = self.read.get(key) else {
             self.unread.insert(key.clone());
             return Err(Unread);
         };
-        if !self.used.contains(key) {
+        if self.source.is_none() && !self.used.contains(key) {
             self.used.insert(key.clone());
         }
         Ok(entry.as_ref())
     }
 
+    /// Returns the first `limit` entries of a range, including the writes so far. With `keys_only`,
+    /// their values may be empty. Only the view of a round can do this.
+    pub fn scan(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
+        let pending = self.pending.by_key.iter().map(|(key, pending)| (key, &pending.entry));
+        let changes = self.written.iter().chain(pending).filter(|(key, _)| range.contains(key.as_bytes()));
+        let changes: BTreeMap<_, _> = changes.map(|(key, entry)| (key.as_bytes().clone(), entry.clone())).collect();
+        let source = self.source.as_mut().ok_or(Unread)?;
+        let mut entries = source.scan(range, limit.saturating_add(changes.len()).max(1), keys_only)?;
+        entries.retain(|entry| !changes.contains_key(&entry.key));
+        // A fence stops no clock. If this key lives when the round is applied, all do.
+        let first_to_expire = entries.iter().filter_map(|entry| Some((entry.ttl_ms?, &entry.key))).min();
+        if let Some(Ok(key)) = first_to_expire.map(|(_, key)| Key::new(key.clone())) {
+            self.get(&key)?;
+        }
+        entries.extend(changes.into_values().flatten());
+        entries.sort_by(|one, other| one.key.cmp(&other.key));
+        entries.truncate(limit);
+        Ok(entries)
+    }
+
     /// Sets a key. Without a time to live, it gets the bucket's default.
     pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
+        let ttl_ms = ttl_ms.or_else(|| self.default_ttl_ms());
         let entry = Entry { key: key.as_bytes().clone(), value, version: Version(0), ttl_ms };
         self.pending.set(key, Pending { entry: Some(entry), value_changed: true, ttl_changed: true });
     }
@@ -135,40 +176,43 @@ impl Overlay {
     }
 
     /// Starts again, with the entries that were read so far.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.used.clear();
         self.pending = Writes::default();
         self.unread.clear();
     }
 
     /// Starts again without any entries. Returns the keys that were read.
-    pub(crate) fn forget(&mut self) -> Vec<Key> {
+    pub fn forget(&mut self) -> Vec<Key> {
         std::mem::take(self).read.into_keys().collect()
     }
 
     /// Adds entries as they are in the bucket.
-    pub(crate) fn add_read(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
+    pub fn add_read(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
         self.read.extend(keys.into_iter().zip(entries));
     }
 
     /// Returns the version of a key that was read. Version 0 means that the key does not exist.
-    pub(crate) fn version(&self, key: &Key) -> Option<Version> {
-        self.read.get(key).map(|entry| entry.as_ref().map_or(Version(0), |entry| entry.version))
+    pub fn version(&self, key: &Key) -> Option<Version> {
+        self.written
+            .get(key)
+            .or_else(|| self.read.get(key))
+            .map(|entry| entry.as_ref().map_or(Version(0), |entry| entry.version))
     }
 
     /// Returns the keys that the computation needed, but that were not read.
-    pub(crate) fn take_unread(&mut self) -> Vec<Key> {
+    pub fn take_unread(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.unread).into_iter().collect()
     }
 
     /// Returns the conditions under which the writes are valid.
-    pub(crate) fn comparisons(&self) -> impl Iterator<Item = (Key, Condition)> {
+    pub fn comparisons(&self) -> impl Iterator<Item = (Key, Condition)> {
         let used = self.used.iter();
         used.filter_map(|key| Some((key.clone(), Condition::VersionIs(self.version(key)?))))
     }
 
     /// Returns the writes, one for each key.
-    pub(crate) fn operations(&self) -> Vec<BatchOp> {
+    pub fn operations(&self) -> Vec<BatchOp> {
         let operation = |(key, pending): (&Key, &Pending)| {
             let key = key.clone();
             let Pending { entry, value_changed, ttl_changed } = pending;
@@ -181,11 +225,47 @@ impl Overlay {
                 Some(Entry { value, ttl_ms, .. }) => BatchOp::Put { key, value: value.clone(), ttl_ms: *ttl_ms },
             })
         };
-        self.pending.by_key.iter().filter_map(operation).collect()
+        let mut operations: Vec<_> = self.pending.by_key.iter().filter_map(operation).collect();
+        if self.default_ttl_ms().is_some() {
+            // A put cannot say that its key lives for ever.
+            let persist = |operation: &BatchOp| match operation {
+                BatchOp::Put { key, ttl_ms: None, .. } => Some(BatchOp::Expire { key: key.clone(), ttl_ms: None }),
+                _ => None,
+            };
+            operations.extend(operations.iter().filter_map(persist).collect::<Vec<_>>());
+        }
+        operations
+    }
+
+    fn default_ttl_ms(&self) -> Option<u64> {
+        self.source.as_ref()?.default_ttl_ms()
+    }
+
+    pub(super) fn take_reads(&mut self) -> Reads {
+        self.source.as_mut().map(|source| std::mem::take(&mut source.reads)).unwrap_or_default()
+    }
+
+    pub(super) fn is_untouched_by_task(&self) -> bool {
+        self.newly_read.is_empty() && self.pending.by_key.is_empty()
+    }
+
+    /// Returns the comparisons and operations that a task adds to its round. Later tasks see its
+    /// writes.
+    pub(super) fn end_task(&mut self) -> (Vec<(Key, Condition)>, Vec<BatchOp>) {
+        let comparison = |key: Key| {
+            let version = self.read[&key].as_ref().map_or(Version(0), |entry| entry.version);
+            (key, Condition::VersionIs(version))
+        };
+        let (comparisons, operations) = (self.newly_read.drain(..).map(comparison).collect(), self.operations());
+        for (key, Pending { entry, .. }) in std::mem::take(&mut self.pending).by_key {
+            self.written.insert(key, entry.map(|entry| Entry { version: WRITTEN, ..entry }));
+        }
+        (comparisons, operations)
     }
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -1,0 +1,96 @@
+//! The messages between the node that has received a task and the node that runs it.
+//!
+//! ```text
+//! origin u64 | attempt u64 | kind u8 | by kind
+//! 0  a task: write id 3 x u64 | deadline in ms u64 | owner u64 | name length u8 | bucket | program
+//! 1  its reply: any bytes
+//! 2  its error: as `machine::reply` has it
+//! 3  it cannot run there: nothing
+//! ```
+
+use bytes::{BufMut, Bytes};
+
+use super::{Outcome, Task};
+use crate::limits::TASK_BYTES_MAX;
+use crate::machine::receipts::{put_id, take_id};
+use crate::machine::{Cursor, DecodeError, reply, take_bucket};
+use crate::operation::{Owner, WriteId};
+use crate::types::{GroupId, NodeId};
+
+const TASK: u8 = 0;
+const REPLY: u8 = 1;
+const ERROR: u8 = 2;
+const UNSUPPORTED: u8 = 3;
+
+/// A task on its way to the leader, or its outcome on the way back.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Message {
+    pub(crate) group: GroupId,
+    /// The node that has received the task.
+    pub(crate) origin: NodeId,
+    /// That node's number for this attempt.
+    pub(crate) attempt: u64,
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Content {
+    Task { task: Task, id: WriteId, deadline_in_ms: u64 },
+    Outcome(Outcome),
+}
+
+impl Message {
+    /// Returns the group whose shard must get the message.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.origin.0);
+        out.put_u64_le(self.attempt);
+        match &self.content {
+            Content::Task { task, id, deadline_in_ms } => {
+                out.put_u8(TASK);
+                put_id(*id, out);
+                out.put_u64_le(*deadline_in_ms);
+                out.put_u64_le(task.owner.0);
+                out.put_u8(task.bucket.as_bytes().len() as u8);
+                out.put_slice(task.bucket.as_bytes());
+                out.put_slice(&task.program);
+            }
+            Content::Outcome(Outcome::Replied(reply) | Outcome::Stopped(reply)) => {
+                out.put_u8(REPLY);
+                out.put_slice(reply);
+            }
+            Content::Outcome(Outcome::Failed(error)) => {
+                out.put_u8(ERROR);
+                reply::encode(&Err(error.clone()), out);
+            }
+            Content::Outcome(Outcome::Unsupported) => out.put_u8(UNSUPPORTED),
+        }
+    }
+
+    pub(crate) fn decode(group: GroupId, bytes: Bytes) -> Result<Message, DecodeError> {
+        let mut input = Cursor::new(bytes);
+        let (origin, attempt) = (NodeId(input.u64()?), input.u64()?);
+        let content = match input.u8()? {
+            TASK => {
+                let (id, deadline_in_ms, owner) = (take_id(&mut input)?, input.u64()?, Owner(input.u64()?));
+                let task = Task::new(take_bucket(&mut input)?, owner, bounded_rest(input)?);
+                Content::Task { task, id, deadline_in_ms }
+            }
+            REPLY => Content::Outcome(Outcome::Replied(bounded_rest(input)?)),
+            ERROR => {
+                let error = reply::decode(input.into_rest())?.err();
+                Content::Outcome(Outcome::Failed(error.ok_or(DecodeError("an error that is none"))?))
+            }
+            UNSUPPORTED => input.finish().map(|()| Content::Outcome(Outcome::Unsupported))?,
+            _ => return Err(DecodeError("unknown kind of message about a task")),
+        };
+        Ok(Message { group, origin, attempt, content })
+    }
+}
+
+fn bounded_rest(input: Cursor) -> Result<Bytes, DecodeError> {
+    Some(input.into_rest()).filter(|rest| rest.len() <= TASK_BYTES_MAX).ok_or(DecodeError("a task that is too large"))
+}

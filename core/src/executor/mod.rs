@@ -1,0 +1,86 @@
+//! Tasks: programs that read a bucket, compute, and write, such as scripts.
+//!
+//! Each bucket has one executor, at its leader. It runs all tasks that wait in one [`Round`], each
+//! on the effects of those before it. The round becomes one write, which is conditional on all that
+//! was read. So replicas never run a program, and more clients make larger rounds.
+//!
+//! A shard makes all decisions (`shard/execution/`). Its caller:
+//! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::of_task`];
+//! 2. carries [notices](crate::wire::Notice) between the nodes;
+//! 3. runs each round on any thread, with an [`Interpreter`], and passes the result to
+//!    [`Inbox::round_finished`](crate::Inbox::round_finished).
+
+pub(crate) mod message;
+pub mod overlay;
+pub(crate) mod round;
+mod source;
+mod turns;
+
+use bytes::Bytes;
+
+pub use message::Message;
+pub use overlay::Overlay;
+pub use round::{FinishedRound, Round};
+pub use turns::Turns;
+
+use crate::error::Error;
+use crate::name::BucketName;
+use crate::operation::{Entry, Owner, Reply};
+use crate::types::Version;
+
+/// A program to run atomically, and at most once.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Task {
+    /// The bucket that it reads and writes.
+    pub bucket: BucketName,
+    /// Its caller. The owners of waiting tasks take turns.
+    pub owner: Owner,
+    /// Only the [`Interpreter`] knows the meaning of these bytes.
+    pub program: Bytes,
+}
+
+impl Task {
+    /// Creates a task.
+    pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
+        Task { bucket, owner, program }
+    }
+}
+
+/// Runs the programs of one round.
+pub trait Interpreter {
+    /// Runs a task. It may run again, so it must have no effect but on `view`.
+    fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome;
+
+    /// Returns whether the round has time for another task.
+    fn has_time(&mut self) -> bool;
+}
+
+/// The result of running a task. Its writes count only with [`Outcome::Replied`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The reply, which is sent when the round is committed.
+    Replied(Bytes),
+    /// The reply to a task that was stopped. It is sent at once, and the task never runs again.
+    Stopped(Bytes),
+    /// The task has failed.
+    Failed(Error),
+    /// This node cannot run the program. The node that has received the task then runs it.
+    Unsupported,
+}
+
+impl Reply {
+    /// Returns the reply to a task. It is the value of an entry, so that sessions can keep it.
+    pub fn of_task(reply: Bytes) -> Reply {
+        Reply::Entry(Some(Entry { key: Bytes::from_static(b"-"), value: reply, version: Version(0), ttl_ms: None }))
+    }
+
+    /// Returns the bytes of a [`Reply::of_task`].
+    pub fn into_task_reply(self) -> Result<Bytes, Error> {
+        match self {
+            Reply::Entry(Some(entry)) => Ok(entry.value),
+            _ => Err(Error::DataLoss("a task got the reply to another request".into())),
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Brings the tasks and writes of this node to their leader, so that each is applied once and gets
+//! its reply, also if that leader is lost.
+//!
+//! Each attempt has an id of its own, and is sent once. If its outcome is in doubt, the node
+//! *settles* it with a write that has the same id and no effect. Either the group returns the reply
+//! to the attempt, or the id is now used up: the attempt can never be applied, and a new one follows.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use super::Purpose;
+use super::sessions::NoId;
+use crate::error::Error;
+use crate::executor::message::Content;
+use crate::executor::round::{ExecutorName, Queued};
+use crate::executor::{Message, Outcome, Task};
+use crate::limits::{REQUESTS_PENDING_MAX, TASK_BYTES_MAX, TASKS_PENDING_BYTES_MAX};
+use crate::mutation::{Mutation, is_on};
+use crate::name::BucketName;
+use crate::operation::{Command, Reply, Write, WriteId};
+use crate::output::Output;
+use crate::placement::group_of;
+use crate::shard::Shard;
+use crate::types::{GroupId, NodeId, RequestId, Term, Tick, Version};
+use crate::wire::format::FORMAT_WITH_RENAMES;
+
+/// A write without an effect. No call has its reply, which is [`Reply::Done`].
+const SETTLE: Write = Write::SkipVersions { last: Version(0) };
+/// An attempt without an answer is in doubt after this time, because a message may be lost.
+const DOUBT_AFTER_MS: u64 = 5_000;
+
+pub(in crate::shard) enum Work {
+    Task(Task),
+    /// A task that the leader cannot run.
+    OwnTask(Task),
+    Write(Command),
+}
+
+pub(super) enum Requester {
+    Client(RequestId),
+    Executor(ExecutorName),
+}
+
+struct Call {
+    requester: Requester,
+    group: GroupId,
+    work: Work,
+    bytes: usize,
+    deadline_ms: u64,
+    /// The id of the attempt that may be applied. If the call is not under way, it must be settled.
+    id: Option<WriteId>,
+}
+
+/// What an attempt waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaits {
+    /// A write or an executor of this shard, which always answer.
+    Shard,
+    Settlement,
+    Peer {
+        peer: NodeId,
+        term: Term,
+        until_ms: u64,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Calls {
+    unsent: Vec<Call>,
+    /// These were refused, and wait for the next tick.
+    paused: Vec<Call>,
+    /// By the numbers of their attempts.
+    sent: BTreeMap<u64, (Box<Call>, Awaits)>,
+    bytes: usize,
+}
+
+impl Work {
+    fn bucket(&self) -> &BucketName {
+        match self {
+            Work::Task(task) | Work::OwnTask(task) => &task.bucket,
+            Work::Write(command) => &command.bucket,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Work::Task(task) | Work::OwnTask(task) => task.program.len(),
+            Work::Write(command) => command.encoded_len(),
+        }
+    }
+}
+
+impl Calls {
+    pub fn len(&self) -> usize {
+        self.unsent.len() + self.paused.len() + self.sent.len()
+    }
+
+    pub fn push(&mut self, requester: Requester, group: GroupId, deadline_ms: u64, work: Work) {
+        let bytes = work.bytes();
+        self.bytes += bytes;
+        self.unsent.push(Call { requester, group, work, bytes, deadline_ms, id: None });
+    }
+
+    pub fn into_requests(self) -> Vec<RequestId> {
+        let all = self.unsent.into_iter().chain(self.paused).chain(self.sent.into_values().map(|(call, _)| *call));
+        all.filter_map(|call| if let Requester::Client(id) = call.requester { Some(id) } else { None }).collect()
+    }
+
+    /// Takes back the attempts whose answers may never come.
+    fn doubt(&mut self, is_in_doubt: impl Fn(&Call, Awaits) -> bool) {
+        let doubted = self.sent.extract_if(.., |_, (call, awaits)| is_in_doubt(call, *awaits));
+        self.unsent.extend(doubted.map(|(_, (call, _))| *call));
+    }
+}
+
+impl Shard {
+    /// Returns whether tasks and writes with [`WriteId::AUTOMATIC`] get ids. The only voter of a
+    /// group needs none, because no other member can replace it.
+    pub fn repeats_calls(&self, group: GroupId) -> bool {
+        let raft = self.replicas.get(&group).map(|replica| &replica.raft);
+        self.cluster_format() >= FORMAT_WITH_RENAMES && raft.is_some_and(|raft| raft.voters() != [self.config.node])
+    }
+
+    pub(in crate::shard) fn accept_call(&mut self, id: RequestId, deadline_ms: u64, work: Work) -> Result<(), Error> {
+        let (group, bytes) = (group_of(work.bucket(), self.config.groups), work.bytes());
+        let calls = &mut self.execution.calls;
+        if !self.replicas.contains_key(&group) {
+            return Err(Error::NotReady(format!("group {group} is not on shard {}", self.config.shard)));
+        }
+        if bytes > TASK_BYTES_MAX {
+            return Err(Error::invalid(format!("the commands have {bytes} bytes; the maximum is {TASK_BYTES_MAX}")));
+        }
+        if calls.len() >= REQUESTS_PENDING_MAX || calls.bytes + bytes > TASKS_PENDING_BYTES_MAX {
+            self.requests_refused += 1;
+            return Err(Error::Overloaded(format!("{} commands with {} bytes are waiting", calls.len(), calls.bytes)));
+        }
+        calls.push(Requester::Client(id), group, deadline_ms, work);
+        Ok(())
+    }
+
+    pub(super) fn send_calls(&mut self, now: Tick, out: &mut Vec<Output>) {
+        for mut call in mem::take(&mut self.execution.calls.unsent) {
+            let attempt = self.requests.unanswered_forward();
+            match self.begin_attempt(now, attempt, &mut call, out) {
+                Ok(Some(awaits)) => _ = self.execution.calls.sent.insert(attempt, (Box::new(call), awaits)),
+                Ok(None) => self.execution.calls.unsent.push(call),
+                Err(error) => self.end_call(now, call, Err(error), out),
+            }
+        }
+    }
+
+    /// Sends a call, unless it must wait.
+    fn begin_attempt(
+        &mut self,
+        now: Tick,
+        attempt: u64,
+        call: &mut Call,
+        out: &mut Vec<Output>,
+    ) -> Result<Option<Awaits>, Error> {
+        let Call { group, deadline_ms, .. } = *call;
+        let until_ms = deadline_ms.min(now.mono_ms + DOUBT_AFTER_MS);
+        if now.mono_ms >= deadline_ms {
+            return Err(if call.id.is_some() { Error::DeadlineExceeded } else { Error::NoLeader });
+        }
+        if call.id.is_some() {
+            let settle = Command { bucket: call.work.bucket().clone(), id: call.id, write: SETTLE };
+            self.write_for(now, Purpose::Attempt(attempt), until_ms, settle);
+            return Ok(Some(Awaits::Settlement));
+        }
+        let replica = self.replicas.get(&group).ok_or(Error::NoLeader)?;
+        let (term, peer) = (replica.raft.term(), replica.route_to_leader(&self.peers_up, &self.config.timing, true));
+        if peer.is_none() && self.led_term(group).is_none() {
+            return if replica.reachability.is_lost() { Err(Error::NoLeader) } else { Ok(None) };
+        }
+        let is_for_leader = matches!(call.work, Work::Task(_)) && self.has_executors();
+        let needs_id = is_for_leader || matches!(call.work, Work::Write(_));
+        if needs_id && (self.repeats_calls(group) || (is_for_leader && peer.is_some())) {
+            let Some(id) = self.take_id(now, group, call.work.bucket())? else { return Ok(None) };
+            call.id = Some(id);
+        }
+        let (origin, id) = (self.config.node, call.id);
+        match (&call.work, peer.zip(id)) {
+            (Work::Write(command), _) => {
+                let deadline_ms = if id.is_some() { until_ms } else { deadline_ms };
+                self.write_for(now, Purpose::Attempt(attempt), deadline_ms, Command { id, ..command.clone() });
+            }
+            (Work::Task(task), Some((peer, id))) => {
+                let content = Content::Task { task: task.clone(), id, deadline_in_ms: until_ms - now.mono_ms };
+                self.execution.messages.push((peer, Message { group, origin, attempt, content }));
+                return Ok(Some(Awaits::Peer { peer, term, until_ms }));
+            }
+            (Work::Task(task) | Work::OwnTask(task), _) => {
+                let task = task.clone();
+                let queued = Queued { task, id, deadline_ms, origin, attempt, sender: origin, is_alone: false };
+                self.queue_task(now, is_for_leader.then_some(term), queued, out);
+            }
+        }
+        Ok(Some(Awaits::Shard))
+    }
+
+    fn take_id(&mut self, now: Tick, group: GroupId, bucket: &BucketName) -> Result<Option<WriteId>, Error> {
+        match self.execution.sessions.take_id(group) {
+            Ok(id) => return Ok(Some(id)),
+            Err(NoId::Refused(error)) => return Err(error),
+            Err(NoId::Wait) => {}
+            Err(NoId::Closed) => {
+                let open = Command { bucket: bucket.clone(), id: None, write: Write::OpenSession };
+                self.write_for(now, Purpose::OpenSession(group), now.mono_ms + DOUBT_AFTER_MS, open);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes the outcome of a task from its executor.
+    pub(super) fn attempt_ended(&mut self, now: Tick, attempt: u64, outcome: Outcome, out: &mut Vec<Output>) {
+        let answer = match outcome {
+            Outcome::Replied(reply) | Outcome::Stopped(reply) => Ok(Reply::of_task(reply)),
+            Outcome::Failed(error) => Err(error),
+            Outcome::Unsupported => {
+                let Some((mut call, _)) = self.execution.calls.sent.remove(&attempt) else { return };
+                let Work::Task(task) = &call.work else {
+                    return self.end_call(now, *call, Err(Error::Refused("this node cannot run the task".into())), out);
+                };
+                call.work = Work::OwnTask(task.clone());
+                self.execution.sessions.release(call.group, call.id.take());
+                return self.execution.calls.unsent.push(*call);
+            }
+        };
+        self.attempt_answered(now, attempt, answer, out);
+    }
+
+    pub(super) fn attempt_answered(
+        &mut self,
+        now: Tick,
+        attempt: u64,
+        answer: Result<Reply, Error>,
+        out: &mut Vec<Output>,
+    ) {
+        use Error::{DeadlineExceeded, NoLeader, NotReady, OutcomeUnknown, Overloaded, QuotaExceeded, Refused};
+        let (calls, sessions) = (&mut self.execution.calls, &mut self.execution.sessions);
+        let Some((mut call, awaits)) = calls.sent.remove(&attempt) else { return };
+        let is_settling = awaits == Awaits::Settlement;
+        match (answer, call.id) {
+            (Err(OutcomeUnknown | DeadlineExceeded), Some(_)) if !is_on(Mutation::DoubtNotSettled) => {
+                calls.unsent.push(*call);
+            }
+            (Err(NoLeader | NotReady(_) | Overloaded(_) | QuotaExceeded(_) | Refused(_)), _) if is_settling => {
+                calls.paused.push(*call);
+            }
+            (Err(Error::SessionExpired), Some(id)) => {
+                sessions.forget(call.group, id);
+                match is_settling {
+                    true => self.end_call(now, *call, Err(OutcomeUnknown), out),
+                    false => calls.unsent.push(Call { id: None, ..*call }),
+                }
+            }
+            (Ok(Reply::Done), _) if is_settling => {
+                sessions.release(call.group, call.id.take());
+                calls.unsent.push(*call);
+            }
+            (Err(NoLeader), _) => {
+                sessions.release(call.group, call.id.take());
+                calls.paused.push(*call);
+            }
+            (answer, _) => self.end_call(now, *call, answer, out),
+        }
+    }
+
+    fn end_call(&mut self, now: Tick, call: Call, answer: Result<Reply, Error>, out: &mut Vec<Output>) {
+        self.execution.calls.bytes -= call.bytes;
+        self.execution.sessions.release(call.group, call.id);
+        match call.requester {
+            Requester::Client(id) => out.push(Output::Reply(id, answer)),
+            Requester::Executor(name) => self.executor_answered(now, &name, answer, out),
+        }
+    }
+
+    /// The link to a peer broke: its answers may be lost.
+    pub(in crate::shard) fn doubt_calls_at(&mut self, lost: NodeId) {
+        self.execution.calls.doubt(|_, awaits| matches!(awaits, Awaits::Peer { peer, .. } if peer == lost));
+    }
+
+    pub(super) fn tick_calls(&mut self, now: Tick, out: &mut Vec<Output>) {
+        self.execution.sessions.tick();
+        let calls = &mut self.execution.calls;
+        calls.unsent.append(&mut calls.paused);
+        calls.doubt(|call, awaits| {
+            let Awaits::Peer { peer, term, until_ms } = awaits else { return false };
+            let replica = self.replicas.get(&call.group).filter(|replica| replica.raft.term() == term);
+            now.mono_ms >= until_ms
+                || replica.is_none_or(|replica| !replica.reachability.is_heard_lately(peer, &self.config.timing))
+        });
+        let late: Vec<_> = calls.sent.extract_if(.., |_, (call, _)| now.mono_ms >= call.deadline_ms).collect();
+        for (_, (call, _)) in late {
+            self.end_call(now, *call, Err(Error::DeadlineExceeded), out);
+        }
+    }
+}

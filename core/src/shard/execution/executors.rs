@@ -1,0 +1,293 @@
+//! The executor of a bucket: it forms one round after the other, and commits each.
+//!
+//! A round is optimistic. If another write wins against it, it runs again behind a *fence*: the
+//! leader holds the bucket's new writes until the round is proposed. They go first before the next
+//! round, so neither side starves.
+
+use std::mem;
+
+use super::Purpose;
+use super::calls::{Requester, Work};
+use crate::error::Error;
+use crate::executor::round::{ExecutorName, Queued, RoundWrite};
+use crate::executor::{FinishedRound, Outcome, Round, Turns};
+use crate::limits::REQUESTS_PENDING_MAX;
+use crate::mutation::{Mutation, is_on};
+use crate::name::BucketName;
+use crate::operation::{Command, OpResult, ReadOp, Reply, Write, WriteId};
+use crate::output::Output;
+use crate::placement::group_of;
+use crate::replica::proposals::Waiter;
+use crate::replica::read_index::WaitingRead;
+use crate::shard::Shard;
+use crate::shard::requests::Stage;
+use crate::types::{GroupId, LogIndex, Term, Tick};
+
+/// The longest time for which a fence holds writes.
+const FENCE_MS_MAX: u64 = 3_000;
+/// The number of rounds that have a fence after one has needed it.
+const FENCED_ROUNDS: u32 = 16;
+/// After so many rounds with effects, the next one runs without a read index: its commit proves that
+/// its view was current. If it has no effects, it runs again.
+const WRITING_ROUNDS_MIN: u32 = 4;
+/// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
+const ROUNDS_BEFORE_REST: u32 = 64;
+const REST_MS: u64 = 20;
+
+const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
+
+type Ran = Vec<(Queued, Outcome)>;
+
+#[derive(Default)]
+pub(super) struct Executor {
+    waiting: Turns<Queued>,
+    step: Step,
+    /// Whether a read index was reached after all tasks of the round had arrived.
+    is_confirmed: bool,
+    /// The end of the round's fence, if it has one.
+    fence_until_ms: Option<u64>,
+    /// The number of further rounds that get a fence.
+    fenced_rounds: u32,
+    /// The number of rounds in a row that had effects.
+    writing_rounds: u32,
+    rests_until_ms: u64,
+    has_run_since_tick: bool,
+}
+
+#[derive(Default)]
+enum Step {
+    #[default]
+    Idle,
+    /// The tasks wait for a read index.
+    Confirming(Turns<Queued>),
+    /// The tasks wait for the writes in front of the fence, which end at this index.
+    Ready(Turns<Queued>, Option<LogIndex>),
+    Running,
+    /// The write is under way, with receipts for these ids.
+    Committing(Ran, Vec<WriteId>),
+}
+
+impl Executor {
+    pub fn is_idle(&self) -> bool {
+        matches!(self.step, Step::Idle) && self.waiting.is_empty()
+    }
+
+    fn run_again(&mut self, ran: Ran, alone: bool) {
+        for (queued, _) in ran.into_iter().rev() {
+            self.waiting.put_back(queued.task.owner, Queued { is_alone: queued.is_alone || alone, ..queued });
+        }
+    }
+}
+
+impl Shard {
+    pub(super) fn queue_task(&mut self, now: Tick, term: Option<Term>, queued: Queued, out: &mut Vec<Output>) {
+        let name = ExecutorName { bucket: queued.task.bucket.clone(), term };
+        let waiting = &mut self.execution.executors.entry(name).or_default().waiting;
+        // The calls of this node are limited already.
+        if queued.sender == self.config.node || waiting.count(queued.task.owner) < REQUESTS_PENDING_MAX {
+            return waiting.push(queued.task.owner, queued);
+        }
+        let error = Error::Overloaded(format!("{REQUESTS_PENDING_MAX} commands are waiting, the maximum"));
+        self.end_task(now, &queued, Outcome::Failed(error), out);
+    }
+
+    /// Returns whether a write must wait for a round.
+    pub(in crate::shard) fn is_fenced(&self, group: GroupId, command: &Command) -> bool {
+        if self.execution.executors.is_empty() || is_on(Mutation::FenceIgnored) {
+            return false;
+        }
+        let Some(replica) = self.replicas.get(&group) else { return false };
+        let has_fence = |bucket: &BucketName| {
+            let name = ExecutorName { bucket: bucket.clone(), term: Some(replica.raft.term()) };
+            self.execution.executors.get(&name).is_some_and(|executor| executor.fence_until_ms.is_some())
+        };
+        match &command.write {
+            Write::System(_) | Write::OpenSession | Write::SkipVersions { .. } => false,
+            Write::RenameBucket { to, .. } => has_fence(to) || has_fence(&command.bucket),
+            _ => has_fence(&command.bucket),
+        }
+    }
+
+    /// Lets each idle executor take the tasks that wait.
+    pub(in crate::shard) fn form_rounds(&mut self, now: Tick, out: &mut Vec<Output>) {
+        let can_begin = |executor: &Executor| matches!(executor.step, Step::Idle) && !executor.waiting.is_empty();
+        let beginning = self.execution.executors.iter().filter(|(_, executor)| can_begin(executor));
+        for name in beginning.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.form_round(now, name, out);
+        }
+    }
+
+    fn form_round(&mut self, now: Tick, name: ExecutorName, out: &mut Vec<Output>) {
+        let (group, is_deposed) = (group_of(&name.bucket, self.config.groups), self.is_deposed(&name));
+        let Some(executor) = self.execution.executors.get_mut(&name) else { return };
+        if now.mono_ms < executor.rests_until_ms {
+            let at_ms = executor.rests_until_ms;
+            return self.with_replica(now, group, out, |_, turn| turn.wake_at(at_ms));
+        }
+        let tasks = mem::take(&mut executor.waiting);
+        if is_deposed {
+            return self.refuse_tasks(now, tasks, &Error::NoLeader, out);
+        }
+        (executor.is_confirmed, executor.has_run_since_tick) = (false, true);
+        if name.term.is_some() && executor.fenced_rounds > 0 {
+            executor.fenced_rounds -= 1;
+            executor.fence_until_ms = Some(now.mono_ms + FENCE_MS_MAX);
+        }
+        if name.term.is_some() && executor.writing_rounds >= WRITING_ROUNDS_MIN {
+            return executor.step = Step::Ready(tasks, None);
+        }
+        executor.step = Step::Confirming(tasks);
+        let op = ReadOp::GetMany { bucket: name.bucket.clone(), keys: Vec::new() };
+        let deadline_ms = now.mono_ms + self.config.timing.leader_wait_ms;
+        let id = self.request_for(Purpose::Executor(name), deadline_ms, Stage::Reading);
+        self.with_replica(now, group, out, |replica, _| replica.read_linearizable(WaitingRead { id, op, stays: true }));
+    }
+
+    /// Starts the rounds that wait for nothing. The writes of this turn are proposed by now.
+    pub(in crate::shard) fn start_rounds(&mut self, now: Tick) {
+        for (name, executor) in &mut self.execution.executors {
+            let Step::Ready(tasks, index) = &mut executor.step else { continue };
+            let group = group_of(&name.bucket, self.config.groups);
+            let Some(replica) = self.replicas.get(&group) else { continue };
+            *index = index.or_else(|| replica.index_of_accepted_writes());
+            let has_fence = executor.fence_until_ms.is_some() && name.term == Some(replica.raft.term());
+            if has_fence && index.is_none_or(|index| replica.applied_index() < index) {
+                continue;
+            }
+            let (tasks, clock_ms) = (mem::take(tasks), replica.clock_estimate_ms(now));
+            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks });
+            executor.step = Step::Running;
+        }
+    }
+
+    pub(super) fn round_finished(&mut self, now: Tick, round: FinishedRound, out: &mut Vec<Output>) {
+        let FinishedRound { executor: name, mut ran, rest, write, .. } = round;
+        let last_owner = ran.last().map(|(queued, _)| queued.task.owner);
+        let is_final = |outcome: &Outcome| matches!(outcome, Outcome::Stopped(_) | Outcome::Unsupported);
+        let ended = ran.extract_if(.., |(_, outcome)| is_final(outcome)).collect();
+        self.end_tasks(now, ended, out);
+        let is_deposed = self.is_deposed(&name);
+        let Some(executor) = self.execution.executors.get_mut(&name) else { return };
+        executor.waiting.resume(rest, last_owner);
+        executor.step = Step::Idle;
+        let had_fence = executor.fence_until_ms.take().is_some();
+        // No comparison covers the reads of a task that has failed.
+        let has_failed = ran.iter().any(|(_, outcome)| matches!(outcome, Outcome::Failed(_)));
+        if !executor.is_confirmed && (write.ops.is_empty() || has_failed) {
+            executor.writing_rounds = 0;
+            executor.run_again(ran, false);
+        } else if write.ops.is_empty() {
+            executor.writing_rounds = 0;
+            self.end_tasks(now, ran, out);
+        } else if is_deposed || (write.has_scanned && !had_fence && name.term.is_some()) {
+            executor.fenced_rounds = FENCED_ROUNDS;
+            executor.run_again(ran, false);
+        } else {
+            let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
+            executor.step = Step::Committing(ran, write.receipts.iter().map(|receipt| receipt.id).collect());
+            if let Err(error) = self.commit(now, &name, deadline_ms, write, out) {
+                self.executor_answered(now, &name, Err(error), out);
+            }
+        }
+    }
+
+    fn commit(
+        &mut self,
+        now: Tick,
+        name: &ExecutorName,
+        deadline_ms: u64,
+        RoundWrite { compare, ops, receipts, has_scanned, .. }: RoundWrite,
+        out: &mut Vec<Output>,
+    ) -> Result<(), Error> {
+        let write = Write::Txn { compare, success: ops, failure: Vec::new() };
+        let command = Command { bucket: name.bucket.clone(), id: None, write };
+        let group = command.group(self.config.groups);
+        command.validate()?;
+        if name.term.is_none() {
+            if has_scanned {
+                return Err(Error::invalid(NO_FENCE));
+            }
+            self.execution.calls.push(Requester::Executor(name.clone()), group, deadline_ms, Work::Write(command));
+            return Ok(());
+        }
+        self.preflight(now, &command)?;
+        let (replicas, mut turn) = self.replicas_and_turn(now, out);
+        replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
+        let id = self.request_for(Purpose::Executor(name.clone()), deadline_ms, Stage::Here);
+        self.with_replica(now, group, out, |replica, _| replica.write_admitted(&command, &receipts, Waiter::Local(id)));
+        Ok(())
+    }
+
+    /// Takes the answer to an executor's read or write.
+    pub(super) fn executor_answered(
+        &mut self,
+        now: Tick,
+        name: &ExecutorName,
+        answer: Result<Reply, Error>,
+        out: &mut Vec<Output>,
+    ) {
+        use Error::{BucketNotFound, InvalidArgument, QuotaExceeded};
+        let Some(executor) = self.execution.executors.get_mut(name) else { return };
+        match (mem::take(&mut executor.step), answer) {
+            (Step::Confirming(tasks), Ok(_) | Err(BucketNotFound(_))) => {
+                (executor.step, executor.is_confirmed) = (Step::Ready(tasks, None), true);
+            }
+            (Step::Confirming(tasks), _) => {
+                executor.fence_until_ms = None;
+                self.refuse_tasks(now, tasks, &Error::NoLeader, out);
+            }
+            (Step::Committing(ran, _), Ok(Reply::Txn { succeeded: true, .. })) => {
+                executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
+                if name.term.is_none() && executor.writing_rounds.is_multiple_of(ROUNDS_BEFORE_REST) {
+                    executor.rests_until_ms = now.mono_ms + REST_MS;
+                }
+                self.end_tasks(now, ran, out);
+            }
+            (Step::Committing(mut ran, ids), Ok(Reply::Txn { results, .. })) => {
+                let id_of = |result: &OpResult| ids.get(result.affected as usize).copied();
+                let used: Vec<WriteId> = results.iter().filter_map(id_of).collect();
+                let refused =
+                    ran.extract_if(.., |(queued, _)| queued.id.is_some_and(|id| used.contains(&id))).collect();
+                executor.fenced_rounds = FENCED_ROUNDS;
+                executor.run_again(ran, false);
+                self.fail_tasks(now, refused, &Error::SessionExpired, out);
+            }
+            (Step::Committing(ran, _), Err(BucketNotFound(_) | InvalidArgument(_) | QuotaExceeded(_)))
+                if ran.len() > 1 =>
+            {
+                executor.run_again(ran, true);
+            }
+            (Step::Committing(ran, _), answer) => {
+                self.fail_tasks(now, ran, &answer.err().unwrap_or(Error::OutcomeUnknown), out);
+            }
+            (Step::Idle | Step::Ready(..) | Step::Running, _) => unreachable!("the executor has asked for nothing"),
+        }
+    }
+
+    /// Drops the tasks for which nobody waits any more, and the executors without work.
+    pub(super) fn tick_executors(&mut self, now: Tick) {
+        self.execution.executors.retain(|_, executor| {
+            executor.waiting.retain(|queued| now.mono_ms < queued.deadline_ms);
+            executor.fence_until_ms.take_if(|until_ms| now.mono_ms >= *until_ms);
+            mem::take(&mut executor.has_run_since_tick) || !executor.is_idle()
+        });
+    }
+
+    fn is_deposed(&self, name: &ExecutorName) -> bool {
+        name.term.is_some() && name.term != self.led_term(group_of(&name.bucket, self.config.groups))
+    }
+
+    fn end_tasks(&mut self, now: Tick, ran: Ran, out: &mut Vec<Output>) {
+        ran.into_iter().for_each(|(queued, outcome)| self.end_task(now, &queued, outcome, out));
+    }
+
+    fn fail_tasks(&mut self, now: Tick, ran: Ran, error: &Error, out: &mut Vec<Output>) {
+        ran.into_iter().for_each(|(queued, _)| self.end_task(now, &queued, Outcome::Failed(error.clone()), out));
+    }
+
+    fn refuse_tasks(&mut self, now: Tick, mut tasks: Turns<Queued>, error: &Error, out: &mut Vec<Output>) {
+        while let Some(queued) = tasks.pop() {
+            self.end_task(now, &queued, Outcome::Failed(error.clone()), out);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The messages between nodes that are not for their replicas. In a frame, a notice has the header
+//! of an envelope.
+//!
+//! ```text
+//! 32  about a task: see `executor::message`
+//! 33  a question: number u64 | any bytes
+//! 34  an answer: the same
+//! ```
+
+use bytes::{BufMut, Bytes};
+
+use crate::executor::Message;
+use crate::machine::{Cursor, DecodeError};
+use crate::placement::SYSTEM_GROUP;
+use crate::types::GroupId;
+
+const TASK: u8 = 32;
+const QUESTION: u8 = 33;
+const ANSWER: u8 = 34;
+
+/// A message between nodes that is not for their replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Notice {
+    /// For [`Inbox::task_message`](crate::Inbox::task_message).
+    Task(Message),
+    /// A question to the program around the peer's shards, with a number that the answer repeats.
+    Question(u64, Bytes),
+    /// The answer.
+    Answer(u64, Bytes),
+}
+
+impl Notice {
+    /// Returns the group whose shard must get the notice.
+    pub fn group(&self) -> GroupId {
+        self.group_and_kind().0
+    }
+
+    pub(super) fn has_kind(kind: u8) -> bool {
+        (TASK..=ANSWER).contains(&kind)
+    }
+
+    pub(super) fn group_and_kind(&self) -> (GroupId, u8) {
+        match self {
+            Notice::Task(message) => (message.group(), TASK),
+            Notice::Question(..) => (SYSTEM_GROUP, QUESTION),
+            Notice::Answer(..) => (SYSTEM_GROUP, ANSWER),
+        }
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Notice::Task(message) => message.encode(out),
+            Notice::Question(number, bytes) | Notice::Answer(number, bytes) => {
+                out.put_u64_le(*number);
+                out.put_slice(bytes);
+            }
+        }
+    }
+
+    pub(super) fn decode(group: GroupId, kind: u8, bytes: Bytes) -> Result<Notice, DecodeError> {
+        if kind == TASK {
+            return Message::decode(group, bytes).map(Notice::Task);
+        }
+        let mut input = Cursor::new(bytes);
+        let notice = if kind == QUESTION { Notice::Question } else { Notice::Answer };
+        Ok(notice(input.u64()?, input.into_rest()))
+    }
+}

@@ -1,0 +1,130 @@
+//! What the program around a node adds to it: the meaning of [tasks](drey_core::executor), and the
+//! answers to questions of the other members' programs.
+//!
+//! [`pool`] has the threads that run tasks, and [`questions`] asks the other members.
+
+pub(crate) mod pool;
+pub(crate) mod questions;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task};
+use drey_core::limits::TASK_BYTES_MAX;
+use drey_core::operation::Owner;
+use drey_core::placement::{group_of, shard_of};
+use drey_core::{Error, ShardId};
+
+use crate::node::handle::{NodeHandle, unanswered};
+use crate::node::quorum_error;
+use crate::shard::handle::ShardHandle;
+use crate::shard::mail::Mail;
+use crate::shard::published::Latest;
+use crate::threads::mailbox::{self, reply};
+use questions::Request;
+
+/// No further task joins a round that has run for this long.
+const ROUND_MAX: Duration = Duration::from_millis(10);
+
+/// The program around a node. Its methods must not panic.
+pub trait Extension: Sync {
+    /// Runs a task, on a thread for tasks: see [`Interpreter::run`].
+    fn run(&self, task: &Task, view: &mut Overlay) -> Outcome;
+
+    /// Answers a question of [`NodeHandle::ask_members`]. This runs on a shard, so it must be quick.
+    fn answer(&self, question: Bytes) -> Bytes;
+}
+
+impl NodeHandle {
+    /// Gives the node an extension, unless it has one.
+    pub fn extend(&self, extension: &'static dyn Extension) {
+        self.shared.extension.get_or_init(|| extension);
+    }
+
+    /// Runs a task at the leader of its bucket, once, and returns its reply.
+    pub async fn execute(&self, task: Task, timeout_ms: u64) -> Result<Bytes, Error> {
+        self.execute_from(None, task, timeout_ms).await
+    }
+
+    async fn execute_from(&self, own: Option<&ShardHandle>, task: Task, timeout_ms: u64) -> Result<Bytes, Error> {
+        let group = group_of(&task.bucket, self.groups());
+        let (shard, (sender, answer)) = (shard_of(group, self.shared.shards), reply());
+        match own.filter(|own| own.shard == shard) {
+            Some(own) => own.accept_task(task, timeout_ms, sender),
+            None => self.send_mail(shard, Mail::Task(task, timeout_ms, sender))?,
+        }
+        match answer.await.unwrap_or_else(|_| Err(unanswered(true))) {
+            Ok(reply) => reply.into_task_reply(),
+            Err(error) => {
+                let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
+                Err(Box::pin(quorum_error::explain(&self.shared, group, error, ask)).await)
+            }
+        }
+    }
+
+    /// Does work that needs no bucket on a thread for tasks. It must not panic.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        owner: Owner,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = mailbox::reply();
+        let job = move || {
+            if !sender.is_abandoned() {
+                drop(sender.send(work()));
+            }
+        };
+        self.shared.task_pool.try_submit(owner, Box::new(job))?;
+        result.await.map_err(|_| unanswered(false))
+    }
+
+    /// Asks the extensions of all other members. They get the questions of this node in order, each
+    /// at most once. Returns the answers that arrive within a second.
+    pub async fn ask_members(&self, question: impl FnOnce() -> Bytes) -> Result<Vec<Bytes>, Error> {
+        if self.shared.roster.members().iter().nth(1).is_none() {
+            return Ok(Vec::new());
+        }
+        let (question, (sender, answers)) = (question(), reply());
+        if question.len() > TASK_BYTES_MAX {
+            return Err(Error::invalid(format!("a message between nodes may have {TASK_BYTES_MAX} bytes")));
+        }
+        self.send_mail(ShardId(0), Mail::Ask(Request::Ask(question, sender)))?;
+        answers.await.map_err(|_| unanswered(false))
+    }
+}
+
+impl ShardHandle {
+    /// See [`NodeHandle::execute`].
+    pub fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        self.node.execute_from(Some(self), task, timeout_ms)
+    }
+
+    /// Lets the pool run a round.
+    pub(crate) fn start_round(&self, round: Round, latest: Arc<Latest>) {
+        let (shared, owner) = (&self.node.shared, round.owner());
+        let (extension, mailbox) =
+            (shared.extension.get().copied(), self.node.mailboxes[self.shard.0 as usize].clone());
+        let job = move || {
+            let finished = round.run(latest.view(), &mut TimedInterpreter { extension, began: Instant::now() });
+            // A closed mailbox means that the node is stopping.
+            let _ = mailbox.send_blocking(Mail::Round(Box::new(finished)));
+        };
+        shared.task_pool.submit(owner, Box::new(job));
+    }
+}
+
+struct TimedInterpreter {
+    extension: Option<&'static dyn Extension>,
+    began: Instant,
+}
+
+impl Interpreter for TimedInterpreter {
+    fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
+        self.extension.map_or(Outcome::Unsupported, |extension| extension.run(task, view))
+    }
+
+    fn has_time(&mut self) -> bool {
+        self.began.elapsed() < ROUND_MAX
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads the frames of a link that a peer has opened, and passes their messages to the shards.
+
+use bytes::{Bytes, BytesMut};
+use drey_core::placement::shard_of;
+use drey_core::wire::frame::{self, FrameReader};
+use drey_core::wire::{Envelope, Notice};
+use drey_core::{GroupId, NodeId};
+use futures_lite::AsyncReadExt;
+
+use crate::net::stream::Stream;
+use crate::runtime::{self, ReadHalf};
+use crate::shard::handle::ShardHandle;
+use crate::shard::mail::Mail;
+
+const READ_BYTES: usize = 64 << 10;
+/// The number of reads after which a link yields to other tasks.
+const READS_MAX: u32 = 8;
+/// The size above which a frame gets its own allocation. Smaller frames share one, and the log
+/// keeps entries that refer to it for a long time. A large frame in the same allocation would stay
+/// in memory for as long.
+const LARGE_FRAME_BYTES: usize = 64 << 10;
+
+pub(super) async fn read_frames(
+    handle: &ShardHandle,
+    from: NodeId,
+    format: u16,
+    mut read: ReadHalf<Stream>,
+) -> Result<(), String> {
+    let mut frames = FrameReader::of(format);
+    let mut buffer = BytesMut::new();
+    let mut landing = vec![0; READ_BYTES];
+    let mut reads = 0_u32;
+    loop {
+        while let Some(bytes) = next_frame(&mut buffer)? {
+            let mut notices = Vec::new();
+            let envelopes = frames.read_with_notices(bytes, &mut notices).map_err(|error| error.to_string())?;
+            let group = |envelope: &Envelope| envelope.group;
+            deliver(handle, from, envelopes.unwrap_or_default(), group, ShardHandle::receive, Mail::Peer).await;
+            deliver(handle, from, notices, Notice::group, ShardHandle::receive_notice, Mail::Notices).await;
+        }
+        let read = read.read(&mut landing).await.map_err(|error| error.to_string())?;
+        if read == 0 {
+            return Err("closed by the peer".into());
+        }
+        buffer.extend_from_slice(&landing[..read]);
+        // A faulty peer that never stops sending must not block the executor.
+        reads += 1;
+        if reads.is_multiple_of(READS_MAX) {
+            runtime::yield_now().await;
+        }
+    }
+}
+
+/// Takes the first complete frame from the received bytes, if there is one.
+fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
+    let Some(header) = buffer.first_chunk::<{ frame::HEADER_BYTES }>() else { return Ok(None) };
+    let length = frame::HEADER_BYTES + frame::length(header).map_err(|error| error.to_string())?;
+    if buffer.len() < length {
+        buffer.reserve(length - buffer.len());
+        return Ok(None);
+    }
+    let frame = buffer.split_to(length).freeze();
+    if length > LARGE_FRAME_BYTES {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    Ok(Some(frame))
+}
+
+/// Passes messages to the shards of their groups.
+async fn deliver<T: Clone>(
+    handle: &ShardHandle,
+    from: NodeId,
+    messages: Vec<T>,
+    group_of: impl Fn(&T) -> GroupId,
+    receive: impl Fn(&ShardHandle, NodeId, T),
+    mail: impl Fn(NodeId, Vec<T>) -> Mail,
+) {
+    let shards = handle.node.shared.shards;
+    if shards == 1 || messages.is_empty() {
+        return messages.into_iter().for_each(|message| receive(handle, from, message));
+    }
+    let mut others = vec![Vec::new(); shards as usize];
+    for message in messages {
+        match shard_of(group_of(&message), shards) {
+            shard if shard == handle.shard => receive(handle, from, message),
+            shard => others[shard.0 as usize].push(message),
+        }
+    }
+    for (mailbox, messages) in handle.node.mailboxes.iter().zip(others) {
+        if !messages.is_empty() {
+            // A closed mailbox means that the node is stopping.
+            let _ = mailbox.send_when_free(mail(from, messages)).await;
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Applies the operations that a command has planned to a view, as a replica would apply them to
+//! its store. So such a command needs no second implementation for scripts.
+
+use bytes::Bytes;
+use drey_core::operation::{BatchOp, Condition, OpResult};
+use drey_service::Overlay;
+
+use super::options::{self, integer};
+use super::{Direct, Outcome, Plan, Stop, key};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    let mut direct = Direct::default();
+    let mut outcome = plan(arguments, &mut direct)?;
+    if outcome == Outcome::NeedsRead {
+        direct.first_entry = Some(view.get(&key(&arguments[0])?)?.cloned());
+        outcome = plan(arguments, &mut direct)?;
+    }
+    let mut succeeded = true;
+    for (key, condition) in &direct.compare {
+        let entry = view.get(key)?;
+        succeeded &= match condition {
+            Condition::Exists(exists) => entry.is_some() == *exists,
+            Condition::VersionIs(version) => entry.map(|entry| entry.version).unwrap_or_default() == *version,
+            Condition::ValueIs(value) => entry.is_some_and(|entry| entry.value == value),
+        };
+    }
+    let operations = if succeeded { direct.success } else { direct.failure };
+    let results: Vec<_> = operations.into_iter().map(|operation| apply(operation, view)).collect::<Result<_, _>>()?;
+    Ok(outcome.reply(succeeded, &results))
+}
+
+fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
+    let mut result = OpResult { affected: 1, ..OpResult::default() };
+    match operation {
+        BatchOp::Get { key } => (result.affected, result.entry) = (0, view.get(&key)?.cloned()),
+        BatchOp::Put { key, value, ttl_ms } => view.put(&key, value, ttl_ms),
+        BatchOp::Replace { key, value } => view.replace(&key, value)?,
+        BatchOp::Delete { key } => result.affected = view.delete(&key)?.into(),
+        BatchOp::Expire { key, ttl_ms } => result.affected = view.expire(&key, ttl_ms)?.into(),
+        BatchOp::Increment { key, by } => {
+            let before = view.get(&key)?.map_or(Ok(0), |entry| integer(&entry.value))?;
+            view.replace(&key, before.checked_add(by).ok_or(Refusal::OVERFLOW)?.to_string().into())?;
+            result.entry = view.get(&key)?.cloned();
+        }
+        BatchOp::Append { key, value } => {
+            let joined = [view.get(&key)?.map_or(&[][..], |entry| &entry.value), &value].concat();
+            view.replace(&key, options::value(&joined.into())?)?;
+        }
+        BatchOp::DeleteRange { .. } => unreachable!("no command plans to delete a range"),
+    }
+    Ok(result)
+}

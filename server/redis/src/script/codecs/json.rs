@@ -1,0 +1,177 @@
+//! `cjson`. Its strings are any bytes.
+
+use std::cell::Cell;
+use std::fmt;
+
+use mlua::{Lua, Table, Value};
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::{DEPTH_MAX, check_size, fail, number_of, shape_of};
+use crate::script::Check;
+use crate::script::numbers::lua_text;
+
+/// An array with a higher position must have at least half of its elements.
+const SPARSE_POSITION_MAX: usize = 10;
+/// While a text is parsed, its bytes that are no UTF-8 stand as the private characters from here.
+const RAW_BYTES: u32 = 0x10_FE00;
+
+pub(in crate::script) fn encode(value: &Value, depth: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
+    match (value, number_of(value)) {
+        (_, Some(number)) if number.is_finite() => out.extend(lua_text(number).bytes()),
+        (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
+        (Value::String(text), _) => encode_string(&text.as_bytes(), out)?,
+        (Value::Boolean(truth), _) => out.extend(truth.to_string().bytes()),
+        (Value::Table(_), _) if depth == DEPTH_MAX => {
+            return fail(format_args!("Cannot serialise, excessive nesting ({})", depth + 1));
+        }
+        (Value::Table(table), _) => encode_table(table, depth + 1, check, out)?,
+        _ if value.is_nil() || value.is_null() => out.extend(b"null"),
+        _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
+    }
+    check_size(out.len())
+}
+
+fn encode_table(table: &Table, depth: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
+    check()?;
+    if let (count, Some(last @ 1..)) = shape_of(table)? {
+        if last > SPARSE_POSITION_MAX.max(2 * count) {
+            return fail("Cannot serialise table: excessively sparse array");
+        }
+        for position in 1..=last {
+            out.push(if position == 1 { b'[' } else { b',' });
+            encode(&table.raw_get(position)?, depth, check, out)?;
+        }
+        out.push(b']');
+        return Ok(());
+    }
+    out.push(b'{');
+    table.for_each(|key: Value, value: Value| {
+        match (&key, number_of(&key)) {
+            (Value::String(text), _) => encode_string(&text.as_bytes(), out)?,
+            (_, Some(number)) => encode_string(lua_text(number).as_bytes(), out)?,
+            _ => {
+                return fail(format_args!(
+                    "Cannot serialise {}: table key must be a number or string",
+                    key.type_name()
+                ));
+            }
+        }
+        out.push(b':');
+        encode(&value, depth, check, out).map(|()| out.push(b','))
+    })?;
+    out.pop_if(|last| *last == b',');
+    out.push(b'}');
+    Ok(())
+}
+
+fn encode_string(text: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
+    check_size(out.len() + text.len())?;
+    out.push(b'"');
+    for &byte in text {
+        match byte {
+            b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
+            b'\n' | b'\r' | b'\t' => out.extend(byte.escape_ascii()),
+            0x08 => out.extend(b"\\b"),
+            0x0c => out.extend(b"\\f"),
+            ..0x20 | 0x7f => check_size(out.len()).map(|()| out.extend(format!("\\u{byte:04x}").bytes()))?,
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'"');
+    Ok(())
+}
+
+pub(in crate::script) fn decode(lua: &Lua, text: &[u8], check: Check<'_>) -> mlua::Result<Value> {
+    check_size(text.len())?;
+    let as_private = |byte: &u8| char::from_u32(u32::from(*byte) + if byte.is_ascii() { 0 } else { RAW_BYTES });
+    let mapped: Option<String> = str::from_utf8(text).is_err().then(|| text.iter().filter_map(as_private).collect());
+    let mut parser = serde_json::Deserializer::from_slice(mapped.as_ref().map_or(text, String::as_bytes));
+    let builder = Builder { lua, check, has_raw_bytes: mapped.is_some(), error: Cell::new(None) };
+    let value = builder.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
+    value.map_err(|error| {
+        builder.error.take().unwrap_or_else(|| mlua::Error::runtime(format_args!("invalid JSON: {error}")))
+    })
+}
+
+struct Builder<'a> {
+    lua: &'a Lua,
+    check: Check<'a>,
+    has_raw_bytes: bool,
+    error: Cell<Option<mlua::Error>>,
+}
+
+impl Builder<'_> {
+    /// Keeps an error of Lua, and stops the parser.
+    fn made<T, E: de::Error>(&self, result: mlua::Result<T>) -> Result<T, E> {
+        (self.check)().and(result).map_err(|error| {
+            self.error.set(Some(error));
+            E::custom("stopped")
+        })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &Builder<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &Builder<'_> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::NULL)
+    }
+
+    fn visit_bool<E>(self, truth: bool) -> Result<Value, E> {
+        Ok(Value::Boolean(truth))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::Number(number))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
+        if !self.has_raw_bytes {
+            return self.made(self.lua.create_string(text).map(Value::String));
+        }
+        let mut bytes = Vec::new();
+        for character in text.chars() {
+            match u8::try_from(u32::from(character).wrapping_sub(RAW_BYTES)) {
+                Ok(byte) => bytes.push(byte),
+                Err(_) => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+            }
+        }
+        self.made(self.lua.create_string(bytes).map(Value::String))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let table = self.made(self.lua.create_table())?;
+        while let Some(item) = items.next_element_seed(self)? {
+            self.made(table.raw_push(item))?;
+        }
+        Ok(Value::Table(table))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let table = self.made(self.lua.create_table())?;
+        while let Some((key, value)) = members.next_entry_seed(self, self)? {
+            self.made(table.raw_set(key, value))?;
+        }
+        Ok(Value::Table(table))
+    }
+}

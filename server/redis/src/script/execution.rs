@@ -1,0 +1,151 @@
+//! The state of a running script: its limits, and the commands that it calls.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::system::Permission;
+use drey_service::Overlay;
+use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use mlua::MultiValue;
+
+use super::numbers::redis_text;
+use crate::commands::{Action, Command, Stop};
+use crate::keyspace;
+use crate::refusal::Refusal;
+use crate::subscriptions::{hub, publish};
+use crate::task::Context;
+use crate::value::{Protocol, Value};
+
+/// The time limit of a run.
+const RUN_MAX: Duration = Duration::from_secs(2);
+/// A script that runs for longer gives way to others, and can be killed.
+const QUICK_MAX: Duration = Duration::from_millis(20);
+/// The maximum memory of a script.
+pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
+
+/// The scripts of this process that have become slow, with their owners.
+static SLOW: Mutex<Vec<(u64, Weak<AtomicBool>)>> = Mutex::new(Vec::new());
+
+/// Stops the slow scripts of an owner, or of all. Returns their number.
+pub(crate) fn kill(owner: Option<u64>) -> u32 {
+    let slow = SLOW.lock().unwrap_or_else(PoisonError::into_inner);
+    let running =
+        slow.iter().filter(|(of, _)| owner.is_none_or(|owner| owner == *of)).filter_map(|(_, flag)| flag.upgrade());
+    running.map(|is_killed| u32::from(!is_killed.swap(true, Ordering::Relaxed))).sum()
+}
+
+#[derive(Default)]
+pub(super) struct Execution {
+    pub view: Overlay,
+    pub context: Context,
+    /// The form of the replies that the script gets.
+    pub protocol: Protocol,
+    /// The reason to stop, if there is one.
+    pub stopped: Option<Refusal>,
+    is_read_only: bool,
+    /// None between two scripts.
+    began: Option<Instant>,
+    is_killed: Option<Arc<AtomicBool>>,
+    published_bytes: usize,
+}
+
+impl Execution {
+    pub(super) fn begin(view: Overlay, context: Context, is_read_only: bool) -> Execution {
+        Execution { view, context, is_read_only, began: Some(Instant::now()), ..Execution::default() }
+    }
+
+    /// Fails once the script must stop, even if the script catches errors.
+    pub(super) fn check(&mut self) -> mlua::Result<()> {
+        if let Some(took) = self.began.map(|began| began.elapsed()).filter(|took| *took >= QUICK_MAX) {
+            self.check_slow(took);
+        }
+        self.stopped.as_ref().map_or(Ok(()), |why| Err(mlua::Error::runtime(why)))
+    }
+
+    fn check_slow(&mut self, took: Duration) {
+        let is_killed = self.is_killed.get_or_insert_with(|| {
+            let (is_killed, mut slow) = (Arc::default(), SLOW.lock().unwrap_or_else(PoisonError::into_inner));
+            slow.retain(|(_, flag)| flag.strong_count() > 0);
+            slow.push((self.context.owner.number(), Arc::downgrade(&is_killed)));
+            drey_io::lower_task_priority();
+            is_killed
+        });
+        if is_killed.load(Ordering::Relaxed) {
+            self.stop("ERR Script killed by user with SCRIPT KILL.");
+        } else if took >= RUN_MAX {
+            self.stop("ERR the script was stopped: it may run for 2 seconds");
+        }
+    }
+
+    fn stop(&mut self, why: &'static str) {
+        self.stopped.get_or_insert(Refusal::new(why));
+    }
+
+    /// `redis.pcall`.
+    pub(super) fn call(&mut self, arguments: &MultiValue) -> mlua::Result<Value> {
+        let reply = match strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings)) {
+            // One value can be in a reply thousands of times.
+            Ok(reply) if reply.bytes() > MEMORY_BYTES_MAX => {
+                Value::Error(Refusal::new("ERR the reply is larger than the memory of a script"))
+            }
+            Ok(reply) => reply,
+            Err(Stop::Refused(refusal)) => Value::Error(refusal),
+            Err(Stop::Unread) => {
+                self.stop("ERR the script cannot read its bucket");
+                Value::Null
+            }
+        };
+        if self.view.is_too_large() {
+            self.stop("ERR the script writes too much: the maximum is 4096 keys and 2 MiB");
+        } else if self.published_bytes > REPLY_BYTES_MAX {
+            self.stop("ERR the script publishes too much: the maximum is 3 MiB");
+        }
+        self.check().map(|()| reply)
+    }
+
+    fn run_command(&mut self, strings: &[Bytes]) -> Result<Value, Stop> {
+        let Some((name, arguments)) = strings.split_first() else {
+            return Err(Refusal::new("ERR Please specify at least one argument for this redis.call()").into());
+        };
+        let command = Command::find(name).ok_or_else(|| Refusal::unknown_command(name, arguments))?;
+        command.check_arity(arguments)?;
+        let Execution { context, view, .. } = self;
+        match (command.name, &command.action) {
+            ("PUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
+                Err(Refusal::new("ERR Write commands are not allowed from read-only scripts.").into())
+            }
+            (_, Action::Read(_) | Action::Plan(_) | Action::Update(_)) => context.run(command, arguments, view),
+            ("PUBLISH", _) => {
+                context.require(Permission::Write)?;
+                publish::check_channel(&arguments[0])?;
+                context.published.extend_from_slice(arguments);
+                self.published_bytes += arguments.iter().map(|string| string.len() + size_of::<Bytes>()).sum::<usize>();
+                Ok(Value::Integer(hub::receivers(&context.bucket, &arguments[0]) as i64))
+            }
+            ("KEYS", _) => keyspace::keys_in_view(context, view, &arguments[0]),
+            ("SCAN", _) => keyspace::scan_in_view(context, view, arguments),
+            ("TIME", _) => Ok(crate::session::time()),
+            ("PING" | "ECHO", _) => Ok(arguments.first().cloned().map_or(Value::Simple("PONG"), Value::Bytes)),
+            _ => Err(Refusal::new("ERR This Redis command is not allowed from script").into()),
+        }
+    }
+}
+
+/// Copies the arguments of a command. They are measured first, because Lua can pass one large string
+/// thousands of times.
+fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
+    let bytes: usize = arguments.iter().filter_map(mlua::Value::as_string).map(|text| text.as_bytes().len()).sum();
+    if bytes > REQUEST_BYTES_MAX {
+        return Err(Refusal::error(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
+    }
+    let string = |argument: &mlua::Value| match argument {
+        mlua::Value::String(string) => Ok(Bytes::copy_from_slice(&string.as_bytes())),
+        mlua::Value::Integer(number) => Ok(redis_text(*number as f64).into()),
+        mlua::Value::Number(number) => Ok(redis_text(*number).into()),
+        _ => Err(Refusal::new("ERR Lua redis lib command arguments must be strings or integers")),
+    };
+    arguments.iter().map(string).collect()
+}

@@ -1,0 +1,101 @@
+//! Sends commands that read, compute and write to the [executor](drey_core::executor) of their
+//! bucket. [`program`] has the messages, and [`interpreter`] runs the commands there.
+
+mod interpreter;
+mod program;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::system::Permission;
+use drey_io::Extension;
+use drey_service::{Backend, Call};
+use prost::Message;
+
+use crate::batch::{Batch, Invocation};
+use crate::commands::{Action, key};
+use crate::extension::Redis;
+use crate::refusal::Refusal;
+use crate::script;
+use crate::value::{Protocol, Value};
+pub(crate) use interpreter::{Context, interpret};
+use program::{Line, Program, Reply, Report, Watch};
+
+/// Runs commands atomically: see [`crate::batch::run_atomically`].
+pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
+    let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
+    let watched = batch.watched.unwrap_or_default().iter();
+    let mut sources = Vec::new();
+    let mut program = Program {
+        lines: batch.invocations.iter().map(|invocation| line_of(call, invocation, &mut sources)).collect(),
+        watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
+        is_transaction: batch.watched.is_some(),
+        is_resp3: batch.protocol == Protocol::Resp3,
+        read_denial: denial(Permission::Read),
+        write_denial: denial(Permission::Write),
+        sources: Vec::new(),
+        reply_bytes_max: call.client().limits().call_reply_bytes.max(),
+    };
+    let refusals = program.lines.iter().map(|line| line.refusal.clone().map(Refusal::of_text).map(Value::Error));
+    if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
+        return Ok(Some(refusals));
+    }
+    let mut report = send(call, batch, &program).await?;
+    if report.lacks_source {
+        sources.sort_unstable();
+        sources.dedup();
+        program.sources = sources;
+        report = send(call, batch, &program).await?;
+    }
+    call.check_reply_size(report.excess_reply_bytes as usize)?;
+    if report.was_denied {
+        // The replies have the error already. This adds it to the audit log.
+        let _ = call.require(Permission::Write, batch.bucket, "txn");
+    }
+    if report.has_watched_changed {
+        return Ok(None);
+    }
+    let fewest = if program.is_transaction { program.lines.len() } else { 1 };
+    if !(fewest..=program.lines.len()).contains(&report.replies.len()) {
+        return Err(unreadable());
+    }
+    Ok(Some(
+        report.replies.into_iter().map(|Reply { encoded, published }| Value::encoded(encoded, published)).collect(),
+    ))
+}
+
+fn line_of(call: &Call, Invocation { command, arguments }: &Invocation<'_>, sources: &mut Vec<Bytes>) -> Line {
+    let mut line =
+        Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), refusal: None };
+    if matches!(command.action, Action::Script) {
+        match script::resolve(call, command.name, arguments) {
+            Ok((name, source)) => {
+                line.arguments[0] = name;
+                sources.push(source);
+            }
+            Err(refusal) => (line.arguments, line.refusal) = (Vec::new(), Some(refusal.to_string())),
+        }
+    }
+    line
+}
+
+async fn send(call: &Call, batch: Batch<'_>, program: &Program) -> Result<Report, Error> {
+    let encoded = Bytes::from(program.encode_to_vec());
+    let report = if program.read_denial.is_none() || !program.watched.is_empty() {
+        let first_key = batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok());
+        call.execute(batch.bucket, first_key, encoded).await?
+    } else {
+        // The client may run scripts without keys, but must not hold up this bucket.
+        let task = Task::new(batch.bucket.clone(), call.owner(), encoded);
+        match call.backend().node()?.compute(task.owner, move || Redis.run(&task, &mut Overlay::default())).await? {
+            Outcome::Replied(report) | Outcome::Stopped(report) => report,
+            Outcome::Failed(error) => return Err(error),
+            _ => return Err(unreadable()),
+        }
+    };
+    Report::decode(report).map_err(|_| unreadable())
+}
+
+fn unreadable() -> Error {
+    Error::DataLoss("the reply of the bucket's leader cannot be read: the commands may have been applied".into())
+}

@@ -1,0 +1,48 @@
+//! The calls of any protocol that read, compute and then write: see [`drey_core::executor`].
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::executor::Task;
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::{BatchOp, Command, Operation, Write};
+use drey_core::system::Permission;
+use drey_io::metrics::Started;
+
+use crate::live::NotedCall;
+use crate::{Backend, Call, audit};
+
+impl<B: Backend> Call<B> {
+    /// Runs a program of the node's extension, which must check the caller's permission to write.
+    /// Metrics and the list of calls show it as a transaction on `first_key`.
+    pub async fn execute(&self, bucket: &BucketName, first_key: Option<Key>, program: Bytes) -> Result<Bytes, Error> {
+        self.require(Permission::Read, bucket, "txn")?;
+        let (started, noted) = {
+            let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
+            let write = Write::Txn { compare: Vec::new(), success, failure: Vec::new() };
+            let shown = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
+            (Started::now(self.protocol, &shown), NotedCall::of(&shown, self.protocol, self.caller().address()))
+        };
+        if self.client().is_behind() {
+            Box::pin(self.catch_up()).await?;
+        }
+        self.has_changed.set(true);
+        let reply = self.backend().execute(Task::new(bucket.clone(), self.owner(), program), self.left_ms()).await;
+        let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
+        if let Some(noted) = noted {
+            noted.ended(took, reply.as_ref().err());
+        }
+        reply
+    }
+
+    /// Fails if the caller lacks a permission for a bucket.
+    pub fn may(&self, permission: Permission, bucket: &BucketName) -> Result<(), Error> {
+        let rules = self.backend().access();
+        if rules.is_open() { Ok(()) } else { self.caller().check(&rules, Some((permission, bucket.as_str()))) }
+    }
+
+    /// Like [`Call::may`], and writes a denied `action` to the audit log.
+    pub fn require(&self, permission: Permission, bucket: &BucketName, action: &str) -> Result<(), Error> {
+        self.may(permission, bucket)
+            .inspect_err(|error| audit::denied(self.caller(), &self.backend().access(), action, error))
+    }
+}

@@ -1,0 +1,132 @@
+//! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
+//! a counter, and replies with the sum.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, Bytes};
+use drey_core::executor::overlay::Unread;
+use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, Task};
+use drey_core::name::{Key, KeyRange};
+use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, Write, WriteId};
+use drey_core::{Error, GroupId, RequestId};
+
+use super::Process;
+use crate::checkers::Violation;
+use crate::plan::Plan;
+use crate::rng::Rng;
+use crate::world::shared::Shared;
+
+/// How often a task may lose against other writes at a leader. Each change of the leader, and each
+/// fence that a stalled disk outlasts, adds a time.
+const LOSSES_MAX: usize = 8;
+
+pub(super) struct Tasks {
+    rng: Rng,
+    /// Whether the node cannot run tasks as a leader, like an embedded one.
+    is_embedded: bool,
+    sessions_expire: bool,
+    /// The results of rounds, with their times and their shards.
+    finished: Vec<(u64, usize, FinishedRound)>,
+    /// The requests that must not end with an unknown outcome.
+    repeated: BTreeMap<RequestId, GroupId>,
+    /// The different sums that each task has found at this leader.
+    found: BTreeMap<u64, Vec<u64>>,
+    is_at_leader: bool,
+    starved: Option<u64>,
+}
+
+impl Tasks {
+    pub fn new(plan: &Plan, host: usize) -> Tasks {
+        let mut rng = Rng::stream(plan.seed, "tasks", host as u64);
+        let (is_embedded, sessions_expire) = (rng.chance(150), plan.clients.floods > 0 || plan.disks_lie);
+        let (finished, repeated, found, is_at_leader, starved) = Default::default();
+        Tasks { rng, is_embedded, sessions_expire, finished, repeated, found, is_at_leader, starved }
+    }
+
+    fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
+        let (request, by) = (program.get_u64(), program.get_u64());
+        let key = Key::new(program.clone()).expect("it was a key");
+        // Only a fence protects what a scan has read.
+        let entry = match self.is_at_leader && request.is_multiple_of(3) {
+            true => view.scan(&KeyRange::prefix(program).expect("it is a key"), 1, false)?.pop(),
+            false => view.get(&key)?.cloned(),
+        };
+        let found = entry.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0);
+        let sums = self.found.entry(request).or_default();
+        if self.is_at_leader && !sums.contains(&found) {
+            sums.push(found);
+            self.starved = self.starved.or((sums.len() > LOSSES_MAX).then_some(request));
+        }
+        let sum = Bytes::from((found + by).to_string());
+        if by > 0 {
+            view.put(&key, sum.clone(), None);
+        }
+        Ok(sum)
+    }
+}
+
+impl Interpreter for Tasks {
+    fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
+        if self.is_embedded && self.is_at_leader {
+            return Outcome::Unsupported;
+        }
+        // The round knows why a read has failed.
+        Outcome::Replied(self.add(task.program.clone(), view).unwrap_or_default())
+    }
+
+    fn has_time(&mut self) -> bool {
+        self.rng.chance(900)
+    }
+}
+
+impl Process {
+    /// Passes a client's request to its shard. A transaction with [`WriteId::AUTOMATIC`] and one
+    /// increment stands for a task.
+    pub(super) fn accept(&mut self, number: usize, id: RequestId, request: Request) -> Result<(), Error> {
+        let running = &mut self.shards[number];
+        if let Operation::Write(command @ Command { id: Some(WriteId::AUTOMATIC), .. }) = &request.operation {
+            let group = command.group(self.config.groups);
+            self.tasks.repeated.extend(running.shard.repeats_calls(group).then_some((id, group)));
+            if let Write::Txn { success, .. } = &command.write
+                && let [BatchOp::Increment { key, by }] = &success[..]
+            {
+                let program = [&id.0.to_be_bytes()[..], &by.to_be_bytes(), key.as_bytes()].concat();
+                let task = Task::new(command.bucket.clone(), Owner::ANONYMOUS, program.into());
+                return running.inbox.task(id, request.deadline_ms, task);
+            }
+        }
+        running.inbox.request(id, request)
+    }
+
+    /// Runs a round. Its shard gets the result later, so other writes can come between.
+    pub(super) fn run_round(&mut self, number: usize, round: Round, shared: &mut Shared) {
+        let Some(view) = self.shards[number].published_view() else { return };
+        self.tasks.is_at_leader = round.is_at_leader();
+        let finished = round.run(view, &mut self.tasks);
+        let took_ms_max = *self.tasks.rng.pick(&[0, 0, 10, 10, 200]);
+        self.tasks.finished.push((shared.now_ms + self.tasks.rng.between(0, took_ms_max), number, finished));
+        if let Some(request) = self.tasks.starved.take() {
+            let seen = format!("node {}: request {request} found {:?}", self.node, self.tasks.found[&request]);
+            shared.record_violation(Violation::new("other writes starve no task", seen));
+        }
+    }
+
+    pub(super) fn finish_rounds(&mut self, shared: &mut Shared) {
+        for (_, number, round) in self.tasks.finished.extract_if(.., |(due_ms, ..)| *due_ms <= shared.now_ms) {
+            shared.trace.event_hashed_as(&(self.node, number), format_args!("n{}.{number} <- {round:?}", self.node));
+            self.shards[number].inbox.round_finished(round);
+        }
+    }
+
+    pub(super) fn check_outcome(&mut self, id: RequestId, answer: &Result<Reply, Error>, shared: &mut Shared) {
+        let Some(group) = self.tasks.repeated.remove(&id) else { return };
+        let is_excused = self.disk_failed || self.tasks.sessions_expire;
+        if *answer == Err(Error::OutcomeUnknown)
+            && !is_excused
+            && self.shards[self.shard_of(group)].shard.repeats_calls(group)
+        {
+            let seen = format!("node {} does not know the outcome of {id}", self.node);
+            shared.record_violation(Violation::new("a node finds out what became of its calls", seen));
+        }
+    }
+}
