@@ -100,6 +100,9 @@ impl Overlay {
 
     /// Returns the first `limit` entries of a range, including the writes so far. With `keys_only`,
     /// their values may be empty. Only the view of a round can do this.
+    ///
+    /// An entry may expire before the round is applied. Comparing it would starve the task in a
+    /// bucket whose keys expire all the time.
     pub fn scan(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
         let pending = self.pending.by_key.iter().map(|(key, pending)| (key, &pending.entry));
         let changes = self.written.iter().chain(pending).filter(|(key, _)| range.contains(key.as_bytes()));
@@ -107,11 +110,6 @@ impl Overlay {
         let source = self.source.as_mut().ok_or(Unread)?;
         let mut entries = source.scan(range, limit.saturating_add(changes.len()).max(1), keys_only)?;
         entries.retain(|entry| !changes.contains_key(&entry.key));
-        // A fence stops no clock. If this key lives when the round is applied, all do.
-        let first_to_expire = entries.iter().filter_map(|entry| Some((entry.ttl_ms?, &entry.key))).min();
-        if let Some(Ok(key)) = first_to_expire.map(|(_, key)| Key::new(key.clone())) {
-            self.get(&key)?;
-        }
         entries.extend(changes.into_values().flatten());
         entries.sort_by(|one, other| one.key.cmp(&other.key));
         entries.truncate(limit);

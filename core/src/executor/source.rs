@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::overlay::Unread;
 use crate::error::Error;
-use crate::limits::TASK_READ_BYTES_MAX;
+use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_READ_BYTES_MAX};
 use crate::machine::ScanEnd;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{Entry, Reply};
@@ -61,6 +61,10 @@ impl Source {
         loop {
             let (page, end) = reads.check(scan.page(&*view.store, self.clock_ms).map(Ok))?;
             page.iter().try_for_each(|entry| reads.count(entry.key.len() + entry.value.len()))?;
+            if end == ScanEnd::More && page.len() < SCAN_PAGE_ENTRIES_MAX {
+                // The page has walked over large values or expired keys, which takes time.
+                reads.count(SCAN_PAGE_READ_BYTES_MAX / 4)?;
+            }
             entries.extend(page);
             if end != ScanEnd::More {
                 return Ok(entries);

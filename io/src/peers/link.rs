@@ -106,9 +106,13 @@ impl PeerLink {
         sent.is_ok()
     }
 
+    pub fn waiting_bytes(&self) -> usize {
+        self.outbox.borrow().waiting_bytes()
+    }
+
     /// Sends the frame of the turn that has ended.
     pub fn flush(&self, shared: &Shared) {
-        let waiting_bytes = self.outbox.borrow().waiting_bytes();
+        let waiting_bytes = self.waiting_bytes();
         if waiting_bytes > 0 {
             shared.link_bytes.store(waiting_bytes as u64, Ordering::Relaxed);
             self.wake.notify();

@@ -127,6 +127,7 @@ impl ShardEffects {
         for request in self.handle.questions.take() {
             self.questions.take(request, &self.links, &self.handle.node.shared, now_ms);
         }
+        self.questions.send(&self.links, &self.handle.node.shared, now_ms);
         self.questions.finish(now_ms);
         // This turn takes all that has arrived.
         self.handle.arrived.lower();

@@ -46,7 +46,7 @@ pub struct Call<B = AnyBackend> {
     request: Cell<Option<Reserved>>,
     has_request: Cell<bool>,
     /// The memory of the last reply.
-    reply: Cell<Option<Reserved>>,
+    pub(crate) reply: Cell<Option<Reserved>>,
     /// The call may have changed something, so the caller must receive the reply.
     pub(crate) has_changed: Cell<bool>,
 }

@@ -8,6 +8,7 @@ use drey_core::operation::{BatchOp, Command, Operation, Write};
 use drey_core::system::Permission;
 use drey_io::metrics::Started;
 
+use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::NotedCall;
 use crate::{Backend, Call, audit};
 
@@ -32,6 +33,18 @@ impl<B: Backend> Call<B> {
             noted.ended(took, reply.as_ref().err());
         }
         reply
+    }
+
+    /// Reserves memory for the reply to a task, and returns how much that may have. A task whose
+    /// reply is larger must have no effects, and runs again with the size that it `needed`.
+    pub async fn reserve_task_reply(&self, needed: usize) -> Result<u64, Error> {
+        self.check_reply_size(needed)?;
+        let bytes = self.client().expect_reply(needed).max(self.client().reply_bytes());
+        if bytes > SMALL_REPLY_BYTES_MAX {
+            self.reply.take();
+            Box::pin(self.reserve_reply(bytes, &mut self.left_ms())).await?;
+        }
+        Ok(self.client().limits().call_reply_bytes.max().min(bytes as u64))
     }
 
     /// Fails if the caller lacks a permission for a bucket.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::Purpose;
-use super::sessions::NoId;
+use super::sessions::{NoId, Scope};
 use crate::error::Error;
 use crate::executor::message::Content;
 use crate::executor::round::{ExecutorName, Queued};
@@ -86,6 +86,15 @@ impl Work {
         match self {
             Work::Task(task) | Work::OwnTask(task) => task.program.len(),
             Work::Write(command) => command.encoded_len(),
+        }
+    }
+}
+
+impl Call {
+    fn scope(&self) -> Scope {
+        match &self.work {
+            Work::Write(_) => Scope::Writes(self.group),
+            task => Scope::Tasks(task.bucket().clone()),
         }
     }
 }
@@ -175,7 +184,7 @@ impl Shard {
         let is_for_leader = matches!(call.work, Work::Task(_)) && self.has_executors();
         let needs_id = is_for_leader || matches!(call.work, Work::Write(_));
         if needs_id && (self.repeats_calls(group) || (is_for_leader && peer.is_some())) {
-            let Some(id) = self.take_id(now, group, call.work.bucket())? else { return Ok(None) };
+            let Some(id) = self.take_id(now, call)? else { return Ok(None) };
             call.id = Some(id);
         }
         let (origin, id) = (self.config.node, call.id);
@@ -198,14 +207,18 @@ impl Shard {
         Ok(Some(Awaits::Shard))
     }
 
-    fn take_id(&mut self, now: Tick, group: GroupId, bucket: &BucketName) -> Result<Option<WriteId>, Error> {
-        match self.execution.sessions.take_id(group) {
+    fn take_id(&mut self, now: Tick, call: &mut Call) -> Result<Option<WriteId>, Error> {
+        match self.execution.sessions.take_id(&call.scope()) {
             Ok(id) => return Ok(Some(id)),
-            Err(NoId::Refused(error)) => return Err(error),
+            Err(NoId::Refused(error)) => match &call.work {
+                // It may only read, which also works on full disks.
+                Work::Task(task) => call.work = Work::OwnTask(task.clone()),
+                _ => return Err(error),
+            },
             Err(NoId::Wait) => {}
             Err(NoId::Closed) => {
-                let open = Command { bucket: bucket.clone(), id: None, write: Write::OpenSession };
-                self.write_for(now, Purpose::OpenSession(group), now.mono_ms + DOUBT_AFTER_MS, open);
+                let open = Command { bucket: call.work.bucket().clone(), id: None, write: Write::OpenSession };
+                self.write_for(now, Purpose::OpenSession(call.scope()), now.mono_ms + DOUBT_AFTER_MS, open);
             }
         }
         Ok(None)
@@ -222,7 +235,7 @@ impl Shard {
                     return self.end_call(now, *call, Err(Error::Refused("this node cannot run the task".into())), out);
                 };
                 call.work = Work::OwnTask(task.clone());
-                self.execution.sessions.release(call.group, call.id.take());
+                self.execution.sessions.release(&call.scope(), call.id.take());
                 return self.execution.calls.unsent.push(*call);
             }
         };
@@ -248,18 +261,18 @@ impl Shard {
                 calls.paused.push(*call);
             }
             (Err(Error::SessionExpired), Some(id)) => {
-                sessions.forget(call.group, id);
+                sessions.forget(&call.scope(), id);
                 match is_settling {
                     true => self.end_call(now, *call, Err(OutcomeUnknown), out),
                     false => calls.unsent.push(Call { id: None, ..*call }),
                 }
             }
             (Ok(Reply::Done), _) if is_settling => {
-                sessions.release(call.group, call.id.take());
+                sessions.release(&call.scope(), call.id.take());
                 calls.unsent.push(*call);
             }
             (Err(NoLeader), _) => {
-                sessions.release(call.group, call.id.take());
+                sessions.release(&call.scope(), call.id.take());
                 calls.paused.push(*call);
             }
             (answer, _) => self.end_call(now, *call, answer, out),
@@ -268,7 +281,7 @@ impl Shard {
 
     fn end_call(&mut self, now: Tick, call: Call, answer: Result<Reply, Error>, out: &mut Vec<Output>) {
         self.execution.calls.bytes -= call.bytes;
-        self.execution.sessions.release(call.group, call.id);
+        self.execution.sessions.release(&call.scope(), call.id);
         match call.requester {
             Requester::Client(id) => out.push(Output::Reply(id, answer)),
             Requester::Executor(name) => self.executor_answered(now, &name, answer, out),

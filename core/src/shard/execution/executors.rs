@@ -25,8 +25,9 @@ use crate::types::{GroupId, LogIndex, Term, Tick};
 
 /// The longest time for which a fence holds writes.
 const FENCE_MS_MAX: u64 = 3_000;
-/// The number of rounds that have a fence after one has needed it.
+/// The number of rounds that have a fence after one has needed it. All but the first have a short one.
 const FENCED_ROUNDS: u32 = 16;
+const PRECAUTION_MS_MAX: u64 = 50;
 /// After so many rounds with effects, the next one runs without a read index: its commit proves that
 /// its view was current. If it has no effects, it runs again.
 const WRITING_ROUNDS_MIN: u32 = 4;
@@ -124,14 +125,16 @@ impl Shard {
             let at_ms = executor.rests_until_ms;
             return self.with_replica(now, group, out, |_, turn| turn.wake_at(at_ms));
         }
-        let tasks = mem::take(&mut executor.waiting);
-        if is_deposed {
-            return self.refuse_tasks(now, tasks, &Error::NoLeader, out);
+        let mut tasks = mem::take(&mut executor.waiting);
+        tasks.retain(|queued| now.mono_ms < queued.deadline_ms);
+        if is_deposed || tasks.is_empty() {
+            return self.refuse_tasks(now, tasks, out);
         }
         (executor.is_confirmed, executor.has_run_since_tick) = (false, true);
         if name.term.is_some() && executor.fenced_rounds > 0 {
+            let is_needed = executor.fenced_rounds == FENCED_ROUNDS;
             executor.fenced_rounds -= 1;
-            executor.fence_until_ms = Some(now.mono_ms + FENCE_MS_MAX);
+            executor.fence_until_ms = Some(now.mono_ms + if is_needed { FENCE_MS_MAX } else { PRECAUTION_MS_MAX });
         }
         if name.term.is_some() && executor.writing_rounds >= WRITING_ROUNDS_MIN {
             return executor.step = Step::Ready(tasks, None);
@@ -234,7 +237,7 @@ impl Shard {
             }
             (Step::Confirming(tasks), _) => {
                 executor.fence_until_ms = None;
-                self.refuse_tasks(now, tasks, &Error::NoLeader, out);
+                self.refuse_tasks(now, tasks, out);
             }
             (Step::Committing(ran, _), Ok(Reply::Txn { succeeded: true, .. })) => {
                 executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
@@ -285,9 +288,9 @@ impl Shard {
         ran.into_iter().for_each(|(queued, _)| self.end_task(now, &queued, Outcome::Failed(error.clone()), out));
     }
 
-    fn refuse_tasks(&mut self, now: Tick, mut tasks: Turns<Queued>, error: &Error, out: &mut Vec<Output>) {
+    fn refuse_tasks(&mut self, now: Tick, mut tasks: Turns<Queued>, out: &mut Vec<Output>) {
         while let Some(queued) = tasks.pop() {
-            self.end_task(now, &queued, Outcome::Failed(error.clone()), out);
+            self.end_task(now, &queued, Outcome::Failed(Error::NoLeader), out);
         }
     }
 }

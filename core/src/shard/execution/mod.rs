@@ -36,7 +36,7 @@ pub(super) enum TaskInput {
 /// The reason for a request that a shard makes to itself.
 enum Purpose {
     Attempt(u64),
-    OpenSession(GroupId),
+    OpenSession(sessions::Scope),
     Executor(ExecutorName),
 }
 
@@ -89,7 +89,7 @@ impl Shard {
         for (id, answer) in mem::take(&mut self.execution.answers) {
             match self.execution.purposes.remove(&id) {
                 Some(Purpose::Attempt(attempt)) => self.attempt_answered(now, attempt, answer, out),
-                Some(Purpose::OpenSession(group)) => self.execution.sessions.opened(group, answer),
+                Some(Purpose::OpenSession(scope)) => self.execution.sessions.opened(&scope, answer),
                 Some(Purpose::Executor(name)) => self.executor_answered(now, &name, answer, out),
                 None => {}
             }

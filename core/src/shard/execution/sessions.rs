@@ -1,14 +1,26 @@
-//! The sessions from which a shard takes the ids of its calls, one for each group.
+//! The sessions from which a shard takes the ids of its calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
 use crate::limits::SESSION_REPLIES_MAX;
+use crate::name::BucketName;
 use crate::operation::{Reply, WriteId};
 use crate::types::GroupId;
 
+/// Beyond this number of sessions, those without calls are given up.
+const IDLE_MAX: usize = 4_096;
+
+/// The calls that share a session. They end in about the order in which they began, because a slow
+/// one would keep the replies to all later ones, and soon hold them up.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Writes(GroupId),
+    Tasks(BucketName),
+}
+
 #[derive(Default)]
-pub(super) struct Sessions(BTreeMap<GroupId, Session>);
+pub(super) struct Sessions(BTreeMap<Scope, Session>);
 
 enum Session {
     Opening,
@@ -30,8 +42,8 @@ pub(super) enum NoId {
 }
 
 impl Sessions {
-    pub fn take_id(&mut self, group: GroupId) -> Result<WriteId, NoId> {
-        match self.0.get_mut(&group) {
+    pub fn take_id(&mut self, scope: &Scope) -> Result<WriteId, NoId> {
+        match self.0.get_mut(scope) {
             Some(Session::Open { id, next, in_progress }) => {
                 let (sequence, first_unacked) = (*next, in_progress.first().copied().unwrap_or(*next));
                 if sequence - first_unacked < SESSION_REPLIES_MAX {
@@ -39,33 +51,30 @@ impl Sessions {
                     *next += 1;
                     return Ok(WriteId { session: *id, sequence, first_unacked });
                 }
-                // If few calls hold the others up, they keep this session for themselves.
-                if in_progress.len() as u64 > SESSION_REPLIES_MAX / 4 {
-                    return Err(NoId::Wait);
-                }
+                return Err(NoId::Wait);
             }
             Some(Session::NotOpened(Error::NoLeader | Error::OutcomeUnknown | Error::DeadlineExceeded))
             | Some(Session::Opening) => return Err(NoId::Wait),
             Some(Session::NotOpened(error)) => return Err(NoId::Refused(error.clone())),
             None => {}
         }
-        self.0.insert(group, Session::Opening);
+        self.0.insert(scope.clone(), Session::Opening);
         Err(NoId::Closed)
     }
 
-    pub fn opened(&mut self, group: GroupId, answer: Result<Reply, Error>) {
+    pub fn opened(&mut self, scope: &Scope, answer: Result<Reply, Error>) {
         let session = match answer {
             Ok(Reply::SessionOpened { session }) => {
                 Session::Open { id: session, next: 1, in_progress: BTreeSet::new() }
             }
             answer => Session::NotOpened(answer.err().unwrap_or(Error::OutcomeUnknown)),
         };
-        self.0.insert(group, session);
+        self.0.insert(scope.clone(), session);
     }
 
     /// Lets the group forget the reply to a call.
-    pub fn release(&mut self, group: GroupId, released: Option<WriteId>) {
-        if let (Some(released), Some(Session::Open { id, in_progress, .. })) = (released, self.0.get_mut(&group))
+    pub fn release(&mut self, scope: &Scope, released: Option<WriteId>) {
+        if let (Some(released), Some(Session::Open { id, in_progress, .. })) = (released, self.0.get_mut(scope))
             && *id == released.session
         {
             in_progress.remove(&released.sequence);
@@ -73,13 +82,18 @@ impl Sessions {
     }
 
     /// Gives up the session of an id that the group has refused.
-    pub fn forget(&mut self, group: GroupId, refused: WriteId) {
-        if matches!(self.0.get(&group), Some(Session::Open { id, .. }) if *id == refused.session) {
-            self.0.remove(&group);
+    pub fn forget(&mut self, scope: &Scope, refused: WriteId) {
+        if matches!(self.0.get(scope), Some(Session::Open { id, .. }) if *id == refused.session) {
+            self.0.remove(scope);
         }
     }
 
     pub fn tick(&mut self) {
-        self.0.retain(|_, session| !matches!(session, Session::NotOpened(_)));
+        let has_room = self.0.len() <= IDLE_MAX;
+        self.0.retain(|_, session| match session {
+            Session::Opening => true,
+            Session::NotOpened(_) => false,
+            Session::Open { in_progress, .. } => has_room || !in_progress.is_empty(),
+        });
     }
 }

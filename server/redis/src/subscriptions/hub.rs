@@ -12,7 +12,7 @@ use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::system::{Grant, Permission};
 use drey_io::mailbox::{Mailbox, Sender, mailbox};
-use drey_service::pattern::Pattern;
+use drey_service::pattern::{Matcher, Pattern};
 
 use super::channels::Subscription;
 use crate::refusal::Refusal;
@@ -37,9 +37,12 @@ struct Hub {
     pattern_bytes: usize,
 }
 
-/// The subscribers of a channel or pattern, by their numbers.
-#[derive(Default)]
-struct Listeners(BTreeMap<u64, (Arc<Queue>, Arc<[Grant]>)>);
+/// The subscribers of a channel or pattern.
+struct Listeners {
+    by_number: BTreeMap<u64, (Arc<Queue>, Arc<[Grant]>)>,
+    /// The beginning of a pattern's channels, and the prepared pattern.
+    pattern: Option<(Bytes, Matcher)>,
+}
 
 struct Queue {
     waiting: Mutex<Waiting>,
@@ -110,7 +113,7 @@ impl Subscriber {
         hub.pattern_bytes += bytes;
         for &name in names {
             let listener = (Arc::clone(&self.queue), Arc::clone(grants));
-            hub.listeners.entry(name.clone()).or_default().0.insert(self.number, listener);
+            hub.listeners.entry(name.clone()).or_insert_with_key(Listeners::of).by_number.insert(self.number, listener);
             self.names.insert(name.clone());
         }
         Ok(())
@@ -119,7 +122,7 @@ impl Subscriber {
     pub(super) fn remove(&mut self, name: &Subscription) {
         let mut hub = locked(&HUB);
         self.names.remove(name);
-        let Some(Listeners(listeners)) = hub.listeners.get_mut(name) else { return };
+        let Some(Listeners { by_number: listeners, .. }) = hub.listeners.get_mut(name) else { return };
         listeners.remove(&self.number);
         if listeners.is_empty() {
             hub.listeners.remove(name);
@@ -178,9 +181,21 @@ impl Queue {
 }
 
 impl Listeners {
+    fn of(name: &Subscription) -> Listeners {
+        let pattern = match name {
+            Subscription::Pattern(pattern) => Some((pattern.prefix(), pattern.matcher(CHANNEL_BYTES_MAX))),
+            Subscription::Channel(_) => None,
+        };
+        Listeners { by_number: BTreeMap::new(), pattern }
+    }
+
+    fn matches(&self, channel: &[u8]) -> bool {
+        self.pattern.as_ref().is_some_and(|(prefix, matcher)| channel.starts_with(prefix) && matcher.matches(channel))
+    }
+
     fn reading<'a>(&'a self, bucket: &'a BucketName) -> impl Iterator<Item = &'a Queue> {
         let may_read = |grants: &[Grant]| grants.iter().any(|grant| grant.allows(Permission::Read, bucket.as_str()));
-        self.0.values().filter(move |(_, grants)| may_read(grants)).map(|(queue, _)| &**queue)
+        self.by_number.values().filter(move |(_, grants)| may_read(grants)).map(|(queue, _)| &**queue)
     }
 }
 
@@ -191,7 +206,7 @@ impl Hub {
         channel: &'a Bytes,
     ) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
         let exact = self.listeners.get_key_value(&Subscription::Channel(channel.clone()));
-        let matching = self.listeners.range(first_pattern()..).filter(|(pattern, _)| pattern.matches(channel));
+        let matching = self.listeners.range(first_pattern()..).filter(|(_, all)| all.matches(channel));
         exact.into_iter().chain(matching).flat_map(|(name, all)| all.reading(bucket).map(move |queue| (name, queue)))
     }
 }

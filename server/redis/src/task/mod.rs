@@ -34,20 +34,24 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
         read_denial: denial(Permission::Read),
         write_denial: denial(Permission::Write),
         sources: Vec::new(),
-        reply_bytes_max: call.client().limits().call_reply_bytes.max(),
+        reply_bytes_max: call.reserve_task_reply(0).await?,
     };
     let refusals = program.lines.iter().map(|line| line.refusal.clone().map(Refusal::of_text).map(Value::Error));
     if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
         return Ok(Some(refusals));
     }
-    let mut report = send(call, batch, &program).await?;
-    if report.lacks_source {
-        sources.sort_unstable();
-        sources.dedup();
-        program.sources = sources;
-        report = send(call, batch, &program).await?;
-    }
-    call.check_reply_size(report.excess_reply_bytes as usize)?;
+    let report = loop {
+        let report = send(call, batch, &program).await?;
+        if report.lacks_source && !sources.is_empty() {
+            sources.sort_unstable();
+            sources.dedup();
+            program.sources = std::mem::take(&mut sources);
+        } else if report.excess_reply_bytes > program.reply_bytes_max {
+            program.reply_bytes_max = call.reserve_task_reply(report.excess_reply_bytes as usize).await?;
+        } else {
+            break report;
+        }
+    };
     if report.was_denied {
         // The replies have the error already. This adds it to the audit log.
         let _ = call.require(Permission::Write, batch.bucket, "txn");
