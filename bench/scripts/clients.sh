@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares drey with etcd from 1 client to 1,000, and draws the charts of docs/performance.md.
+# Compares drey with etcd from 1 client to 1,000, and draws charts of the results.
 #
 #   bench/scripts/clients.sh DIRECTORY [OPTION...]
 #

@@ -11,7 +11,7 @@ use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, W
 use drey_core::{Error, GroupId, RequestId};
 
 use super::Process;
-use crate::checkers::Violation;
+use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::shared::Shared;
@@ -19,6 +19,11 @@ use crate::world::shared::Shared;
 /// How often a task may lose against other writes at a leader. Each change of the leader, and each
 /// fence that a stalled disk outlasts, adds a time.
 const LOSSES_MAX: usize = 8;
+
+/// The size of the list of a counter's latest tasks. In a sum, an unknown outcome can hide a second run.
+const LATEST_BYTES_MAX: usize = 32 * 8;
+/// The reply to a task that is in this list.
+const FOUND_ITSELF: Bytes = Bytes::from_static(b"applied before");
 
 pub(super) struct Tasks {
     rng: Rng,
@@ -46,6 +51,11 @@ impl Tasks {
     fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
         let (request, by) = (program.get_u64(), program.get_u64());
         let key = Key::new(program.clone()).expect("it was a key");
+        let list = Key::new([b"tasks-of-", &program[..]].concat()).expect("it is short");
+        let latest = view.get(&list)?.map(|entry| entry.value.clone()).unwrap_or_default();
+        if latest.as_chunks().0.contains(&request.to_be_bytes()) {
+            return Ok(FOUND_ITSELF);
+        }
         // Only a fence protects what a scan has read.
         let entry = match self.is_at_leader && request.is_multiple_of(3) {
             true => view.scan(&KeyRange::prefix(program).expect("it is a key"), 1, false)?.pop(),
@@ -60,6 +70,7 @@ impl Tasks {
         let sum = Bytes::from((found + by).to_string());
         if by > 0 {
             view.put(&key, sum.clone(), None);
+            view.put(&list, request.to_be_bytes().into_iter().chain(latest).take(LATEST_BYTES_MAX).collect(), None);
         }
         Ok(sum)
     }
@@ -120,6 +131,9 @@ impl Process {
 
     pub(super) fn check_outcome(&mut self, id: RequestId, answer: &Result<Reply, Error>, shared: &mut Shared) {
         let Some(group) = self.tasks.repeated.remove(&id) else { return };
+        if *answer == Ok(Reply::of_task(FOUND_ITSELF)) {
+            shared.record_violation(Violation::new(counters::TWICE, format!("node {} has repeated {id}", self.node)));
+        }
         let is_excused = self.disk_failed || self.tasks.sessions_expire;
         if *answer == Err(Error::OutcomeUnknown)
             && !is_excused
