@@ -119,7 +119,6 @@ fn run(
             if !program.is_transaction {
                 break;
             }
-            drey_io::lower_task_priority();
             if began.elapsed() > TRANSACTION_MAX {
                 return Err(Error::Refused(format!("the transaction was stopped: it may run for {TRANSACTION_MAX:?}")));
             }
