@@ -3,7 +3,8 @@
 //! A new connection is *unidentified*. Its first bytes show whether it is a *client*, and its
 //! handshake whether it is a *peer*. So clients cannot take the places of peers, however many there
 //! are. When there are too many unidentified connections, the one that has been silent for longest
-//! is closed. So a connection that sends data at once is always served.
+//! is closed. So a connection that sends data at once is always served. A client's pool may open
+//! many connections before it uses one, so they can borrow the free places of clients.
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +50,7 @@ impl ConnectionClass {
 /// The maximum number of connections in each class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Connections that have sent nothing yet. At least one.
+    /// Connections that have sent nothing yet, without those in the places of clients. At least one.
     pub unidentified: usize,
     /// Connections of clients.
     pub clients: usize,
@@ -61,14 +62,6 @@ impl ConnectionLimits {
     /// Returns the limit of all classes together.
     pub fn total(&self) -> usize {
         self.unidentified + self.clients + self.peers
-    }
-
-    fn of(&self, class: ConnectionClass) -> usize {
-        match class {
-            ConnectionClass::Unidentified => self.unidentified.max(1),
-            ConnectionClass::Client => self.clients,
-            ConnectionClass::Peer => self.peers,
-        }
     }
 }
 
@@ -123,6 +116,20 @@ impl Admissions {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the present limit of a class.
+    fn limit(&self, class: ConnectionClass) -> usize {
+        let ConnectionLimits { unidentified, clients, peers } = self.limits;
+        match class {
+            // Each has two descriptors. It returns one when it becomes a client, so it never keeps
+            // a client out.
+            ConnectionClass::Unidentified => {
+                unidentified.max(1) + clients.saturating_sub(self.open(ConnectionClass::Client)) / 2
+            }
+            ConnectionClass::Client => clients,
+            ConnectionClass::Peer => peers,
+        }
+    }
+
     /// Returns the number of open connections of a class.
     pub fn open(&self, class: ConnectionClass) -> usize {
         self.open[class as usize].load(Ordering::Relaxed)
@@ -158,7 +165,7 @@ impl Admissions {
     fn make_room(&self) {
         let deadline = Instant::now() + IDENTIFY_WITHIN;
         let mut has_closed = false;
-        while self.open(ConnectionClass::Unidentified) >= self.limits.of(ConnectionClass::Unidentified) {
+        while self.open(ConnectionClass::Unidentified) >= self.limit(ConnectionClass::Unidentified) {
             let is_late = Instant::now() >= deadline;
             has_closed = has_closed || self.close_silent(is_late);
             if is_late {
@@ -202,7 +209,7 @@ impl Admissions {
         ConnectionClass::ALL.into_iter().map(|class| LimitStatus {
             name: class.limit_name(),
             used: self.open(class) as u64,
-            max: self.limits.of(class) as u64,
+            max: self.limit(class) as u64,
             refused: self.refused(class),
         })
     }
@@ -252,7 +259,7 @@ impl Admission {
         if was == class {
             return Ok(());
         }
-        let max = admissions.limits.of(class);
+        let max = admissions.limit(class);
         if admissions.open[class as usize].fetch_add(1, Ordering::Relaxed) >= max {
             admissions.open[class as usize].fetch_sub(1, Ordering::Relaxed);
             admissions.refused[class as usize].fetch_add(1, Ordering::Relaxed);
@@ -332,7 +339,7 @@ mod tests {
 
     #[test]
     fn the_connection_that_is_silent_for_longest_is_closed_first() {
-        let door = TestListener::new(2, 9, 9, 1);
+        let door = TestListener::new(2, 1, 9, 1);
         let (mut oldest, _server, _place) = door.connect();
         let (speaker, _server_2, place_2) = door.connect();
         place_2.admit(ConnectionClass::Client).unwrap();
@@ -348,7 +355,7 @@ mod tests {
     #[test]
     fn a_closed_connection_keeps_its_place_until_its_executor_has_noticed() {
         const NOTICED_AFTER: Duration = Duration::from_millis(200);
-        let door = TestListener::new(1, 9, 9, 1);
+        let door = TestListener::new(1, 1, 9, 1);
         let (mut oldest, server, place) = door.connect();
         let began = Instant::now();
         thread::scope(|scope| {
@@ -364,7 +371,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_has_sent_data_is_not_closed() {
-        let door = TestListener::new(2, 9, 9, 1);
+        let door = TestListener::new(2, 1, 9, 1);
         let (mut first, _server, _place) = door.connect();
         first.write_all(b"hello").unwrap();
         first.set_nonblocking(true).unwrap();
@@ -372,6 +379,15 @@ mod tests {
         let (_third, _server_3, _place_3) = door.connect();
         assert_eq!(second.read(&mut [0; 1]).unwrap(), 0, "it is silent, though not for longest");
         assert_eq!(first.read(&mut [0; 1]).unwrap_err().kind(), io::ErrorKind::WouldBlock, "it is open");
+    }
+
+    #[test]
+    fn silent_connections_borrow_the_free_places_of_clients() {
+        let door = TestListener::new(1, 4, 9, 1);
+        let pool = [door.connect(), door.connect(), door.connect()];
+        assert_eq!(door.admissions.refused(ConnectionClass::Unidentified), 0);
+        pool.iter().for_each(|(.., place)| place.admit(ConnectionClass::Client).unwrap());
+        assert_eq!(door.admissions.limit(ConnectionClass::Unidentified), 1);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::net::stream::{Proof, Stream};
 use crate::peers::link;
 use crate::runtime::{self, TcpStream};
 
-/// The time limit for identifying a connection, including its TLS handshake.
+/// The time limit for identifying a connection after its first byte, including its TLS handshake.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a socket stays open after a failed handshake, so that the other side can read the
 /// reason.
@@ -40,11 +40,15 @@ enum Protocol {
 /// Serves a connection until it ends.
 pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_connection: Option<ConnectionHandler>) {
     let admission = connection.admission();
-    let Ok(stream) = connection.into_stream() else { return };
+    let Ok(mut stream) = connection.into_stream() else { return };
+    // A pool may keep a connection for hours before its first use. Admission closes it if needed.
+    if stream.sniff(1).await.is_err() {
+        return;
+    }
     let from = stream.peer();
     let timeout = async {
         runtime::sleep(IDENTIFY_TIMEOUT).await;
-        Err("it sent nothing in time".to_owned())
+        Err("it did not finish its handshake in time".to_owned())
     };
     match futures_lite::future::or(identify(&handle, stream, &admission), timeout).await {
         // The handshake of the peer protocol decides whether it is admitted as a peer.

@@ -48,6 +48,19 @@ fn idle_connections_do_not_use_up_the_store_s_descriptors() {
 }
 
 #[test]
+fn a_pool_can_open_all_its_connections_before_it_uses_one() {
+    let node = Node::start("ulimit -n 4096", &[], Stdio::null());
+    // When the last one is answered, the node has accepted all.
+    for mut connection in idle(&node.address, 500, b"").into_iter().rev() {
+        let mut reply = [0; 7];
+        connection.set_read_timeout(Some(TIMEOUT)).unwrap();
+        connection.write_all(b"PING\r\n").and_then(|()| connection.read_exact(&mut reply)).unwrap();
+        assert_eq!(&reply, b"+PONG\r\n");
+    }
+    assert!(node.stop().success());
+}
+
+#[test]
 fn clients_cannot_block_peers_and_excess_connections_get_a_reason() {
     let mut cluster = Cluster::start_with(&["--max-connections", "20"]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
