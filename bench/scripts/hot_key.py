@@ -1,4 +1,4 @@
-"""Loads of scripts and transactions on one key, made by valkey-benchmark 9."""
+"""Loads of scripts and transactions on hot keys, made by valkey-benchmark 9."""
 
 import csv
 import hashlib
@@ -13,11 +13,14 @@ SMALL = "local sum = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEY
 STEPS = " ".join(f"if job == 'state-{step}' then return redis.call('GET', job .. ':{step}') end" for step in range(14))
 FUNCTIONS = "".join(f"local function step{number}(job) {STEPS} end\n" for number in range(41))
 LARGE = f"{FUNCTIONS} step1('x') for _, key in ipairs {{'a', 'b', 'c'}} do redis.call('INCR', key) end {SMALL}"
+# A rate limiter for each of 1,000 users, whose keys expire all the time.
+LIMITER = "if redis.call('INCR', KEYS[1]) == 1 then redis.call('PEXPIRE', KEYS[1], math.random(100, 300)) end"
 LOADS = {
     "small script": f"EVALSHA {hashlib.sha1(SMALL.encode()).hexdigest()} 1 sum",
     "script of 40 kB": f"EVALSHA {hashlib.sha1(LARGE.encode()).hexdigest()} 1 sum",
     "INCRBYFLOAT": "INCRBYFLOAT float 0.5",
     "MULTI": "MULTI ; INCRBYFLOAT float 0.5 ; GET float ; EXEC",
+    "expiring keys": f"EVALSHA {hashlib.sha1(LIMITER.encode()).hexdigest()} 1 user:__rand_int__",
 }
 
 
@@ -37,12 +40,12 @@ class Load:
     def run(self) -> list[dict[str, str]]:
         """Returns the summary of each node. valkey-benchmark fails at the first error."""
         for node in self.nodes:
-            for source in (SMALL, LARGE):
+            for source in (SMALL, LARGE, LIMITER):
                 subprocess.run([*tool("cli", node), "SCRIPT", "LOAD", source], capture_output=True, check=True)
         runs = []
         for number, node in enumerate(self.nodes):
             clients = len(range(number, self.clients, len(self.nodes)))
-            options = f"-c {clients} --duration {self.seconds} --csv --".split()
+            options = f"-c {clients} -r 1000 --duration {self.seconds} --csv --".split()
             command = [*tool("benchmark", node), *options, *self.words]
             runs.append(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         outputs = [run.communicate()[0] for run in runs]

@@ -17,6 +17,27 @@ use crate::types::{GroupId, NodeId, Term};
 /// The maximum number of tasks in a round.
 const TASKS_MAX: usize = 1_024;
 
+/// The most tasks that the next round may have. A fence does not stop the clock, and one key that
+/// expires before the commit fails the whole round. So where many keys expire, only small rounds win.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoundSize(usize);
+
+impl Default for RoundSize {
+    fn default() -> RoundSize {
+        RoundSize(TASKS_MAX)
+    }
+}
+
+impl RoundSize {
+    pub fn won(&mut self) {
+        self.0 = (self.0 + self.0.div_ceil(4)).min(TASKS_MAX);
+    }
+
+    pub fn lost(&mut self, tasks: usize) {
+        self.0 = (tasks / 2).max(1);
+    }
+}
+
 /// Names an executor of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ExecutorName {
@@ -47,6 +68,7 @@ pub struct Round {
     pub(crate) group: GroupId,
     pub(crate) clock_ms: u64,
     pub(crate) tasks: Turns<Queued>,
+    pub(crate) size: RoundSize,
 }
 
 /// The result of a [`Round`].
@@ -85,17 +107,22 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, clock_ms, tasks } = self;
+        let Round { executor, group, clock_ms, tasks, size } = self;
         let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms));
         let (ran, write, failure) = Default::default();
         let mut round = FinishedRound { executor, ran, rest: tasks, write, failure };
-        round.failure = round.run_tasks(&mut overlay, interpreter).err();
+        round.failure = round.run_tasks(size, &mut overlay, interpreter).err();
         round
     }
 }
 
 impl FinishedRound {
-    fn run_tasks(&mut self, overlay: &mut Overlay, interpreter: &mut dyn Interpreter) -> Result<(), StoreError> {
+    fn run_tasks(
+        &mut self,
+        size: RoundSize,
+        overlay: &mut Overlay,
+        interpreter: &mut dyn Interpreter,
+    ) -> Result<(), StoreError> {
         let mut read_bytes = 0;
         while let Some(queued) = self.rest.pop() {
             let is_first = self.ran.is_empty();
@@ -138,7 +165,7 @@ impl FinishedRound {
             read_bytes += reads.bytes;
             let is_last = !fits || queued.is_alone || read_bytes > TASK_READ_BYTES_MAX / 4;
             self.ran.push((queued, outcome));
-            if is_last || self.ran.len() >= TASKS_MAX || !interpreter.has_time() {
+            if is_last || self.ran.len() >= size.0 || !interpreter.has_time() {
                 break;
             }
         }

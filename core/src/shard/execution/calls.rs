@@ -49,6 +49,8 @@ struct Call {
     deadline_ms: u64,
     /// The id of the attempt that may be applied. If the call is not under way, it must be settled.
     id: Option<WriteId>,
+    /// See [`Scope::Overflow`].
+    overflows: bool,
 }
 
 /// What an attempt waits for.
@@ -93,6 +95,7 @@ impl Work {
 impl Call {
     fn scope(&self) -> Scope {
         match &self.work {
+            Work::Write(command) if self.overflows => Scope::Overflow(command.bucket.clone()),
             Work::Write(_) => Scope::Writes(self.group),
             task => Scope::Tasks(task.bucket().clone()),
         }
@@ -107,7 +110,7 @@ impl Calls {
     pub fn push(&mut self, requester: Requester, group: GroupId, deadline_ms: u64, work: Work) {
         let bytes = work.bytes();
         self.bytes += bytes;
-        self.unsent.push(Call { requester, group, work, bytes, deadline_ms, id: None });
+        self.unsent.push(Call { requester, group, work, bytes, deadline_ms, id: None, overflows: false });
     }
 
     pub fn into_requests(self) -> Vec<RequestId> {
@@ -215,7 +218,11 @@ impl Shard {
                 Work::Task(task) => call.work = Work::OwnTask(task.clone()),
                 _ => return Err(error),
             },
-            Err(NoId::Wait) => {}
+            Err(NoId::Full) if matches!(call.scope(), Scope::Writes(_)) => {
+                call.overflows = true;
+                return self.take_id(now, call);
+            }
+            Err(NoId::Wait | NoId::Full) => {}
             Err(NoId::Closed) => {
                 let open = Command { bucket: call.work.bucket().clone(), id: None, write: Write::OpenSession };
                 self.write_for(now, Purpose::OpenSession(call.scope()), now.mono_ms + DOUBT_AFTER_MS, open);
@@ -281,7 +288,11 @@ impl Shard {
 
     fn end_call(&mut self, now: Tick, call: Call, answer: Result<Reply, Error>, out: &mut Vec<Output>) {
         self.execution.calls.bytes -= call.bytes;
-        self.execution.sessions.release(&call.scope(), call.id);
+        let (sessions, scope) = (&mut self.execution.sessions, call.scope());
+        sessions.release(&scope, call.id);
+        if let Ok(reply) = &answer {
+            sessions.see_reply(&scope, reply);
+        }
         match call.requester {
             Requester::Client(id) => out.push(Output::Reply(id, answer)),
             Requester::Executor(name) => self.executor_answered(now, &name, answer, out),

@@ -9,7 +9,7 @@ use std::mem;
 use super::Purpose;
 use super::calls::{Requester, Work};
 use crate::error::Error;
-use crate::executor::round::{ExecutorName, Queued, RoundWrite};
+use crate::executor::round::{ExecutorName, Queued, RoundSize, RoundWrite};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
@@ -43,6 +43,7 @@ type Ran = Vec<(Queued, Outcome)>;
 pub(super) struct Executor {
     waiting: Turns<Queued>,
     step: Step,
+    size: RoundSize,
     /// Whether a read index was reached after all tasks of the round had arrived.
     is_confirmed: bool,
     /// The end of the round's fence, if it has one.
@@ -158,7 +159,7 @@ impl Shard {
                 continue;
             }
             let (tasks, clock_ms) = (mem::take(tasks), replica.clock_estimate_ms(now));
-            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks });
+            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks, size: executor.size });
             executor.step = Step::Running;
         }
     }
@@ -240,6 +241,7 @@ impl Shard {
                 self.refuse_tasks(now, tasks, out);
             }
             (Step::Committing(ran, _), Ok(Reply::Txn { succeeded: true, .. })) => {
+                executor.size.won();
                 executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
                 if name.term.is_none() && executor.writing_rounds.is_multiple_of(ROUNDS_BEFORE_REST) {
                     executor.rests_until_ms = now.mono_ms + REST_MS;
@@ -247,6 +249,10 @@ impl Shard {
                 self.end_tasks(now, ran, out);
             }
             (Step::Committing(mut ran, ids), Ok(Reply::Txn { results, .. })) => {
+                // A stand-in loses against other nodes, whatever its size.
+                if name.term.is_some() {
+                    executor.size.lost(ran.len());
+                }
                 let id_of = |result: &OpResult| ids.get(result.affected as usize).copied();
                 let used: Vec<WriteId> = results.iter().filter_map(id_of).collect();
                 let refused =
