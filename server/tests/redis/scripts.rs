@@ -270,6 +270,7 @@ fn scripts_find_the_libraries_and_replies_of_redis() {
         ("return {cmsgpack.unpack(cmsgpack.pack({1, 'a'}, -300))}", "*2 *2 :1 $1 a :-300"),
         ("return {bit.bnot(0), bit.tohex(bit.rol(1, 31))}", "*2 :-1 $8 80000000"),
         ("return table.concat({0.1 + 0.2, ('%s'):format(1e15)}, ',')", "$9 0.3,1e+15"),
+        ("return {('a a a'):gsub('a', '%.%%.%0', 2)}", "*2 $11 .%.a~.%.a~a :2"),
         ("return {{double = 0.5}, {map = {a = 1}}, {set = {b = true}}}", "*3 $3 0.5 *2 $1 a :1 *1 $1 b"),
         ("redis.call('MSET', 'k1', 1, 'k3', 3, 'l', 4)", "$-1"),
         ("redis.call('RENAME', 'k1', 'k2') return redis.call('KEYS', 'k*')", "*2 $2 k2 $2 k3"),

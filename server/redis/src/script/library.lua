@@ -49,6 +49,13 @@ local function check_pattern(text, pattern)
   end
 end
 
+-- In a replacement, Lua 5.1 ignores a `%` in front of any other character. Luau refuses it.
+local gsub, UNESCAPED = string.gsub, {}
+for code = 0, 255 do
+  local character = string.char(code)
+  UNESCAPED[character] = not find(character, '[%d%%]') and character
+end
+
 for _, name in { 'gmatch', 'gsub', 'match' } do
   local search = string[name]
   string[name] = function(text, pattern, ...)
@@ -56,6 +63,8 @@ for _, name in { 'gmatch', 'gsub', 'match' } do
     -- The errors of a callback have their line already.
     if type((...)) == 'function' then
       return search(text, pattern, ...)
+    elseif search == gsub and type((...)) == 'string' then
+      return results(pcall(search, text, pattern, (gsub((...), '%%(.)', UNESCAPED)), select(2, ...)))
     end
     return results(pcall(search, text, pattern, ...))
   end
