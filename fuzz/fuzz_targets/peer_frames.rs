@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Write};
+use drey_core::wire::Notice;
 use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::wire::frame::{self, FrameReader, HEADER_BYTES};
 use drey_core::{Input, NodeId};
@@ -141,7 +142,13 @@ fn arrive(cluster: &mut Cluster, (from, to): (u64, u64), format: u8, envelopes: 
     bytes[CHECKSUM_AT..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
 
     let format = FORMAT_OLDEST + u16::from(format) % (FORMAT - FORMAT_OLDEST + 1);
-    let Ok(read) = FrameReader::of(format).read(Bytes::from(bytes)) else { return };
+    let mut notices = Vec::new();
+    let Ok(read) = FrameReader::of(format).read_with_notices(Bytes::from(bytes), &mut notices) else { return };
+    for notice in notices {
+        if let Notice::Task(message) = notice {
+            cluster.node(to).inbox(0).task_message(NodeId(from), message);
+        }
+    }
     for envelope in read.expect("the first frame of its link") {
         cluster.node(to).inbox(0).push(Input::Message(NodeId(from), envelope));
     }

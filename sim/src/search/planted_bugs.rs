@@ -128,6 +128,7 @@ mod tests {
                 "replicas converge",
                 "replicas that hold the same are not told apart",
                 "somebody can administer the cluster",
+                "tasks starve no other write",
                 "the cluster uses what all members speak",
                 "the log is bounded",
                 "the store takes what core gives it",

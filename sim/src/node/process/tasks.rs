@@ -1,14 +1,15 @@
 //! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
 //! a counter, and replies with the sum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use bytes::{Buf, Bytes};
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, Task};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, Write, WriteId};
-use drey_core::{Error, GroupId, RequestId};
+use drey_core::{Error, GroupId, RequestId, Term};
 
 use super::Process;
 use crate::checkers::{Violation, counters};
@@ -19,6 +20,8 @@ use crate::world::shared::Shared;
 /// How often a task may lose against other writes at a leader. Each change of the leader, and each
 /// fence that a stalled disk outlasts, adds a time.
 const LOSSES_MAX: usize = 8;
+/// How many rounds may commit while a plain write waits at their leader.
+const ROUNDS_AHEAD_MAX: usize = 4;
 
 /// The size of the list of a counter's latest tasks. In a sum, an unknown outcome can hide a second run.
 const LATEST_BYTES_MAX: usize = 32 * 8;
@@ -38,14 +41,37 @@ pub(super) struct Tasks {
     found: BTreeMap<u64, Vec<u64>>,
     is_at_leader: bool,
     starved: Option<u64>,
+    /// The lists of latest tasks with which the running round began, by counter.
+    committed_lists: BTreeMap<Key, Bytes>,
+    waiting_writes: BTreeMap<RequestId, WaitingWrite>,
+}
+
+/// A plain increment that has arrived at its leader.
+struct WaitingWrite {
+    key: Key,
+    group: GroupId,
+    term: Term,
+    /// The lists of latest tasks that its counter has had since then.
+    lists: BTreeSet<Bytes>,
 }
 
 impl Tasks {
     pub fn new(plan: &Plan, host: usize) -> Tasks {
         let mut rng = Rng::stream(plan.seed, "tasks", host as u64);
         let (is_embedded, sessions_expire) = (rng.chance(150), plan.clients.floods > 0 || plan.disks_lie);
-        let (finished, repeated, found, is_at_leader, starved) = Default::default();
-        Tasks { rng, is_embedded, sessions_expire, finished, repeated, found, is_at_leader, starved }
+        let (finished, repeated, found, is_at_leader, starved, committed_lists, waiting_writes) = Default::default();
+        Tasks {
+            rng,
+            is_embedded,
+            sessions_expire,
+            finished,
+            repeated,
+            found,
+            is_at_leader,
+            starved,
+            committed_lists,
+            waiting_writes,
+        }
     }
 
     fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
@@ -53,6 +79,7 @@ impl Tasks {
         let key = Key::new(program.clone()).expect("it was a key");
         let list = Key::new([b"tasks-of-", &program[..]].concat()).expect("it is short");
         let latest = view.get(&list)?.map(|entry| entry.value.clone()).unwrap_or_default();
+        self.committed_lists.entry(key.clone()).or_insert_with(|| latest.clone());
         if latest.as_chunks().0.contains(&request.to_be_bytes()) {
             return Ok(FOUND_ITSELF);
         }
@@ -106,7 +133,17 @@ impl Process {
                 return running.inbox.task(id, request.deadline_ms, task);
             }
         }
-        running.inbox.request(id, request)
+        let mut waiting = None;
+        if let Operation::Write(command @ Command { write: Write::Batch { ops }, .. }) = &request.operation
+            && let [BatchOp::Increment { key, .. }] = &ops[..]
+            && let group = command.group(self.config.groups)
+            && command.id != Some(WriteId::AUTOMATIC)
+            && running.shard.led_groups().any(|led| led == group)
+            && let Some(status) = running.shard.group_status(group)
+        {
+            waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: BTreeSet::new() }));
+        }
+        running.inbox.request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
     }
 
     /// Runs a round. Its shard gets the result later, so other writes can come between.
@@ -120,6 +157,22 @@ impl Process {
             let seen = format!("node {}: request {request} found {:?}", self.node, self.tasks.found[&request]);
             shared.record_violation(Violation::new("other writes starve no task", seen));
         }
+        self.check_waiting_writes(number, shared);
+    }
+
+    fn check_waiting_writes(&mut self, number: usize, shared: &mut Shared) {
+        let (lists, shard) = (mem::take(&mut self.tasks.committed_lists), &self.shards[number].shard);
+        for (id, write) in &mut self.tasks.waiting_writes {
+            write.lists.extend(lists.get(&write.key).cloned());
+            let rounds = write.lists.len().saturating_sub(1);
+            if self.tasks.is_at_leader
+                && rounds > ROUNDS_AHEAD_MAX
+                && shard.group_status(write.group).is_some_and(|status| status.term == write.term)
+            {
+                let seen = format!("node {}: {rounds} rounds were committed while {id} waited", self.node);
+                shared.record_violation(Violation::new("tasks starve no other write", seen));
+            }
+        }
     }
 
     pub(super) fn finish_rounds(&mut self, shared: &mut Shared) {
@@ -130,6 +183,7 @@ impl Process {
     }
 
     pub(super) fn check_outcome(&mut self, id: RequestId, answer: &Result<Reply, Error>, shared: &mut Shared) {
+        self.tasks.waiting_writes.remove(&id);
         let Some(group) = self.tasks.repeated.remove(&id) else { return };
         if *answer == Ok(Reply::of_task(FOUND_ITSELF)) {
             shared.record_violation(Violation::new(counters::TWICE, format!("node {} has repeated {id}", self.node)));
