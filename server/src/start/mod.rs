@@ -7,6 +7,7 @@ mod reload;
 mod remedy;
 mod stopper;
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -334,7 +335,8 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
     })
 }
 
-/// Prints one line to stdout when the node is ready. Scripts wait for this line.
+/// Prints one line to stdout when the node is ready. Scripts wait for this line, and search it for
+/// the address. So only a terminal gets a second address in it.
 fn announce(node: &Node, args: &StartArgs, scheme: &str) {
     let address = node.address().map_or_else(String::new, |address| address.to_string());
     let on_all = node.address().filter(|address| address.ip().is_unspecified());
@@ -343,9 +345,15 @@ fn announce(node: &Node, args: &StartArgs, scheme: &str) {
         .clone()
         .or(on_all.map(|all| format!("localhost:{}", all.port())))
         .unwrap_or_else(|| address.clone());
+    let dashboard = if std::io::stdout().is_terminal() {
+        format!(", dashboard: {scheme}://{host}")
+    } else {
+        tracing::info!("dashboard: {scheme}://{host}");
+        String::new()
+    };
     match block_on(node.status()) {
         Ok(status) => logging::announce(&format!(
-            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {}), dashboard: {scheme}://{host}",
+            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {}){dashboard}",
             status.name,
             address,
             status.cluster,
