@@ -123,6 +123,7 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
         Query::Value { bucket, key } => Some(Changes::new(client.bucket(bucket), Watch::key(key.clone()))),
         _ => None,
     };
+    let mut has_changed = false;
     loop {
         let loaded = match &query {
             Query::Buckets => client.list_buckets("").await.map(QueryResult::Buckets),
@@ -145,9 +146,12 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
         };
         // Large data is also loaded less often if it changes all the time.
         sleep(CHANGES_PAUSE.max(interval / 8)).await;
-        // The remaining times to live change all the time.
-        let unchanged_interval = if expires { interval } else { UNCHANGED_INTERVAL };
-        if let Ok(Err(_)) = timeout(unchanged_interval, changes.next()).await {
+        // The remaining times to live change all the time. And the node that was read may have been
+        // behind the one that reported a change.
+        let unchanged_interval = if expires || has_changed { interval } else { UNCHANGED_INTERVAL };
+        let changed = timeout(unchanged_interval, changes.next()).await;
+        has_changed = changed.is_ok();
+        if let Ok(Err(_)) = changed {
             sleep(interval).await;
         }
     }
