@@ -30,6 +30,7 @@ fn some_seeds_repeat_on_the_queue() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn some_seeds_repeat_on_turmoil() {
     repeats(2, DriverKind::Turmoil);
 }

@@ -18,6 +18,7 @@ fn holds(report: &Report) {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn correct_code_passes_on_both_drivers() {
     for seed in 200..202 {
         let [turmoil, queue] = BOTH.map(|driver| run(seed, driver, Text::None));

@@ -84,6 +84,7 @@ async fn wait_for(acknowledged: &AtomicU64, target: u64, what: &str, cluster: &C
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn acknowledged_writes_survive_when_leaders_and_then_all_nodes_are_killed() {
     for engine in ["lsm", "btree"] {
         leaders_and_then_all_nodes_are_killed(engine);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use drey_client::logic::RetryPolicy;
 use drey_client::proto::{GetManyRequest, GetRequest, PutRequest, ScanRequest, StatusRequest};
 use drey_client::{Batch, Bucket, Client, ReadMode, Scan};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
@@ -35,7 +36,9 @@ fn run<F: Future<Output = ()>>(test: F) {
 async fn start() -> (Cluster, Client) {
     let cluster = Cluster::start_single();
     cluster.wait_until_settled(0, 1, TIMEOUT).await;
-    let client = Client::builder([cluster.address(0)]).timeout(TIMEOUT).connect().unwrap();
+    // On a busy machine, a thousand attempts would time out, and then wait for the budget of retries.
+    let policy = RetryPolicy { attempt_timeout_ms: TIMEOUT.as_millis() as u64, ..RetryPolicy::default() };
+    let client = Client::builder([cluster.address(0)]).timeout(TIMEOUT).retry_policy(policy).connect().unwrap();
     (cluster, client)
 }
 
@@ -183,6 +186,7 @@ fn a_flood_of_status_calls_does_not_delay_others() {
         let bucket = client.bucket("default");
         bucket.put("k", "v").await.unwrap();
         let idle = attack(&cluster, (IDLE, 0), 0, "", &());
+        limit_becomes(&client, "connections_clients", IDLE as u64).await;
         let attackers = attack(&cluster, (1, 2_000), WINDOW_MAX, "/drey.v1.Cluster/Status", &StatusRequest::default());
         let began = Instant::now();
         bucket.get("k").await.unwrap();

@@ -38,6 +38,7 @@ fn a_scan_survives_the_restart_of_its_node() {
         // The output is not read while the node restarts.
         cluster.kill(0);
         cluster.start_node(0);
+        runtime.block_on(cluster.wait_until_reachable(0, TIMEOUT));
         let key = |line: String| serde_json::from_str::<serde_json::Value>(&line).unwrap()["key"].to_string();
         let found: Vec<String> = std::iter::once(first).chain(lines.map(Result::unwrap)).map(key).collect();
         assert!(scan.wait().unwrap().success());
