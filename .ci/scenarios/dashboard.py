@@ -225,6 +225,26 @@ def data(user, node):
     check(True, "a bucket is dropped")
 
 
+def versions(user, node):
+    user.go("#/data")
+    user.press("New bucket")
+    user.answer("Create", name="drafts", history="7d")
+    user.says("Created drafts")
+    path = "v1/buckets/drafts/keys/plan"
+    first, *_ = [json.loads(request(node, path, "PUT", b"same\n<b>%d</b>" % n))["version"] for n in range(12)]
+    user.go("#/data/drafts?key=plan")
+    listed = user.page.locator(".versions")
+    expect(listed).to_contain_text("<b>10</b>")
+    request(node, path, "DELETE")
+    expect(listed).to_contain_text("deleted")
+    user.press("Older")
+    user.press(f"Restore version {first}")
+    expect(user.dialog()).to_contain_text("<b>0</b>")
+    user.answer("Restore")
+    expect(user.value()).to_have_text("same\n<b>0</b>")
+    check(request(node, path) == b"same\n<b>0</b>", "a deleted key shows its versions, and one is restored")
+
+
 def dropped_bucket(chromium, node):
     """Has a separate user, because the browser reports the missing bucket in the console."""
     request(node, "v1/buckets/brief", "PUT", b"")
@@ -486,6 +506,7 @@ def script(options):
         first_view(chromium, first, "under load")
         keyboard_shortcuts(user)
         data(user, first)
+        versions(user, first)
         dropped_bucket(chromium, first)
         members(user, cluster, directory, cleanup)
         snapshots(user, first)

@@ -38,12 +38,22 @@ def take(chromium, cluster, directory, after_s):
     picture("overview", "light", "", "All 3 nodes are alive")
     picture("data", "light", profile, "ada@example.com")
     picture("edit", "dark", profile, "ada@example.com", prepare=lambda user: lose_a_race(user, first))
+    write_versions(first)
+    picture("versions", "light", "#/data/releases?key=checkout", "Versions")
     picture("administration", "light", "#/administration", "Members", prepare=lambda user: user.press("Add a node"))
     picture("phone", "light", "", "All 3 nodes are alive", PHONE)
     picture("phone-data", "dark", profile, "ada@example.com", PHONE)
     third.kill()
     third.wait()
     picture("lost-node", "dark", "", "n3 is gone")
+
+
+def write_versions(node):
+    bucket = f"http://{node.address}/v1/buckets/releases"
+    sample_data.put(bucket, b'{"history_ms": 604800000}')
+    for key in ["catalog", "search", "checkout"]:
+        for version, replicas in [(b"2.3", 4), (b"2.4", 4), (b"2.4", 12), (b"2.5", 1)]:
+            sample_data.put(f"{bucket}/keys/{key}", b'{"version": "%s", "region": "west", "replicas": %d}' % (version, replicas))
 
 
 def lose_a_race(user, node):

@@ -337,9 +337,8 @@ def wait_until_quiet(node: Node) -> None:
             return
 
 
-def main() -> None:
-    sections = ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail"]
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(benchmark: type[Benchmark], description: str | None, sections: list[str]) -> None:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sections", nargs="*", metavar="SECTION", default=sections[:4])
     parser.add_argument("--directory", type=pathlib.Path, help="a directory on a disk")
     parser.add_argument("--rounds", type=int, default=5)
@@ -352,8 +351,8 @@ def main() -> None:
     if unknown := set(options.sections) - set(sections):
         parser.error(f"unknown sections: {', '.join(sorted(unknown))}")
     for section in options.sections:
-        getattr(Benchmark(options), section)()
+        getattr(benchmark(options), section)()
 
 
 if __name__ == "__main__":
-    main()
+    main(Benchmark, __doc__, ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail"])

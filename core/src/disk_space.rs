@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::error::Error;
+use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::{BucketBound, BucketBounds};
 use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
-use crate::operation::{BatchOp, Command, LimitStatus, Write};
+use crate::operation::{BatchOp, Command, ExtendedWrite, LimitStatus, Write};
 use crate::types::NodeId;
 
 /// How often a node with low disk space reports it to the leaders that it follows.
@@ -225,6 +226,14 @@ fn need(command: &Command) -> SpaceNeeded {
     match &command.write {
         Write::System(_) => SpaceNeeded::Nothing,
         Write::CreateBucket { .. } => SpaceNeeded::More,
+        write
+            if matches!(
+                write.extended(),
+                Some(Ok(ExtendedWrite::CreateBucket { .. } | ExtendedWrite::Replay { .. }))
+            ) =>
+        {
+            SpaceNeeded::More
+        }
         _ if adds_data(command) => SpaceNeeded::More,
         _ => SpaceNeeded::Little,
     }
@@ -240,10 +249,19 @@ fn adds_data(command: &Command) -> bool {
     };
     let adds = |ops: &[BatchOp]| !ops.iter().all(adds_none);
     match &command.write {
+        write if write.carried().is_some() => adds(&extended_ops(write)),
         Write::Put { .. } => true,
         Write::Txn { success, failure, .. } => adds(success) || adds(failure),
         Write::Batch { ops } => adds(ops),
         _ => false,
+    }
+}
+
+/// Returns the operations on keys that an extended write may apply.
+fn extended_ops(write: &Write) -> Vec<BatchOp> {
+    match write.extended() {
+        Some(Ok(ExtendedWrite::Transaction(transaction))) => transaction.batch_ops(),
+        _ => Vec::new(),
     }
 }
 
@@ -257,7 +275,8 @@ pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<()
     if *is_full {
         return Err(Error::QuotaExceeded(format!(
             "bucket {bucket:?} has reached its maximum size of {max_bytes} bytes (max_bytes): writes that add data are \
-             refused until keys are deleted or expire; reads and deletes still work"
+             refused until keys are deleted or expire, and while a history has {HISTORY_PER_BOUND} times that size; \
+             reads and deletes still work"
         )));
     }
     match largest_entry(command) {
@@ -279,6 +298,7 @@ fn largest_entry(command: &Command) -> u64 {
         sizes.max().unwrap_or_default()
     };
     match &command.write {
+        write if write.carried().is_some() => largest(&extended_ops(write)),
         Write::Put { key, value, .. } => size(key, value),
         Write::Batch { ops } => largest(ops),
         Write::Txn { success, failure, .. } => largest(success).max(largest(failure)),

@@ -85,6 +85,32 @@ pub const WATCHES_WAITING_MAX: usize = 65_536;
 pub const CHANGES_APPLIED_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of recent changes that one read examines, so that other reads do not wait.
 pub const CHANGES_EXAMINED_MAX: usize = 20_000;
+/// The shortest time for which a bucket keeps its history, in milliseconds.
+pub const HISTORY_MS_MIN: u64 = 1_000;
+/// The longest such time.
+pub const HISTORY_MS_MAX: u64 = TTL_MS_MAX;
+/// The maximum size of the keys and values that one write replaces in a bucket with history.
+pub const HISTORY_WRITE_BYTES_MAX: u64 = 128 << 20;
+/// How many times its maximum size the history of a bucket may have. That leaves room to fill it,
+/// to empty it by mistake, and to revert that.
+pub const HISTORY_PER_BOUND: u64 = 3;
+/// How often a bucket can be emptied at once within its history. After that, the limits of a range
+/// delete apply.
+pub const EMPTYINGS_KEPT_MAX: usize = 256;
+/// The maximum number of versions in a page of a key's history.
+pub const KEY_VERSIONS_MAX: u64 = 256;
+/// How many old changes a log entry removes at least, if they are due. It removes twice as many as
+/// it makes.
+pub const COMPACTED_PER_ENTRY: usize = 64;
+/// The same for a log entry without commands.
+pub const COMPACTED_PER_STAMP: usize = 512;
+/// The maximum number of scans of buckets with history whose position a shard remembers.
+pub const HISTORY_SCANS_MAX: usize = 4_096;
+/// The maximum number of transactions inside each other.
+pub const TRANSACTION_DEPTH_MAX: usize = 16;
+/// The maximum size of the keys and values in the ranges of a transaction, with 256 bytes more for
+/// each key.
+pub const TRANSACTION_READ_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of sessions of a group. Above it, the least recently used sessions expire.
 pub const SESSIONS_PER_GROUP_MAX: usize = 4096;
 /// The maximum number of writes in a session whose replies the client has not acknowledged.

@@ -75,6 +75,10 @@ mutations! {
     ReceiptsNotKept = 130, "a round keeps no replies, so a task runs again after a change of the leader";
     FenceIgnored = 131, "writes pass the fence of a round that has scanned their keys";
     DoubtNotSettled = 132, "a node does not find out what became of a task whose leader was lost";
+    ProgressOneEarly = 133, "a watcher of a history is told of progress one version early";
+    CompactedVersionRemoved = 134, "a compaction also removes the changes of the first version that it keeps";
+    HistoryOnlyFromMemory = 135, "a watcher of a history gets only the changes that its node has in memory";
+    PastHasLaterKeys = 136, "a read of the past finds a key that was created later";
 }
 
 #[cfg(feature = "mutations")]

@@ -70,6 +70,11 @@ impl Key {
         }
     }
 
+    /// Only for the parts of an extended operation.
+    pub(crate) fn unchecked(bytes: Bytes) -> Key {
+        Key(bytes)
+    }
+
     /// The key's bytes.
     pub fn as_bytes(&self) -> &Bytes {
         &self.0

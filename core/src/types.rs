@@ -80,6 +80,15 @@ pub struct ViewId {
 }
 
 impl ViewId {
+    /// The bit of `number` that marks the scan of a bucket with history.
+    pub(crate) const OF_HISTORY: u64 = 1 << 63;
+
+    /// Returns whether the scan is of a bucket with history. Then it holds no view, and a new scan
+    /// at its version can continue it on any node.
+    pub fn is_of_history(self) -> bool {
+        self.number & Self::OF_HISTORY != 0
+    }
+
     /// Returns the id of a view of this node.
     pub fn here(number: u64) -> ViewId {
         ViewId { number, at: None }
@@ -89,6 +98,14 @@ impl ViewId {
 impl Version {
     /// The number of bits for the versions of one epoch.
     const EPOCH_BITS: u32 = 40;
+
+    pub(crate) fn next(self) -> Version {
+        Version(self.0.saturating_add(1))
+    }
+
+    pub(crate) fn previous(self) -> Version {
+        Version(self.0.saturating_sub(1))
+    }
 
     /// The version at which a recovered or restored cluster continues. The data may lack the last
     /// writes. This version is higher than any that these writes had, if there were fewer than 2^40

@@ -60,6 +60,7 @@ pub use backup::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 pub use config::{Config, ConnectionHandler};
 pub use drey_core::name::KeyRange;
 pub use drey_core::operation::{BucketInfo, Change, ChangeKind, Condition, Entry, OpResult, ReadMode as Read};
+pub use drey_core::operation::{HistoryInfo, KeyHistory, KeyVersion, Moment};
 pub use drey_core::{Error, NodeId, Version};
 pub use embedded::{
     Batch, BatchReply, Bucket, BucketOptions, DeleteOptions, DeleteRangeOptions, DeleteRangeReply, DeleteReply,
@@ -99,6 +100,15 @@ pub use settings::LiveSettings;
 pub use shard::handle::ShardHandle;
 pub use status::{NodeStatus, Role};
 pub use store::Engine;
+
+/// The parts of a [`Bucket::transaction`].
+pub mod transaction {
+    pub use drey_core::name::Key;
+    pub use drey_core::operation::{
+        BatchOp, Branch, Comparison, KeyValue, Operand, RangeRead, Relation, Transaction, TransactionOp,
+        TransactionResult,
+    };
+}
 
 // Only drey's own server needs these modules. Their paths are released, so they stay valid.
 #[doc(hidden)]

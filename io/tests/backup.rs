@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use drey_core::archive::{ArchivedBucket, Source, Writer};
 use drey_io::{
-    Batch, BucketOptions, Config, Entry, Error, LiveSettings, Node, NodeHandle, Read, RestoreOptions, Restored,
-    block_on,
+    Batch, BucketOptions, Config, Entry, Error, LiveSettings, Moment, Node, NodeHandle, Read, RestoreOptions, Restored,
+    Scan, block_on,
 };
 use futures_lite::future;
 
@@ -302,5 +302,34 @@ fn no_bucket_gets_a_name_that_backups_leave_out() {
         assert!(matches!(created, Err(Error::InvalidArgument(_))), "{created:?}");
         let restored = node.restore(file(&archive(&node).await), renamed("default", "db.restoring-1")).await;
         assert!(matches!(restored, Err(Error::InvalidArgument(_))), "{restored:?}");
+    });
+}
+
+#[test]
+fn a_restored_bucket_has_its_past() {
+    block_on(async {
+        let node = Node::start(Config::in_memory()).await.unwrap();
+        let options = BucketOptions { max_bytes: Some(2_500), ..BucketOptions::default() };
+        node.create_bucket_with_history("h", options, Duration::from_secs(3_600)).await.unwrap();
+        let (bucket, copy) = (node.bucket("h"), node.bucket("copy"));
+        let first = bucket.put("k", vec![1; 1_000]).await.unwrap();
+        let second = bucket.put("k", vec![2; 1_000]).await.unwrap();
+        let mut changes = bucket.watch(drey_io::Watch::prefix("brief")).await.unwrap();
+        bucket.batch(Batch::new().put_with_ttl("brief", vec![3; 1_000], Duration::from_millis(500))).await.unwrap();
+        let saved = archive(&node).await;
+        while !matches!(changes.next().await.unwrap().kind, drey_io::ChangeKind::Expire(_)) {}
+
+        node.restore(file(&saved), renamed("h", "copy")).await.unwrap();
+        assert_eq!(copy.get_at("k", first).await.unwrap().unwrap().value, vec![1; 1_000]);
+        assert_eq!(copy.scan(Scan::all().at(second)).collect().await, bucket.scan(Scan::all()).collect().await);
+        let versions: Vec<_> =
+            copy.key_history("k", None).await.unwrap().versions.iter().map(|it| it.version).collect();
+        assert!(versions[0] > bucket.version_at(Moment::Now).await.unwrap() && versions[1..] == [second, first]);
+        assert!(matches!(copy.watch(drey_io::Watch::prefix("k").from(first)).await, Err(Error::Compacted(_))));
+        let restored = copy.key_history("brief", None).await.unwrap().versions[0].version;
+        let mut changes = copy.watch(drey_io::Watch::prefix("brief").from(restored)).await.unwrap();
+        while matches!(changes.next().await.unwrap().kind, drey_io::ChangeKind::Put(_)) {}
+        assert_eq!(copy.get("brief", Read::Linearizable).await, Ok(None));
+        node.close().await.unwrap();
     });
 }

@@ -108,7 +108,23 @@ def write(scene, service):
     if if_there(lambda: service.kv.DeleteRange(messages.DeleteRangeRequest(bucket="letters", range=prefix))):
         service.buckets.Create(messages.CreateBucketRequest(name="bounded", max_bytes=1 << 20))
         service.put("bounded", b"key", b"value", WITHIN_S)
+    # This call exists since format 13.
+    if if_there(lambda: service.buckets.SetHistory(messages.SetHistoryRequest(bucket="default", keep_ms=TTL_MAX_MS))):
+        scene.expected["past"] = write_history(service)
     wait_for(lambda: all(service.get(bucket, b"brief") is None for bucket in BUCKETS), "a time to live ends")
+
+
+def write_history(service: Service) -> dict:
+    """Changes the bucket `default` in every way. Returns its entries at some versions."""
+    past = {}
+    for number in range(6):
+        if number == 3:
+            service.kv.DeleteRange(service.messages.DeleteRangeRequest(bucket="default"))
+        service.put("default", b"\x00often", str(number).encode(), WITHIN_S)
+        service.put("default", f"once-{number}".encode(), b"", WITHIN_S)
+        service.delete("default", f"once-{number - 2}".encode())
+        past[service.entries_with_version("default", b"")[1]] = entries(service, "default")
+    return past
 
 
 def fill(service, bucket):

@@ -1,6 +1,7 @@
 //! Turns the entries of an archive into writes.
 
 use crate::error::Error;
+use crate::limits::KEY_BYTES_MAX;
 use crate::name::Key;
 use crate::operation::{BatchOp, Entry};
 use crate::types::Version;
@@ -68,4 +69,16 @@ pub fn restoring_batches(
     }
     batches.extend(Some(batch).filter(|batch| batch.keys > 0));
     Ok(batches)
+}
+
+/// Returns the batches that delete the entries which [`restoring_batches`] leaves out. A replayed
+/// history ends with these keys.
+///
+/// # Errors
+/// If no bucket could have such a key.
+pub fn expiring_batches(entries: &[Entry], elapsed_ms: u64) -> Result<Vec<RestoringBatch>, Error> {
+    let expired = entries.iter().filter(|entry| entry.ttl_ms.is_some_and(|ttl_ms| ttl_ms <= elapsed_ms));
+    let ops = expired.map(|entry| Key::new(entry.key.clone()).map(|key| BatchOp::Delete { key }));
+    let ops = ops.collect::<Result<Vec<BatchOp>, Error>>()?;
+    Ok(ops.chunks(BATCH_BYTES_MAX / KEY_BYTES_MAX).map(|ops| RestoringBatch { ops: ops.to_vec(), keys: 0 }).collect())
 }

@@ -15,6 +15,7 @@
 //!   3  entries        read_ms u64 | entries
 //!   4  end of bucket  keys u64 | bytes of keys and values u64
 //!   5  end            buckets u64
+//!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
 //! cluster, program, name:  length u8 | text
@@ -23,8 +24,10 @@
 //! Numbers are little-endian. Times are in milliseconds since 1970. The parts in brackets exist if
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
-//! The order is: source, then for each bucket `bucket`, any number of `entries`, `end of bucket`,
-//! and finally `end`. The checksum is the XXH3 (64 bits) of the previous block's checksum, the
+//! The order is: source, then for each bucket `bucket`, any number of `history` and then of
+//! `entries`, `end of bucket`, and finally `end`.
+//!
+//! The checksum is the XXH3 (64 bits) of the previous block's checksum, the
 //! first eight bytes of the block, and the payload. The first block continues the XXH3 of the
 //! archive's first 16 bytes. So a reader notices a block that is damaged, missing or out of place.
 //!
@@ -44,8 +47,8 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 use crate::name::BucketName;
 use crate::types::Version;
 
-pub use batches::{RestoringBatch, last_possible_version, restoring_batches};
-pub use reader::{Reader, Record};
+pub use batches::{RestoringBatch, expiring_batches, last_possible_version, restoring_batches};
+pub use reader::{Part, Reader, Record};
 pub use unfinished_buckets::{is_unfinished, unfinished_names};
 pub use writer::Writer;
 
@@ -69,6 +72,8 @@ const END_OF_BUCKET: u8 = 4;
 const END: u8 = 5;
 /// Kinds from here on can be skipped.
 const OPTIONAL: u8 = 128;
+/// Versions without history skip it, and restore the current keys.
+const HISTORY: u8 = 128;
 
 const HAS_TTL: u8 = 1;
 const HAS_MAX_BYTES: u8 = 1 << 1;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES,
-    HAS_TTL, HEADER_BYTES, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source, UNCOMPRESSED, VERSION, checksum,
-    header,
+    HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source, UNCOMPRESSED, VERSION,
+    checksum, header,
 };
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::machine::{Cursor, DecodeError, known_flags};
@@ -29,6 +29,16 @@ pub enum Record {
     },
     /// Ends the bucket.
     EndOfBucket(Count),
+}
+
+/// A part of an archive, also of the kinds that [`Record`] lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// A part that every version reads.
+    Record(Record),
+    /// A part of the bucket's history, for [`ExtendedWrite::Replay`](crate::operation::ExtendedWrite::Replay).
+    History(Bytes),
 }
 
 /// An archive that is being read.
@@ -101,10 +111,23 @@ impl<R: Read> Reader<R> {
     /// Reads the next part. `None` means that the archive is complete.
     #[allow(clippy::should_implement_trait, reason = "nothing can be read after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, ArchiveError> {
+        while let Some(part) = self.next_part()? {
+            if let Part::Record(record) = part {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Like [`Reader::next`], but does not skip histories.
+    pub fn next_part(&mut self) -> Result<Option<Part>, ArchiveError> {
         while !self.has_ended {
             let Block { at, kind, payload } = self.block()?;
+            if kind == HISTORY && self.bucket.is_some() {
+                return Ok(Some(Part::History(payload)));
+            }
             if let Some(record) = self.record(at, kind, payload)? {
-                return Ok(Some(record));
+                return Ok(Some(Part::Record(record)));
             }
         }
         Ok(None)

@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES, HAS_TTL, LZ4,
-    SOURCE, Source, UNCOMPRESSED, checksum, header,
+    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES, HAS_TTL, HISTORY,
+    LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
 use crate::operation::Entry;
 
@@ -44,8 +44,12 @@ impl Writer {
         self.block(BUCKET, &payload)
     }
 
-    /// Adds entries to the bucket. Their remaining time to live is that at `read_ms`.
+    /// Adds entries to the bucket. Their remaining time to live is that at `read_ms`. They can be any
+    /// page of an [`ExtendedRead::Export`](crate::operation::ExtendedRead::Export).
     pub fn entries(&mut self, read_ms: u64, entries: &[Entry]) -> Bytes {
+        if let Some(part) = entries.first().and_then(Entry::history_part) {
+            return self.block(HISTORY, part);
+        }
         let size = |entry: &Entry| entry.key.len() + entry.value.len();
         let bytes: usize = entries.iter().map(size).sum();
         self.bucket.keys += entries.len() as u64;

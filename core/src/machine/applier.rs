@@ -16,21 +16,33 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
 use crate::machine::cursor::DecodeError;
+use crate::machine::history::{Recorder, Savepoint};
 use crate::machine::keys::DataPrefix;
 use crate::machine::recent_changes::{RecentChange, RecentKind};
-use crate::machine::record::{ValueRecord, damaged};
+use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{Entry, Reply};
 use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
 use crate::types::{LogIndex, Version};
 
-/// Why a write is not applied.
-pub(super) enum Failure {
+/// Why a write is not applied, or a read is not answered.
+pub(crate) enum Failure {
     /// The write is refused. The error is its reply, the same on every replica.
     Refused(Error),
     /// The store failed: the shard must stop.
     Store(StoreError),
+}
+
+impl Failure {
+    /// Returns a refusal as the inner error, and a failure of the store as the outer one.
+    pub(crate) fn split<T>(outcome: Result<T, Failure>) -> Result<Result<T, Error>, StoreError> {
+        match outcome {
+            Ok(value) => Ok(Ok(value)),
+            Err(Failure::Refused(error)) => Ok(Err(error)),
+            Err(Failure::Store(error)) => Err(error),
+        }
+    }
 }
 
 impl From<Error> for Failure {
@@ -59,6 +71,7 @@ pub(super) struct Applier<'a> {
     pub(super) changes: Vec<RecentChange>,
     /// The size of all changes of this entry. Above [`CHANGES_APPLIED_BYTES_MAX`], none are kept.
     pub(super) changes_bytes: usize,
+    pub(super) recorder: Recorder,
     /// Some while the present command can still be refused.
     undo: Option<Undo>,
 }
@@ -73,6 +86,7 @@ struct Undo {
     with_value: BTreeSet<Bytes>,
     /// The length of [`Applier::changes`].
     changes: usize,
+    history: Option<Savepoint>,
 }
 
 /// The effect of a write on a key.
@@ -86,6 +100,16 @@ pub(super) enum NewValue<'a> {
     Expire,
 }
 
+impl NewValue<'_> {
+    pub(super) fn recent_kind(self, key: Bytes) -> RecentKind {
+        match self {
+            NewValue::Put(record) => RecentKind::Put { key, value: record.value.clone(), expiry_ms: record.expiry_ms },
+            NewValue::Delete => RecentKind::Delete(key),
+            NewValue::Expire => RecentKind::Expire(key),
+        }
+    }
+}
+
 /// The bucket whose keys a command reads and changes.
 #[derive(Clone, Copy)]
 pub(super) struct TargetBucket<'a> {
@@ -94,6 +118,9 @@ pub(super) struct TargetBucket<'a> {
     pub(super) data_version: Version,
     pub(super) data: DataPrefix,
     pub(super) default_ttl_ms: Option<u64>,
+    pub(super) has_history: bool,
+    /// Keys that expire up to this time do not exist, even if the store still has them.
+    pub(super) hidden_ms: u64,
 }
 
 impl TargetBucket<'_> {
@@ -115,8 +142,8 @@ pub(super) struct StoredValue {
 
 impl<'a> Applier<'a> {
     pub(super) fn new(machine: &'a mut Machine, reader: &'a dyn Read) -> Applier<'a> {
-        let (writes, changes) = (WriteSet::default(), Vec::new());
-        Applier { machine, reader, writes, index: LogIndex(0), changes, changes_bytes: 0, undo: None }
+        let (writes, changes, recorder) = Default::default();
+        Applier { machine, reader, writes, index: LogIndex(0), changes, changes_bytes: 0, recorder, undo: None }
     }
 
     /// Returns the version of the next write that changes something. Refused conditions, deletes
@@ -125,10 +152,33 @@ impl<'a> Applier<'a> {
         Version(self.machine.meta.version.0 + 1)
     }
 
+    /// Uses the group's next version.
+    pub(super) fn take_version(&mut self) -> Version {
+        self.machine.meta.version = self.next_version();
+        self.machine.meta.version
+    }
+
+    /// Returns the current version of a bucket: its own if it has history, or else the group's.
+    pub(super) fn version_of(&self, target: &TargetBucket) -> Version {
+        if target.has_history { self.machine.version_of(target.name) } else { self.machine.version() }
+    }
+
     pub(super) fn target<'n>(&self, name: &'n BucketName) -> Result<TargetBucket<'n>, Error> {
-        let bucket = self.machine.bucket(name)?;
-        let (data_version, default_ttl_ms) = (bucket.data_version(), bucket.default_ttl_ms);
-        Ok(TargetBucket { name, data_version, data: self.machine.generation().data(data_version), default_ttl_ms })
+        let (bucket, history) = (self.machine.bucket(name)?, self.machine.histories.get(name));
+        Ok(TargetBucket {
+            name,
+            data_version: bucket.data_version(),
+            data: self.machine.generation().data(bucket.data_version()),
+            default_ttl_ms: bucket.default_ttl_ms,
+            has_history: history.is_some(),
+            hidden_ms: history.map_or(self.machine.clock_ms(), |history| history.hidden_ms),
+        })
+    }
+
+    /// Adds or replaces a bucket's record.
+    pub(super) fn put_bucket(&mut self, name: &BucketName, bucket: Bucket) {
+        self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
+        self.machine.buckets_mut().insert(name.unshared(), bucket);
     }
 
     /// Returns the expiry time of a value that is written now.
@@ -145,8 +195,7 @@ impl<'a> Applier<'a> {
     pub(super) fn existing(&self, target: &TargetBucket, key: &Key) -> Result<StoredValue, StoreError> {
         let record = self.find_value(&target.store_key(key))?;
         let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
-        let clock_ms = self.machine.meta.stamp.clock_ms;
-        Ok(StoredValue { record: record.filter(|record| record.lives_at(clock_ms)), expiry_ms })
+        Ok(StoredValue { record: record.filter(|record| record.lives_at(target.hidden_ms)), expiry_ms })
     }
 
     /// Returns a value as the reply to a write has it, the same on every replica.
@@ -166,27 +215,14 @@ impl<'a> Applier<'a> {
         self.find(store_key)?.ok_or_else(|| damaged(store_key, DecodeError("it is missing")))
     }
 
-    fn find(&self, store_key: &Bytes) -> Result<Option<Bytes>, StoreError> {
+    pub(super) fn find(&self, store_key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match self.writes.changes.get(store_key) {
             Some(change) => Ok(change.clone()),
             None => self.reader.get(store_key),
         }
     }
 
-    /// Visits the records of a range in order, with the changes of this write set, until `visit`
-    /// breaks.
-    pub(super) fn visit_range(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        let range = (Bound::Included(start), Bound::Excluded(end));
-        let changes = self.writes.changes.range::<[u8], _>(range).map(|(key, change)| (&key[..], change));
-        scan_with_changes(self.reader, changes, (start, end), false, visit)
-    }
-
-    /// Changes a user's key. `version` is that of the write, and becomes the group's.
+    /// Changes a user's key. `version` is that of the write, and becomes the bucket's.
     ///
     /// All changes of keys go through here: those of commands, of ranges and of expiry. Watchers
     /// get them from here, too.
@@ -201,13 +237,20 @@ impl<'a> Applier<'a> {
         new: NewValue<'_>,
         version: Version,
     ) -> Result<(), StoreError> {
-        self.note_change(target, &store_key, new, version)?;
+        let lineage = if target.has_history {
+            self.record_change(target, &store_key, new, version)?
+        } else {
+            self.note_change(target, &store_key, new, version)?;
+            self.machine.meta.version = version;
+            Lineage::first(version)
+        };
         let new = match new {
             NewValue::Put(record) => Some(record),
             NewValue::Delete | NewValue::Expire => None,
         };
         let new_expiry_ms = new.and_then(|record| record.expiry_ms);
-        if old_expiry_ms != new_expiry_ms {
+        // A replayed value has no entry, so the write that replaces it cannot rely on one.
+        if (old_expiry_ms != new_expiry_ms || target.has_history) && self.recorder.replayed_ms.is_none() {
             let index = self.machine.generation().expiries(target.data_version);
             let key = &store_key[target.data.len()..];
             if let Some(expiry_ms) = old_expiry_ms {
@@ -218,9 +261,8 @@ impl<'a> Applier<'a> {
                 self.machine.due.add(target.data_version, expiry_ms);
             }
         }
-        let record = new.map(|record| ValueRecord::encode(record.version, record.expiry_ms, &record.value));
-        self.put_record(store_key, record);
-        self.machine.meta.version = version;
+        let header = ValueHeader { version, expiry_ms: new_expiry_ms, lineage };
+        self.put_record(store_key, new.map(|record| header.encode(&record.value)));
         Ok(())
     }
 
@@ -236,16 +278,8 @@ impl<'a> Applier<'a> {
             true => self.find_value(store_key)?.map(Box::new),
             false => None,
         };
-        let clock_ms = self.machine.meta.stamp.clock_ms;
-        let key = store_key.slice(target.data.len()..);
-        let (kind, previous) = match new {
-            NewValue::Put(ValueRecord { expiry_ms, value, .. }) => {
-                let kind = RecentKind::Put { key, value: value.clone(), expiry_ms: *expiry_ms };
-                (kind, previous.filter(|record| record.lives_at(clock_ms)))
-            }
-            NewValue::Delete => (RecentKind::Delete(key), previous),
-            NewValue::Expire => (RecentKind::Expire(key), previous),
-        };
+        let previous = previous.filter(|record| !matches!(new, NewValue::Put(_)) || record.lives_at(target.hidden_ms));
+        let kind = new.recent_kind(store_key.slice(target.data.len()..));
         let change = RecentChange { bucket: target.name.clone(), version, kind, previous };
         self.changes_bytes += change.bytes();
         if self.changes_bytes > CHANGES_APPLIED_BYTES_MAX {
@@ -262,7 +296,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Changes a record of the store, so that [`Applier::roll_back`] can restore it.
-    fn put_record(&mut self, store_key: Bytes, change: Option<Bytes>) {
+    pub(super) fn put_record(&mut self, store_key: Bytes, change: Option<Bytes>) {
         match &mut self.undo {
             Some(undo) => {
                 let before = self.writes.changes.insert(store_key.clone(), change);
@@ -280,7 +314,7 @@ impl<'a> Applier<'a> {
     pub(super) fn is_empty(&self, data_version: Version) -> Result<bool, StoreError> {
         let (start, end) = self.machine.generation().data(data_version).range(&KeyRange::default());
         let mut is_empty = true;
-        self.visit_range(&start, &end, &mut |_, _| {
+        self.scan(&start, &end, false, &mut |_, _| {
             is_empty = false;
             ControlFlow::Break(())
         })?;
@@ -297,9 +331,10 @@ impl<'a> Applier<'a> {
 
     /// Begins a command that may be refused after it has changed keys.
     /// [`Applier::commit`] or [`Applier::roll_back`] must follow.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin(&mut self, target: &TargetBucket) {
+        let history = self.savepoint(target.name);
         let (version, changes) = (self.machine.meta.version, self.changes.len());
-        self.undo = Some(Undo { version, writes: Vec::new(), with_value: BTreeSet::new(), changes });
+        self.undo = Some(Undo { version, writes: Vec::new(), with_value: BTreeSet::new(), changes, history });
     }
 
     /// Ends a command that is not refused.
@@ -312,11 +347,34 @@ impl<'a> Applier<'a> {
         let Some(undo) = self.undo.take() else { return };
         self.machine.meta.version = undo.version;
         self.changes.truncate(undo.changes);
+        if let Some(savepoint) = undo.history {
+            self.return_to(savepoint);
+        }
         for (key, before) in undo.writes.into_iter().rev() {
             match before {
                 Some(change) => self.writes.changes.insert(key, change),
                 None => self.writes.changes.remove(&key),
             };
         }
+    }
+}
+
+/// Reads the store with the changes so far.
+impl Read for Applier<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.find(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let range = (Bound::Included(start), Bound::Excluded(end));
+        let mut changes = self.writes.changes.range::<[u8], _>(range).map(|(key, change)| (&key[..], change));
+        let changes = std::iter::from_fn(|| if reverse { changes.next_back() } else { changes.next() });
+        scan_with_changes(self.reader, changes, (start, end), reverse, visit)
     }
 }

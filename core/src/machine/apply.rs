@@ -2,10 +2,13 @@
 //! the replies.
 
 use crate::error::Error;
-use crate::limits::{CHANGES_APPLIED_BYTES_MAX, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP};
+use crate::limits::{
+    CHANGES_APPLIED_BYTES_MAX, COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP,
+};
 use crate::machine::applier::{Applier, Failure};
 use crate::machine::cursor::DecodeError;
 use crate::machine::entry::{EntryCommands, format_of};
+use crate::machine::history::Recorder;
 use crate::machine::idempotency::KeptReply;
 use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::damaged;
@@ -18,6 +21,9 @@ use crate::storage_jobs::Committed;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::LogIndex;
 use crate::wire::format::FORMAT_OLDEST;
+
+/// How many bytes of replaced values count as one change of a write set.
+const REPLACED_BYTES_PER_CHANGE: usize = 512;
 
 /// The replies to each entry that wanted them: one for each of its commands.
 pub type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
@@ -52,7 +58,7 @@ impl Machine {
     ) -> Result<(WriteSet, Replies), StoreError> {
         let mut replies = Replies::new();
         let changes_bytes = self.recent_changes.bytes();
-        let mut applier = Applier::new(self, reader);
+        let (mut applier, mut replaced_bytes) = (Applier::new(self, reader), 0);
         for entry in entries {
             let applied = applier.machine.meta.applied;
             if entry.index <= applied {
@@ -60,7 +66,9 @@ impl Machine {
             }
             assert_eq!(entry.index.0, applied.0 + 1, "an entry is missing in group {}", applier.machine.group);
             applier.index = entry.index;
+            applier.recorder = Recorder::of_entry(entry.commands.len());
             let answers = applier.apply_entry(entry)?;
+            replaced_bytes += applier.recorder.bytes as usize;
             let changes = std::mem::take(&mut applier.changes);
             let has_all = std::mem::take(&mut applier.changes_bytes) <= CHANGES_APPLIED_BYTES_MAX;
             let recent = &mut applier.machine.recent_changes;
@@ -76,7 +84,7 @@ impl Machine {
             if entry.wants_replies {
                 replies.push((entry.index, answers));
             }
-            if applier.writes.changes.len() >= changes_max {
+            if applier.writes.changes.len() + replaced_bytes / REPLACED_BYTES_PER_CHANGE >= changes_max {
                 break;
             }
         }
@@ -102,21 +110,23 @@ impl Applier<'_> {
             Ok(commands) => commands,
             Err(error) => return Ok(vec![Err(unreadable(error))]),
         };
-        let meta = &mut self.machine.meta;
-        if commands.epoch > meta.epoch {
-            meta.enter_epoch(commands.epoch);
+        if commands.epoch > self.machine.epoch() {
+            self.machine.enter_epoch(commands.epoch, &mut self.writes);
             // Watchers may have seen writes that are lost.
-            self.machine.recent_changes = RecentChanges::after(meta.version);
+            self.machine.recent_changes = RecentChanges::after(self.machine.version());
         }
+        let meta = &mut self.machine.meta;
         // The clock never falls, whatever the leader's stamp is. Entries of format 1 have no stamp.
         if commands.stamp.clock_ms >= meta.stamp.clock_ms.max(1) {
             meta.stamp = commands.stamp;
         }
         // A leader's first entry has no payload. Without a stamp, no further key can expire.
-        if !entry.commands.is_empty() {
-            let is_bare_stamp = commands.size_hint().0 == 0;
-            self.remove_expired(if is_bare_stamp { EXPIRED_PER_STAMP } else { EXPIRED_PER_ENTRY })?;
-        }
+        let (expired, compacted) = match commands.size_hint().0 {
+            _ if entry.commands.is_empty() => return Ok(Vec::new()),
+            0 => (EXPIRED_PER_STAMP, COMPACTED_PER_STAMP),
+            _ => (EXPIRED_PER_ENTRY, COMPACTED_PER_ENTRY),
+        };
+        self.remove_expired(expired)?;
         let mut answers = Vec::with_capacity(commands.size_hint().0);
         // Bounded buckets are an exception: some earlier programs created them in entries of any
         // format.
@@ -134,6 +144,8 @@ impl Applier<'_> {
                 Err(error) => Err(unreadable(error)),
             });
         }
+        self.write_histories();
+        self.compact_histories(compacted.max(2 * self.recorder.count))?;
         Ok(answers)
     }
 
@@ -149,11 +161,16 @@ impl Applier<'_> {
     }
 
     fn apply_write(&mut self, command: &Command) -> Answer {
-        match self.write(command) {
-            Ok(reply) => Ok(Ok(reply)),
-            Err(Failure::Refused(error)) => Ok(Err(error)),
-            Err(Failure::Store(error)) => Err(error),
+        if self.must_wait(command) {
+            return Ok(Err(Error::Overloaded("too many large values are being replaced at once".to_owned())));
         }
+        Failure::split(self.write(command))
+    }
+
+    /// Returns whether this entry has no room for a write. Its refusal is not kept, so that it can
+    /// be repeated.
+    fn must_wait(&self, command: &Command) -> bool {
+        self.recorder.is_full() && self.machine.histories.contains_key(&command.bucket)
     }
 
     /// Applies a write of a session, unless it was applied before.
@@ -168,6 +185,7 @@ impl Applier<'_> {
                 let kept = self.find_kept(&store_key)?;
                 reply::decode(kept).map_err(|error| damaged(&store_key, error))
             }
+            Lookup::New if self.must_wait(command) => self.apply_write(command),
             Lookup::New => {
                 let answer = self.apply_write(command)?;
                 let mut bytes = Vec::new();
@@ -190,6 +208,7 @@ impl Applier<'_> {
         match self.kept_answer(id)? {
             Some((request, answer)) if request == id.sequence => return Ok(answer),
             Some(_) => return Ok(Err(Error::invalid("this idempotency key was used for another request"))),
+            None if self.must_wait(command) => return self.apply_write(command),
             None => {}
         }
         let (generation, clock_ms) = (self.machine.generation(), self.machine.meta.stamp.clock_ms);

@@ -18,14 +18,16 @@ impl Machine {
     fn is_blind_entry(&self, entry: &Committed) -> bool {
         let Ok(mut commands) = EntryCommands::new(entry.commands.clone()) else { return false };
         let clock_ms = commands.stamp.clock_ms.max(self.clock_ms());
-        self.due.first_ms().is_none_or(|due_ms| due_ms > clock_ms)
+        self.clock().next_due_ms.is_none_or(|due_ms| due_ms > clock_ms)
             && commands.all(|command| command.is_ok_and(|command| self.is_blind_put(&command)))
     }
 
     fn is_blind_put(&self, command: &Command) -> bool {
-        // A time to live needs the old expiry, and a bound needs the old size.
+        // A time to live needs the old expiry, a bound the old size, and a history the old value.
         let bucket = self.buckets.get(&command.bucket);
         matches!(command.write, Write::Put { ttl_ms: None, condition: None, return_previous: false, .. })
+            && command.write.carried().is_none()
+            && !self.histories.contains_key(&command.bucket)
             && bucket.is_some_and(|bucket| bucket.default_ttl_ms.is_none() && bucket.max_bytes.is_none())
             && (!command.id.is_some_and(|id| self.may_be_retry(id)) || is_on(Mutation::RetryCountsAsBlind))
     }

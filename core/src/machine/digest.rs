@@ -11,7 +11,6 @@ use crate::machine::record::Meta;
 use crate::machine::session_records::agreed_parts;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::name::KeyRange;
 use crate::store::{Read, StoreError};
 
 /// How many bytes each record and each range counts in addition to its own, so that a part has a
@@ -32,18 +31,14 @@ pub struct Digest {
 }
 
 impl Machine {
-    /// Returns the ranges of the store on which replicas agree, in the order of keys: the buckets'
-    /// records, the values, the expiry indexes, the members, the sessions. The marks of dropped
-    /// buckets are not among them, because each replica purges at its own pace. Nor is the meta
-    /// record.
+    /// Returns the ranges of the store on which replicas agree, in the order of keys. The marks of
+    /// dropped buckets are not among them, because each replica purges at its own pace. Nor is the
+    /// meta record.
     pub(crate) fn agreed_ranges(&self) -> Vec<StoreRange> {
-        let generation = self.generation();
-        let mut versions: Vec<_> = self.buckets().values().map(|bucket| bucket.data_version()).collect();
-        versions.sort_unstable();
-        let data = versions.iter().map(|&version| generation.data(version).range(&KeyRange::default()));
-        let expiries = versions.iter().map(|&version| generation.expiries(version).range());
-        let small = [KIND_MEMBERS, KIND_SESSION].map(|kind| generation.kind_range(kind));
-        [generation.kind_range(KIND_BUCKET)].into_iter().chain(data).chain(expiries).chain(small).collect()
+        let mut ranges = self.bucket_ranges();
+        ranges.extend([KIND_BUCKET, KIND_MEMBERS, KIND_SESSION].map(|kind| self.generation().kind_range(kind)));
+        ranges.sort_unstable();
+        ranges
     }
 
     /// Reads the part of the state that begins at `position`, a key without its generation, or

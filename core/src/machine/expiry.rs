@@ -6,6 +6,8 @@
 //! state, lists the keys by expiry time. Each applied entry removes the first few that are due. The
 //! time comes from the log alone, so that all replicas remove the same keys at the same index.
 //!
+//! In a bucket with history, a key exists until it is removed.
+//!
 //! An entry of the index can be out of date, because a blind put does not read the value that it
 //! replaces and cannot remove that value's entry. When it is due, it is dropped: by then the value
 //! has another expiry time, or is gone.
@@ -14,10 +16,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::machine::applier::{Applier, NewValue, TargetBucket};
+use crate::limits::HISTORY_WRITE_BYTES_MAX;
+use crate::machine::applier::{Applier, NewValue};
 use crate::machine::keys::ExpiryPrefix;
 use crate::machine::next_expiry::bad_index_entry;
-use crate::store::StoreError;
+use crate::store::{Read, StoreError};
 
 /// The first entries of a bucket's expiry index.
 struct DueEntries {
@@ -40,24 +43,30 @@ impl Applier<'_> {
     /// times and keys. Keys that are removed together have one version.
     pub(super) fn remove_expired(&mut self, limit: usize) -> Result<(), StoreError> {
         let clock_ms = self.machine.meta.stamp.clock_ms;
-        let version = self.next_version();
+        let group_version = self.next_version();
         let mut left = limit;
         for (data_version, from_ms) in self.machine.due.until(clock_ms) {
             if left == 0 {
                 break;
             }
             let generation = self.machine.generation();
-            let found = self.find_due(generation.expiries(data_version), from_ms, left)?;
+            let mut found = self.find_due(generation.expiries(data_version), from_ms, left)?;
             left -= found.due.len();
             let Some(name) = self.machine.name_of(data_version) else { continue };
-            let data = generation.data(data_version);
-            let target = TargetBucket { name: &name, data_version, data, default_ttl_ms: None };
+            let Ok(target) = self.target(&name) else { continue };
+            let version = if target.has_history { self.version_of(&target).next() } else { group_version };
             for DueEntry { expiry_ms, key, index_key } in found.due {
+                // The entry's commands need the rest.
+                if target.has_history && self.recorder.bytes > HISTORY_WRITE_BYTES_MAX / 8 {
+                    found.next_ms = Some(expiry_ms);
+                    break;
+                }
                 self.writes.changes.insert(index_key, None);
                 let store_key = target.data.key(&key);
                 let record = self.find_value(&store_key)?;
                 if record.is_some_and(|record| record.expiry_ms == Some(expiry_ms)) {
                     self.change(&target, store_key, Some(expiry_ms), NewValue::Expire, version)?;
+                    self.machine.meta.version = group_version;
                 }
             }
             self.machine.due.forget(data_version);
@@ -89,7 +98,7 @@ impl Applier<'_> {
                 ControlFlow::Break(())
             }
         };
-        self.visit_range(&start, &end, &mut visit)?;
+        self.scan(&start, &end, false, &mut visit)?;
         failed.map_or(Ok(found), Err)
     }
 }

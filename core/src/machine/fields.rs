@@ -14,6 +14,7 @@ use bytes::{BufMut, Bytes};
 use crate::limits::{BUCKET_NAME_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::name::{BucketName, Key};
+use crate::operation::codec::Codec;
 use crate::operation::{BucketInfo, Entry};
 use crate::types::{GroupId, Version};
 
@@ -95,10 +96,13 @@ pub(super) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeErro
         return Ok(None);
     }
     let key_len = usize::from(input.u16()?);
-    let key = Key::new(input.take(key_len)?).map_err(|_| DecodeError("a key of a bad length"))?;
+    if key_len > KEY_BYTES_MAX {
+        return Err(DecodeError("a key of a bad length"));
+    }
     Ok(Some(Entry {
-        key: key.as_bytes().clone(),
-        value: take_value(input)?,
+        key: input.take(key_len)?,
+        // The empty key carries an extended reply, which can have many values.
+        value: if key_len == 0 { Codec::take(input, 0)? } else { take_value(input)? },
         version: Version(input.u64()?),
         ttl_ms: take_optional(input)?,
     }))

@@ -3,11 +3,14 @@
 //! ```text
 //! 00 | group                                            the group's meta record
 //! 00 | group | 's'                                      the progress of a snapshot that is being received
+//! 01 | group | generation | 'a' | bucket name           the state of a bucket's history
 //! 01 | group | generation | 'b' | bucket name           a bucket's record
+//! 01 | group | generation | 'c' | history | position    a list of changes, see `machine::history`
 //! 01 | group | generation | 'd' | data version | key    a value record
 //! 01 | group | generation | 'e' | data version | expiry ms | key         nothing: the expiry index, see `machine::expiry`
+//! 01 | group | generation | 'h' | history | key | position               a value record that a change has replaced
 //! 01 | group | generation | 'm'                         the members, in the system group
-//! 01 | group | generation | 'p' | data version          nothing: the keys with this data version are still to be purged
+//! 01 | group | generation | 'p' | data version          nothing: the keys with this data version, or of this history, are still to be purged
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
 //! 02 | group                                            the amount of divergent data: see `storage_jobs::divergent_data`
@@ -36,6 +39,12 @@ const DIVERGENT: u8 = 2;
 /// Marks the record of a snapshot that is being received.
 const STAGED: u8 = b's';
 
+/// The kind of the state of a bucket's history.
+pub const KIND_HISTORY: u8 = b'a';
+/// The kind of a list of changes in a history.
+pub const KIND_CHANGES: u8 = b'c';
+/// The kind of a value record that a change has replaced.
+pub const KIND_REPLACED: u8 = b'h';
 /// The kind of a bucket's record.
 pub const KIND_BUCKET: u8 = b'b';
 /// The kind of a value record.
@@ -53,10 +62,13 @@ pub const KIND_SESSION: u8 = b's';
 pub const PREFIX_BYTES_MAX: usize = 1 + (1 + 4) + (1 + 4) + SUFFIX_PREFIX_BYTES_MAX;
 /// The longest prefix is that of the expiry index: kind, data version, time.
 const SUFFIX_PREFIX_BYTES_MAX: usize = 1 + 2 * (1 + 8);
+/// The longest rest is that of a replaced value: an escaped key with its end, an ordinal and a kind.
+/// Its version takes the place of the time.
+const REST_BYTES_MAX: usize = 2 * KEY_BYTES_MAX + 2 + (1 + 4) + 1;
 /// The maximum length of a key of the store.
-pub const STORE_KEY_BYTES_MAX: usize = PREFIX_BYTES_MAX + KEY_BYTES_MAX;
+pub const STORE_KEY_BYTES_MAX: usize = PREFIX_BYTES_MAX + REST_BYTES_MAX;
 /// The maximum length of the part behind the generation: the kind and the rest.
-pub const SUFFIX_BYTES_MAX: usize = SUFFIX_PREFIX_BYTES_MAX + KEY_BYTES_MAX;
+pub const SUFFIX_BYTES_MAX: usize = SUFFIX_PREFIX_BYTES_MAX + REST_BYTES_MAX;
 
 const _: () = assert!(BUCKET_NAME_BYTES_MAX < SUFFIX_BYTES_MAX && 1 + 2 * 9 < SUFFIX_BYTES_MAX);
 
@@ -108,6 +120,11 @@ impl Prefix {
     fn range(&self) -> StoreRange {
         (self.as_slice().to_vec(), self.end())
     }
+}
+
+/// Appends a number in the form that it has in keys.
+pub(super) fn put_number(number: u64, out: &mut Vec<u8>) {
+    out.put_slice(Prefix { bytes: [0; PREFIX_BYTES_MAX], len: 0 }.number(number).as_slice());
 }
 
 /// Reads a number at the beginning of `key`, and returns it with the rest. None if there is none in
@@ -183,6 +200,26 @@ impl Generation {
         self.0.byte(KIND_BUCKET).joined(name.as_bytes()).into()
     }
 
+    /// Returns the key of the state of a bucket's history.
+    pub(crate) fn history(&self, name: &BucketName) -> Bytes {
+        self.0.byte(KIND_HISTORY).joined(name.as_bytes()).into()
+    }
+
+    /// Returns the prefix of a history's lists of changes.
+    pub(crate) fn changes(&self, history: Version) -> DataPrefix {
+        DataPrefix(self.0.byte(KIND_CHANGES).number(history.0))
+    }
+
+    /// Returns the prefix of a history's replaced values.
+    pub(crate) fn replaced(&self, history: Version) -> DataPrefix {
+        DataPrefix(self.0.byte(KIND_REPLACED).number(history.0))
+    }
+
+    /// Returns the range of the records of one kind with this data version, or of this history.
+    pub(crate) fn numbered_range(&self, kind: u8, number: Version) -> StoreRange {
+        self.0.byte(kind).number(number.0).range()
+    }
+
     /// Returns the key of the members' record.
     pub(crate) fn members(&self) -> Bytes {
         self.0.byte(KIND_MEMBERS).joined(&[]).into()
@@ -200,9 +237,9 @@ impl Generation {
 
     /// Returns the key of a reply that a session keeps.
     pub(crate) fn session_reply(&self, session: u64, sequence: u64) -> Bytes {
-        let session = self.session(session);
-        let sequence = Prefix { bytes: [0; PREFIX_BYTES_MAX], len: 0 }.number(sequence);
-        [&session[..], sequence.as_slice()].concat().into()
+        let mut key = self.session(session).to_vec();
+        put_number(sequence, &mut key);
+        key.into()
     }
 
     /// Returns the prefix of the keys with this data version.
@@ -250,6 +287,10 @@ impl DataPrefix {
     /// Returns the key of the store for a user's key.
     pub fn key(&self, key: &[u8]) -> Bytes {
         self.0.joined(key).into()
+    }
+
+    pub(super) fn as_slice(&self) -> &[u8] {
+        self.0.as_slice()
     }
 
     /// Returns the length of the prefix.
@@ -319,7 +360,7 @@ mod tests {
     #[test]
     fn the_longest_key_has_the_maximum_length() {
         let prefix = Generation::new(GroupId(u32::MAX), u32::MAX).expiries(Version(u64::MAX));
-        assert_eq!(prefix.key(u64::MAX, &[1; KEY_BYTES_MAX]).len(), STORE_KEY_BYTES_MAX);
+        assert_eq!(prefix.key(u64::MAX, &[1; REST_BYTES_MAX]).len(), STORE_KEY_BYTES_MAX);
         assert_eq!(Generation::new(GroupId(1), 0).data(Version(0)).key(b"k"), &b"\x01\x01\x01\x00d\x00k"[..]);
     }
 

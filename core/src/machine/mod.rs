@@ -13,6 +13,7 @@
 //!   `Applier::change`.
 //! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
+//! - `history` keeps and reads the past of buckets.
 //! - `read` and `scan` answer reads.
 //! - `recent_changes` keeps the latest changes for watchers.
 //!
@@ -31,6 +32,7 @@ mod digest;
 pub mod entry;
 mod expiry;
 mod fields;
+mod history;
 mod idempotency;
 pub mod keys;
 mod next_expiry;
@@ -60,8 +62,10 @@ pub use scan::{Scan, ScanEnd};
 pub use sizes::{BucketBound, BucketBounds};
 pub use state::Machine;
 
+pub(crate) use applier::Failure;
 pub(crate) use cursor::{Cursor, known_flags};
 pub(crate) use fields::{put_key, take_bucket, take_key};
+pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};
 pub(crate) use read::Catalog;
 pub(crate) use recent_changes::RecentChange;
 pub(crate) use record::{Meta, ValueRecord};

@@ -10,10 +10,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, StoreRange};
+use crate::machine::keys::{self, Generation, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, StoreRange};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::name::KeyRange;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -44,9 +43,8 @@ impl Machine {
             && let Some((created, from)) = self.next_dropped()
         {
             let generation = self.generation();
-            for (start, end) in
-                [generation.data(created).range(&KeyRange::default()), generation.expiries(created).range()]
-            {
+            for kind in [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED] {
+                let (start, end) = generation.numbered_range(kind, created);
                 if let Some(next) = remove(reader, start.max(from.clone()), &end, limit, &mut writes)? {
                     self.purge.bucket = Some((created, next));
                     return Ok(writes);
@@ -75,13 +73,7 @@ impl Machine {
         if self.needs_purge() {
             return Ok(None);
         }
-        let generation = self.generation();
-        let mut used: Vec<StoreRange> =
-            [KIND_BUCKET, KIND_MEMBERS, KIND_SESSION].map(|kind| generation.kind_range(kind)).into();
-        for bucket in self.buckets.values() {
-            used.push(generation.data(bucket.data_version()).range(&KeyRange::default()));
-            used.push(generation.expiries(bucket.data_version()).range());
-        }
+        let mut used = self.agreed_ranges();
         used.extend(staging.map(|number| Generation::new(self.group, number).range()));
         used.sort_unstable();
         let (mut start, end) = keys::group_range(self.group);

@@ -23,7 +23,7 @@ impl Machine {
             members.keep_only(node)?;
             writes.changes.insert(members_key, Some(members.encode()));
         }
-        self.meta.enter_epoch(epoch);
+        self.enter_epoch(epoch, &mut writes);
         self.meta.configuration = Configuration::of([node]).encode();
         // No node is left to send the rest of a snapshot. The next start removes its records.
         writes.changes.insert(keys::staged(self.group), None);

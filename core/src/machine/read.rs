@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
+use crate::machine::applier::Failure;
+use crate::machine::history::Histories;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::record::{Bucket, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
@@ -29,8 +31,10 @@ pub(crate) struct Catalog {
     pub(super) clock_ms: u64,
     pub(super) generation: Generation,
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
+    pub(super) histories: Arc<Histories>,
+    pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
-    sizes: BTreeMap<Version, u64>,
+    pub(super) sizes: BTreeMap<Version, u64>,
     members: Option<Arc<Members>>,
 }
 
@@ -43,6 +47,8 @@ impl Machine {
             clock_ms: self.clock_ms(),
             generation: self.generation(),
             buckets: Arc::clone(&self.buckets),
+            histories: Arc::clone(&self.histories),
+            walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
             sizes: self.sizes.counted(),
             members: self.members.clone(),
         }
@@ -80,7 +86,7 @@ impl Machine {
 impl Catalog {
     pub(crate) fn get(&self, reader: &dyn Read, bucket: &BucketName, key: &Key, clock_ms: u64) -> Answer {
         match self.data_of(bucket) {
-            Ok(data) => Ok(Ok(Reply::Entry(self.read_entry(reader, &data, key, clock_ms)?))),
+            Ok(data) => Ok(Ok(Reply::Entry(self.read_entry(reader, bucket, &data, key, clock_ms)?))),
             Err(error) => Ok(Err(error)),
         }
     }
@@ -90,25 +96,8 @@ impl Catalog {
             Ok(data) => data,
             Err(error) => return Ok(Err(error)),
         };
-        if keys.len() > GET_MANY_KEYS_MAX {
-            return Ok(Err(Error::invalid(format!(
-                "{} keys were requested; the maximum is {GET_MANY_KEYS_MAX}",
-                keys.len()
-            ))));
-        }
-        let mut entries = Vec::with_capacity(keys.len());
-        let mut bytes = 0;
-        for key in keys {
-            let entry = self.read_entry(reader, &data, key, clock_ms)?;
-            bytes += entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len());
-            if bytes > REPLY_BYTES_MAX {
-                return Ok(Err(Error::invalid(format!(
-                    "the entries have more than {REPLY_BYTES_MAX} bytes: ask for fewer keys at a time"
-                ))));
-            }
-            entries.push(entry);
-        }
-        Ok(Ok(Reply::Entries(entries)))
+        let entries = read_entries(keys, &|key| self.read_entry(reader, bucket, &data, key, clock_ms));
+        Failure::split(entries.map(Reply::Entries))
     }
 
     pub(crate) fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
@@ -140,6 +129,11 @@ impl Catalog {
         self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
     }
 
+    /// Returns the time up to which expired keys do not exist, even if the store still has them.
+    pub(super) fn hidden_ms(&self, name: &BucketName) -> u64 {
+        self.histories.get(name).map_or(self.clock_ms, |history| history.hidden_ms)
+    }
+
     pub(super) fn data_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {
         Ok(self.generation.data(self.bucket(name)?.data_version()))
     }
@@ -159,7 +153,7 @@ impl Catalog {
         let (start, end) = data.range(&KeyRange::default());
         // Expired keys are read but not counted.
         let (mut read_keys, mut read_bytes) = (0, 0);
-        let mut failed = None;
+        let (hidden_ms, mut failed) = (self.hidden_ms(name), None);
         reader.scan_borrowed(&start, &end, false, &mut |key, record| {
             let (header, value) = match ValueHeader::decode(record) {
                 Ok(record) => record,
@@ -170,7 +164,7 @@ impl Catalog {
             };
             let bytes = (key.len() - data.len() + value.len()) as u64;
             (read_keys, read_bytes) = (read_keys + 1, read_bytes + bytes);
-            if header.lives_at(self.clock_ms) {
+            if header.lives_at(hidden_ms) {
                 info.keys_estimate += 1;
                 info.bytes_estimate += bytes;
             }
@@ -188,6 +182,7 @@ impl Catalog {
     fn read_entry(
         &self,
         reader: &dyn Read,
+        bucket: &BucketName,
         data: &DataPrefix,
         key: &Key,
         clock_ms: u64,
@@ -197,8 +192,30 @@ impl Catalog {
             return Ok(None);
         };
         let record = ValueRecord::decode(bytes).map_err(|error| damaged(&store_key, error))?;
-        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.clock_ms };
+        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.hidden_ms(bucket) };
         // The estimate is from the start of the read, and this state may be a later one.
-        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(expiry_clock_ms))))
+        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(self.clock_ms))))
     }
+}
+
+/// Reads several keys, within the limits of one reply.
+pub(super) fn read_entries(
+    keys: &[Key],
+    read: &impl Fn(&Key) -> Result<Option<Entry>, StoreError>,
+) -> Result<Vec<Option<Entry>>, Failure> {
+    let count = keys.len();
+    if count > GET_MANY_KEYS_MAX {
+        return Err(Error::invalid(format!("{count} keys were requested; the maximum is {GET_MANY_KEYS_MAX}")).into());
+    }
+    let (mut entries, mut bytes) = (Vec::with_capacity(count), 0);
+    for key in keys {
+        let entry = read(key)?;
+        bytes += entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len());
+        if bytes > REPLY_BYTES_MAX {
+            let why = format!("the entries have more than {REPLY_BYTES_MAX} bytes: ask for fewer keys at a time");
+            return Err(Error::invalid(why).into());
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
 }

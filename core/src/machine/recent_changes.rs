@@ -179,8 +179,12 @@ impl RecentChanges {
 
     /// Returns the first version from which all changes of a bucket are known.
     pub(crate) fn first_known(&self, bucket: &BucketName) -> Version {
-        let forgotten = self.forgotten.get(bucket).copied().unwrap_or_default();
-        Version(self.unknown_until.max(forgotten).0 + 1)
+        self.unknown_until.max(self.last_forgotten(bucket)).next()
+    }
+
+    /// Returns the last version that was forgotten for this bucket in particular, or 0.
+    pub(crate) fn last_forgotten(&self, bucket: &BucketName) -> Version {
+        self.forgotten.get(bucket).copied().unwrap_or_default()
     }
 
     /// Returns the changes from a version on, which must be known. `last` is the group's version.

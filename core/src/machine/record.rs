@@ -6,9 +6,9 @@
 //!          generation u32 | configuration; format 2 lacks `counted since`, format 1 also `walls ahead`
 //! bucket   format u8 = 1 | flags u8 | created version u64 | created ms u64 | [default ttl u64] | [max bytes u64]
 //!          | [emptied version u64]
-//! value    flags u8 | version u64 | [expiry u64] | value
+//! value    flags u8 | version u64 | [expiry u64] | [created u64 | puts u64] | [lease u64] | value
 //! ```
-//! The storage engine adds checksums.
+//! Only a bucket with history writes `created`, `puts` and `lease`. The storage engine adds checksums.
 
 use std::ops::ControlFlow;
 
@@ -32,6 +32,8 @@ const HAS_TTL: u8 = 1;
 const HAS_MAX_BYTES: u8 = 1 << 1;
 const WAS_EMPTIED: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1;
+const WAS_REPLACED: u8 = 1 << 1;
+const HAS_LEASE: u8 = 1 << 2;
 
 /// A group's position. It changes in the same write set as the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -190,17 +192,10 @@ pub(crate) struct ValueRecord {
 }
 
 impl ValueRecord {
-    /// Returns the bytes of a value. Takes its parts instead of `self`, so that a put costs one
-    /// allocation.
+    /// Returns the bytes of a value in a bucket without history.
+    #[cfg(test)]
     pub(crate) fn encode(version: Version, expiry_ms: Option<u64>, value: &[u8]) -> Bytes {
-        let mut out = Vec::with_capacity(1 + 8 + if expiry_ms.is_some() { 8 } else { 0 } + value.len());
-        out.put_u8(if expiry_ms.is_some() { HAS_EXPIRY } else { 0 });
-        out.put_u64_le(version.0);
-        if let Some(expiry_ms) = expiry_ms {
-            out.put_u64_le(expiry_ms);
-        }
-        out.put_slice(value);
-        out.into()
+        ValueHeader { version, expiry_ms, lineage: Lineage::first(version) }.encode(value)
     }
 
     /// See [`ValueHeader::lives_at`].
@@ -214,31 +209,103 @@ impl ValueRecord {
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Result<ValueRecord, DecodeError> {
-        let (ValueHeader { version, expiry_ms }, value) = ValueHeader::decode(&bytes)?;
+        let (ValueHeader { version, expiry_ms, .. }, value) = ValueHeader::decode(&bytes)?;
         bytes.advance(bytes.len() - value.len());
         Ok(ValueRecord { version, expiry_ms, value: bytes })
     }
 
     fn header(&self) -> ValueHeader {
-        ValueHeader { version: self.version, expiry_ms: self.expiry_ms }
+        ValueHeader { version: self.version, expiry_ms: self.expiry_ms, lineage: Lineage::first(self.version) }
     }
 }
 
-/// The fields of a [`ValueRecord`] before its value.
+/// A value in the store, with all its fields.
+pub(super) struct StoredRecord {
+    pub(super) header: ValueHeader,
+    pub(super) value: Bytes,
+}
+
+impl StoredRecord {
+    pub(super) fn decode(store_key: &[u8], mut bytes: Bytes) -> Result<StoredRecord, StoreError> {
+        let (header, value) = ValueHeader::decode(&bytes).map_err(|error| damaged(store_key, error))?;
+        bytes.advance(bytes.len() - value.len());
+        Ok(StoredRecord { header, value: bytes })
+    }
+
+    /// See [`ValueHeader::entry`].
+    pub(super) fn entry(self, key: Bytes, clock_ms: u64) -> Entry {
+        self.header.entry(key, self.value, clock_ms)
+    }
+}
+
+impl From<StoredRecord> for ValueRecord {
+    fn from(StoredRecord { header, value }: StoredRecord) -> ValueRecord {
+        ValueRecord { version: header.version, expiry_ms: header.expiry_ms, value }
+    }
+}
+
+/// What a bucket with history knows about a key besides its value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lineage {
+    /// The version of the put that created the key.
+    pub(super) created: Version,
+    /// The number of puts since then, including that one.
+    pub(super) puts: u64,
+    /// The lease that the key belongs to, or 0.
+    pub(super) lease: u64,
+}
+
+impl Lineage {
+    /// Returns the lineage of a new key. It takes no space in a record.
+    pub(super) fn first(version: Version) -> Lineage {
+        Lineage { created: version, puts: 1, lease: 0 }
+    }
+
+    /// Returns the lineage after another put, which takes the key from its lease.
+    pub(super) fn next(self) -> Lineage {
+        Lineage { created: self.created, puts: self.puts.saturating_add(1), lease: 0 }
+    }
+}
+
+/// The fields of a record before its value.
 #[derive(Clone, Copy)]
 pub(super) struct ValueHeader {
-    version: Version,
-    expiry_ms: Option<u64>,
+    pub(super) version: Version,
+    pub(super) expiry_ms: Option<u64>,
+    pub(super) lineage: Lineage,
 }
 
 impl ValueHeader {
+    pub(super) fn encode(self, value: &[u8]) -> Bytes {
+        let ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease } } = self;
+        let was_replaced = (created, puts) != (version, 1);
+        let optional = [
+            expiry_ms.map(|expiry_ms| (HAS_EXPIRY, expiry_ms)),
+            was_replaced.then_some((WAS_REPLACED, created.0)),
+            was_replaced.then_some((WAS_REPLACED, puts)),
+            (lease != 0).then_some((HAS_LEASE, lease)),
+        ];
+        // With the exact capacity, a put costs one allocation.
+        let mut out = Vec::with_capacity(1 + 8 + 8 * optional.iter().flatten().count() + value.len());
+        out.put_u8(0);
+        out.put_u64_le(version.0);
+        for (flag, number) in optional.into_iter().flatten() {
+            out[0] |= flag;
+            out.put_u64_le(number);
+        }
+        out.put_slice(value);
+        out.into()
+    }
+
     /// Returns the header of a record, and its value.
     pub(super) fn decode(mut record: &[u8]) -> Result<(ValueHeader, &[u8]), DecodeError> {
-        let flags = known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY)?;
+        let flags = known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY | WAS_REPLACED | HAS_LEASE)?;
         let mut number = || record.try_get_u64_le().map_err(|_| TRUNCATED);
         let version = Version(number()?);
         let expiry_ms = if flags & HAS_EXPIRY == 0 { None } else { Some(number()?) };
-        Ok((ValueHeader { version, expiry_ms }, record))
+        let (created, puts) = if flags & WAS_REPLACED == 0 { (version, 1) } else { (Version(number()?), number()?) };
+        let lease = if flags & HAS_LEASE == 0 { 0 } else { number()? };
+        Ok((ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease } }, record))
     }
 
     /// Returns whether the value exists at this time of the group's clock. All decisions about

@@ -9,6 +9,9 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
+use crate::archive::is_unfinished;
+use crate::limits::HISTORY_PER_BOUND;
+use crate::machine::Machine;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::record::{Bucket, ValueRecord, damaged};
 use crate::name::{BucketName, KeyRange};
@@ -47,15 +50,36 @@ impl Size {
     }
 }
 
+impl Machine {
+    /// Returns the data versions whose sizes count against a bound.
+    pub(super) fn bounded_data_versions(&self) -> BTreeSet<Version> {
+        let bounded = self.buckets.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
+        bounded.flat_map(|(name, bucket)| self.data_versions(name, bucket)).collect()
+    }
+
+    /// Returns the buckets with a bound.
+    pub fn bucket_bounds(&self) -> BucketBounds {
+        if self.sizes.by_bucket.is_empty() {
+            return BucketBounds::new();
+        }
+        let bound = |(name, bucket): (&BucketName, &Bucket)| {
+            let (max_bytes, history) = (bucket.max_bytes?, self.histories.get(name));
+            let size = |version| self.sizes.by_bucket.get(&version).map_or(0, |size| size.bytes);
+            let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
+            let is_full = size(bucket.data_version()).max(past / HISTORY_PER_BOUND) >= max_bytes;
+            // A restore passes through all past states, and writes each current key once more.
+            let is_full = is_full && !(history.is_some() && is_unfinished(name));
+            Some((name.clone(), BucketBound { max_bytes, is_full }))
+        };
+        self.buckets.iter().filter_map(bound).collect()
+    }
+}
+
 impl Sizes {
     /// Returns the sizes for a state of which nothing is counted yet.
-    pub(super) fn uncounted<'a>(buckets: impl Iterator<Item = &'a Bucket>, generation: Generation) -> Sizes {
-        let bounded = buckets.filter(|bucket| bucket.max_bytes.is_some());
-        let size = |bucket: &Bucket| {
-            let (start, _) = generation.data(bucket.data_version()).range(&KeyRange::default());
-            (bucket.data_version(), Size { bytes: 0, next: Some(start.into()) })
-        };
-        Sizes { by_bucket: bounded.map(size).collect() }
+    pub(super) fn uncounted(data_versions: BTreeSet<Version>, generation: Generation) -> Sizes {
+        let size = |data_version| (data_version, Size { bytes: 0, next: Some(generation.data(data_version).key(&[])) });
+        Sizes { by_bucket: data_versions.into_iter().map(size).collect() }
     }
 
     /// Adds a bucket that is empty.
@@ -70,11 +94,9 @@ impl Sizes {
         self.by_bucket.remove(&data_version);
     }
 
-    /// Returns whether these are the sizes of exactly those `buckets` that have a bound.
-    pub(super) fn match_buckets<'a>(&self, buckets: impl Iterator<Item = &'a Bucket>) -> bool {
-        let bounded: BTreeSet<Version> =
-            buckets.filter(|bucket| bucket.max_bytes.is_some()).map(Bucket::data_version).collect();
-        self.by_bucket.keys().eq(&bounded)
+    /// Returns whether these are the sizes of exactly those data versions.
+    pub(super) fn are_of(&self, data_versions: &BTreeSet<Version>) -> bool {
+        self.by_bucket.keys().eq(data_versions)
     }
 
     /// Adjusts the sizes to a write set that `reader` does not have yet.
@@ -140,18 +162,6 @@ impl Sizes {
         size.bytes += read;
         size.next = next;
         Ok(())
-    }
-
-    /// Returns which of the `buckets` have a bound.
-    pub(super) fn bounds(&self, buckets: &BTreeMap<BucketName, Bucket>) -> BucketBounds {
-        if self.by_bucket.is_empty() {
-            return BucketBounds::new();
-        }
-        let bound = |(name, bucket): (&BucketName, &Bucket)| {
-            let (size, max_bytes) = (self.by_bucket.get(&bucket.data_version())?, bucket.max_bytes?);
-            Some((name.clone(), BucketBound { max_bytes, is_full: size.bytes >= max_bytes }))
-        };
-        buckets.iter().filter_map(bound).collect()
     }
 
     /// Returns the size of a bucket that has a bound and is fully counted.

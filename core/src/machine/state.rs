@@ -10,14 +10,18 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Error;
 use crate::machine::cursor::DecodeError;
+use crate::machine::history::{Histories, History};
 use crate::machine::idempotency::IdempotencyKeys;
-use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DROPPED, KIND_SESSION};
+use crate::machine::keys::{
+    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_HISTORY, KIND_REPLACED,
+    KIND_SESSION, StoreRange,
+};
 use crate::machine::next_expiry::NextExpiries;
 use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::{self, Sessions};
-use crate::machine::sizes::{BucketBounds, Sizes};
-use crate::name::{BucketName, KeyRange};
+use crate::machine::sizes::Sizes;
+use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::storage_jobs::AppliedClock;
 use crate::store::{Read, StoreError, WriteSet};
@@ -37,6 +41,7 @@ pub struct Machine {
     pub(super) meta: Meta,
     /// Views share them.
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
+    pub(super) histories: Arc<Histories>,
     /// The data versions of dropped and emptied buckets whose keys are still in the store.
     pub(super) dropped: BTreeSet<Version>,
     pub(super) purge: PurgePosition,
@@ -46,7 +51,11 @@ pub struct Machine {
     pub(super) members: Option<Arc<Members>>,
     pub(super) due: NextExpiries,
     pub(super) sizes: Sizes,
+    /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
+    /// The recent changes of each history that was watched here, under its own versions. They end
+    /// when the history ends or skips versions.
+    pub(super) watched_histories: BTreeMap<BucketName, RecentChanges>,
 }
 
 /// How far the purge has come.
@@ -77,6 +86,8 @@ impl Machine {
             format: FORMAT,
             meta: Meta::read(reader, group)?.unwrap_or_default(),
             buckets: Arc::default(),
+            histories: Arc::default(),
+            watched_histories: BTreeMap::new(),
             dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
@@ -89,7 +100,6 @@ impl Machine {
         machine.recent_changes = RecentChanges::after(machine.meta.version);
         machine.buckets = Arc::new(machine.first_buckets());
         machine.load_buckets(reader)?;
-        machine.sizes = Sizes::uncounted(machine.buckets.values(), machine.generation());
         machine.load_dropped(reader)?;
         machine.find_leftovers(reader)?;
         machine.load_rest(reader)?;
@@ -154,9 +164,14 @@ impl Machine {
         Ok(())
     }
 
-    /// Loads the sessions, the members and the next expiry times. This is also the second step
-    /// after [`Machine::replace`].
+    /// Loads the histories, the sessions, the members and the next expiry times. This is also the
+    /// second step after [`Machine::replace`].
     pub(crate) fn load_rest(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
+        for (key, record) in read_kind(reader, self.generation(), KIND_HISTORY)? {
+            let history = History::decode_named(&self.generation().suffix(&key)[1..], record);
+            Arc::make_mut(&mut self.histories).extend([history.map_err(|error| damaged(&key, error))?]);
+        }
+        self.sizes = Sizes::uncounted(self.bounded_data_versions(), self.generation());
         (self.sessions, self.idempotency) = sessions::load(reader, self.generation())?;
         let created = self.buckets.values().map(|bucket| bucket.data_version());
         self.due = NextExpiries::load(reader, self.generation(), created)?;
@@ -235,9 +250,55 @@ impl Machine {
         self.meta.stamp.clock_ms
     }
 
-    /// Returns the clock, and when the next entry of the expiry index is due.
+    /// Returns the clock, and when the next entry of the expiry index or the next compaction is due.
     pub fn clock(&self) -> AppliedClock {
-        AppliedClock { stamp: self.meta.stamp, next_due_ms: self.due.first_ms(), version: self.meta.version }
+        let next_due_ms = self.histories.values().filter_map(History::due_ms).chain(self.due.first_ms()).min();
+        AppliedClock { stamp: self.meta.stamp, next_due_ms, version: self.meta.version }
+    }
+
+    /// Returns the version of a bucket: its own if it has history, or else the group's.
+    pub fn version_of(&self, name: &BucketName) -> Version {
+        self.histories.get(name).map_or(self.meta.version, History::version)
+    }
+
+    pub(crate) fn histories(&self) -> &Arc<Histories> {
+        &self.histories
+    }
+
+    /// Keeps the recent changes of a bucket from now on, if it has history.
+    pub(crate) fn watch_history(&mut self, name: &BucketName) {
+        if let Some((name, history)) = self.histories.get_key_value(name) {
+            self.watched_histories.entry(name.clone()).or_insert_with(|| RecentChanges::after(history.version()));
+        }
+    }
+
+    pub(crate) fn watched_history(&self, name: &BucketName) -> Option<&RecentChanges> {
+        self.watched_histories.get(name)
+    }
+
+    /// Returns the recent changes of the group, and those of its histories.
+    pub(crate) fn all_recent_changes(&mut self) -> impl Iterator<Item = &mut RecentChanges> {
+        self.watched_histories.values_mut().chain([&mut self.recent_changes])
+    }
+
+    /// Returns the data versions of a bucket's keys: the current one, and those in its history.
+    pub(super) fn data_versions(&self, name: &BucketName, bucket: &Bucket) -> impl Iterator<Item = Version> + use<'_> {
+        let former = self.histories.get(name).into_iter().flat_map(History::former_data_versions);
+        former.chain([bucket.data_version()])
+    }
+
+    /// Returns the ranges of the store with the keys of all buckets and with their histories.
+    pub(super) fn bucket_ranges(&self) -> Vec<StoreRange> {
+        let (generation, mut ranges) = (self.generation(), Vec::new());
+        for data_version in self.buckets.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
+            ranges.extend([KIND_DATA, KIND_EXPIRY].map(|kind| generation.numbered_range(kind, data_version)));
+        }
+        for history in self.histories.values() {
+            ranges.extend([KIND_CHANGES, KIND_REPLACED].map(|kind| generation.numbered_range(kind, history.id)));
+        }
+        // Even an empty range would change where a scrub ends its parts, unlike older versions.
+        ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
+        ranges
     }
 
     /// Returns the buckets by name.
@@ -281,7 +342,9 @@ impl Machine {
         self.sessions = Sessions::default();
         self.idempotency = IdempotencyKeys::default();
         self.due = NextExpiries::default();
-        self.sizes = Sizes::uncounted(self.buckets.values(), self.generation());
+        self.sizes = Sizes::default();
+        self.histories = Arc::default();
+        self.watched_histories.clear();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
         let mut writes = WriteSet::default();
@@ -307,11 +370,6 @@ impl Machine {
         self.sizes.count_some(reader, generation, bytes_max)
     }
 
-    /// Returns the buckets with a bound.
-    pub fn bucket_bounds(&self) -> BucketBounds {
-        self.sizes.bounds(&self.buckets)
-    }
-
     pub(super) fn put_meta(&self, writes: &mut WriteSet) {
         writes.changes.insert(keys::meta(self.group), Some(self.meta.encode()));
     }
@@ -326,14 +384,11 @@ impl Machine {
         if let Some(members) = &self.members {
             add(&members.encode());
         }
-        let mut ranges = vec![generation.kind_range(KIND_SESSION)];
         for (name, bucket) in self.buckets.iter() {
             add(name.as_bytes());
             add(&bucket.encode());
-            ranges.push(generation.data(bucket.data_version()).range(&KeyRange::default()));
-            ranges.push(generation.expiries(bucket.data_version()).range());
         }
-        for (start, end) in ranges {
+        for (start, end) in [generation.kind_range(KIND_SESSION)].into_iter().chain(self.bucket_ranges()) {
             reader.scan(&start, &end, false, &mut |key, value| {
                 add(generation.suffix(&key));
                 add(&value);

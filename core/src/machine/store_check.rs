@@ -15,6 +15,7 @@ impl Machine {
         let same = [
             ("what is applied", self.meta == stored.meta),
             ("the buckets", self.buckets == stored.buckets),
+            ("the histories", self.histories == stored.histories),
             ("the dropped buckets", self.dropped == stored.dropped),
             ("the sessions", self.sessions == stored.sessions),
             ("the idempotency keys", self.idempotency == stored.idempotency),
@@ -24,7 +25,7 @@ impl Machine {
                 "when something is due",
                 self.due.covers(&stored.due) && self.due.has_only(|bucket| self.has_data_version(bucket)),
             ),
-            ("which buckets are counted", self.sizes.match_buckets(self.buckets.values())),
+            ("which buckets are counted", self.sizes.are_of(&self.bounded_data_versions())),
         ];
         if let Some((what, _)) = same.iter().find(|(_, same)| !same) {
             return Ok(Some(format!("{what}\n  in memory: {self:?}\n  in the store: {stored:?}")));

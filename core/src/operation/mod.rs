@@ -1,16 +1,27 @@
 //! The requests that a shard accepts, and its replies. All protocols translate to these types.
 //!
 //! [`Write`] has the writes, [`ReadOp`] the reads, and [`Reply`] the replies to both. The bytes and
-//! the effect of each write are in `machine::writes`.
+//! the effect of each write are in `machine::writes`. [`ExtendedWrite`] and [`ExtendedRead`] have
+//! those of buckets with history. In such a bucket, "the group's version" means the bucket's own.
 
 mod changes;
+pub(crate) mod codec;
+mod extended;
+mod history;
 mod owner;
 mod reply;
+mod transaction;
 mod write;
 
 pub use changes::{Change, ChangeKind, Changes, ChangesRead};
+pub(crate) use extended::WatchStep;
+pub use extended::{ExtendedRead, ExtendedReply, ExtendedWrite};
+pub use history::{HistoryInfo, KeyHistory, KeyValue, KeyVersion, Moment};
 pub use owner::Owner;
 pub use reply::{BucketInfo, Entry, GroupStatus, LimitStatus, OpResult, Page, Reply, ScrubStatus, ShardStatus};
+pub use transaction::{
+    Branch, Comparison, Operand, RangeRead, Relation, Transaction, TransactionOp, TransactionResult,
+};
 pub use write::{BatchOp, Command, Condition, Write, WriteId};
 
 use crate::name::{BucketName, Key, KeyRange};
@@ -156,7 +167,9 @@ impl ReadOp {
     pub fn bound(&self, reply: Reply) -> Reply {
         let size = |entry: &Entry| entry.key.len() + entry.value.len();
         let (bytes, bytes_max) = match (self, &reply) {
-            (ReadOp::GetUpTo { bytes_max, .. }, Reply::Entry(Some(entry))) => (size(entry), *bytes_max),
+            (ReadOp::GetUpTo { bytes_max, .. } | ReadOp::GetManyUpTo { bytes_max, .. }, Reply::Entry(Some(entry))) => {
+                (size(entry), *bytes_max)
+            }
             (ReadOp::GetManyUpTo { bytes_max, .. }, Reply::Entries(entries)) => {
                 (entries.iter().flatten().map(size).sum(), *bytes_max)
             }

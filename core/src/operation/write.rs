@@ -6,6 +6,7 @@ use std::fmt::{self, Display};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ExtendedWrite;
 #[cfg(doc)]
 use super::Reply;
 use crate::name::{BucketName, Key, KeyRange};
@@ -217,7 +218,7 @@ impl Write {
     /// Returns the name of the write for metrics and logs.
     pub fn name(&self) -> &'static str {
         match self {
-            Write::Put { .. } => "put",
+            Write::Put { .. } => self.extended_name().unwrap_or("put"),
             Write::Delete { .. } => "delete",
             Write::Expire { .. } => "expire",
             Write::Batch { .. } => "batch",
@@ -314,6 +315,21 @@ impl Display for Command {
             Write::DropBucket { .. } => write!(f, "drop bucket {bucket}"),
             Write::RenameBucket { to, .. } => write!(f, "rename bucket {bucket} to {to}"),
             Write::SkipVersions { last } => write!(f, "skip versions of {bucket} up to {last}"),
+            write if write.carried().is_some() => match write.extended() {
+                Some(Ok(ExtendedWrite::CreateBucket { .. })) => write!(f, "create bucket {bucket} with history"),
+                Some(Ok(ExtendedWrite::SetHistory { keep_ms })) => {
+                    write!(f, "keep the history of {bucket} for {} ms", keep_ms.unwrap_or_default())
+                }
+                Some(Ok(ExtendedWrite::Compact { to })) => write!(f, "compact {bucket} to {to:?}"),
+                Some(Ok(ExtendedWrite::Replay { part, .. })) => {
+                    write!(f, "restore part {part} of the history of {bucket}")
+                }
+                Some(Ok(ExtendedWrite::Transaction(transaction))) => {
+                    write!(f, "transaction in {bucket} with ")?;
+                    list(f, &transaction.batch_ops())
+                }
+                _ => write!(f, "an unreadable write to {bucket}"),
+            },
             Write::Put { key, value, ttl_ms, condition, .. } => {
                 write!(f, "put {bucket}/{}: {} bytes", Escaped(key), value.len())?;
                 time_to_live(f, *ttl_ms)?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::log::GroupLog;
 use crate::machine::entry::EntryCommands;
-use crate::machine::{Machine, ValueRecord};
+use crate::machine::{Export, Failure, Machine, ScanEnd, ValueRecord};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Entry;
 use crate::raft::Configuration;
@@ -135,6 +135,27 @@ pub fn salvage(
         gaps.push_back((from, middle, halved + 1));
     }
     Some(reading.end(lost))
+}
+
+/// Visits the pages of an [`ExtendedRead::Export`](crate::operation::ExtendedRead::Export) of a
+/// bucket. Returns whether the bucket has history.
+///
+/// # Errors
+/// If any part cannot be read: a history with holes would show states that never existed.
+pub fn salvage_history(
+    reader: &dyn Read,
+    machine: &Machine,
+    name: &BucketName,
+    visit: &mut dyn FnMut(Vec<Entry>),
+) -> Result<bool, StoreError> {
+    let (catalog, mut export) = (machine.catalog(), Export::new(name.clone()));
+    while let Ok((entries, end)) = Failure::split(export.page(&catalog, reader, machine.clock_ms()))? {
+        visit(entries);
+        if end != ScanEnd::More {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 struct Reading<'a> {

@@ -98,7 +98,8 @@ impl Replica {
     /// a leader, reads must not return what expired during that hour.
     pub(super) fn is_stamp_overdue(&self, now: Tick) -> bool {
         let applied = self.store.clock();
-        let due_ms = applied.next_due_ms.filter(|&due_ms| due_ms > applied.stamp.clock_ms);
+        // While the last stamp has left work behind, the next expiry is not known.
+        let due_ms = applied.next_due_ms.map(|due_ms| due_ms.max(applied.stamp.clock_ms));
         due_ms.is_some_and(|due_ms| self.clock.estimate_ms(now) >= due_ms.saturating_add(OVERDUE_MS))
     }
 

@@ -32,6 +32,10 @@ impl Shard {
                     let id = RequestId(ticket.0);
                     match result {
                         Ok(Reply::ChangesAwaited { next }) => self.change_awaited(id, next),
+                        Ok(reply) => match reply.carried() {
+                            Some(step) => self.continue_watch(id, step),
+                            None => self.answers.push((Waiter::Local(id), Ok(reply))),
+                        },
                         result => self.answers.push((Waiter::Local(id), result)),
                     }
                 }

@@ -6,18 +6,21 @@
 //! read of its own clients, but never sends it to another member.
 
 use std::mem;
+use std::ops::ControlFlow;
 
 use crate::error::Error;
 use crate::limits::WATCHES_WAITING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Page, ReadMode, ReadOp, Reply};
+use crate::name::{BucketName, KeyRange};
+use crate::operation::{ExtendedRead, ExtendedReply, Page, ReadMode, ReadOp, Reply};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::shard::Shard;
-use crate::shard::requests::{Forwarder, Pending, Stage};
+use crate::shard::requests::{Forwarder, Pending, Progress, Stage};
 use crate::storage_jobs::StorageJob;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
+use crate::wire::format::FORMAT_WITH_HISTORY;
 use crate::wire::{Body, Envelope, can_carry};
 
 impl ReadOp {
@@ -56,7 +59,8 @@ impl Shard {
         if is_watch && self.requests.watching() >= WATCHES_WAITING_MAX {
             return Err(Error::Overloaded(format!("{WATCHES_WAITING_MAX} watches are waiting, the maximum")));
         }
-        let stage = if is_watch { Stage::Watching { group, next: None } } else { Stage::Reading };
+        let stage =
+            if is_watch { Stage::Watching { group, next: None, progress: Progress::OfGroup } } else { Stage::Reading };
         let pending = Pending { deadline_ms, stage, forwarder: None };
         if let Some(peer) = op.view_at() {
             self.requests.insert(id, pending);
@@ -103,7 +107,12 @@ impl Shard {
                 let why = format!("group {group}: node {} is behind: ask another node", self.config.node);
                 self.answers.push((Waiter::Local(read.id), Err(Error::NotReady(why))));
             } else if let Some(leader) = leader {
-                self.read_at(now, leader, group, read.id, read.op, out);
+                let is_older = self.formats.get(&leader).is_some_and(|format| *format < FORMAT_WITH_HISTORY);
+                match read.op.carried().filter(|_| is_older).map(|(bucket, _)| without_history(bucket, &read.op)) {
+                    Some(ControlFlow::Break(answer)) => self.answers.push((Waiter::Local(read.id), answer)),
+                    Some(ControlFlow::Continue(op)) => self.read_at(now, leader, group, read.id, op, out),
+                    None => self.read_at(now, leader, group, read.id, read.op, out),
+                }
             } else {
                 replica.read_linearizable(read);
             }
@@ -222,5 +231,19 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
         _ => Err(Error::Compacted(format!(
             "node {peer}, which serves this scan, is not reachable: start a new scan after the last key received"
         ))),
+    }
+}
+
+/// Answers an extended read, or replaces it, for a leader whose version has no buckets with history.
+fn without_history(bucket: &BucketName, read: &ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
+    match read.extended() {
+        Some(Ok(ExtendedRead::Export)) => {
+            let (bucket, range) = (bucket.clone(), KeyRange::default());
+            ControlFlow::Continue(ReadOp::Scan { bucket, range, limit: 0, reverse: false, keys_only: false })
+        }
+        Some(Ok(ExtendedRead::Histories { buckets })) => {
+            ControlFlow::Break(Ok(Reply::carrying(&ExtendedReply::Histories(vec![None; buckets.len()]))))
+        }
+        _ => ControlFlow::Break(Err(Error::no_history(bucket))),
     }
 }

@@ -37,7 +37,18 @@ pub(super) enum Stage {
     ReadingAt { group: GroupId, op: ReadOp, peer: NodeId, forward: u64, until_ms: u64 },
     /// A read waits for a change. The store has none before `next`. None: the store has not
     /// answered yet.
-    Watching { group: GroupId, next: Option<Version> },
+    Watching { group: GroupId, next: Option<Version>, progress: Progress },
+}
+
+/// Who knows up to which version a waiting read has missed nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// The replica: the bucket has the group's versions.
+    OfGroup,
+    /// The store: the bucket has history, and its own versions.
+    OfBucket,
+    /// The store was asked, and has one tick to answer.
+    Requested,
 }
 
 impl Stage {

@@ -48,7 +48,7 @@ impl Shard {
         }
         for id in late {
             if let Some(Stage::Watching { .. }) = self.requests.get(id).map(|pending| &pending.stage) {
-                self.end_watch(id);
+                self.expire_watch(id, now.mono_ms);
                 continue;
             }
             let error = match self.requests.get(id).map(|pending| &pending.stage) {

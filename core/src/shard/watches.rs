@@ -5,10 +5,10 @@
 //! last one.
 
 use crate::error::Error;
-use crate::operation::{Changes, ReadOp, Reply};
+use crate::operation::{Changes, ExtendedRead, ReadOp, Reply, WatchStep};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::shard::requests::Stage;
+use crate::shard::requests::{Pending, Progress, Stage};
 use crate::types::{GroupId, RequestId, Version};
 
 impl Shard {
@@ -19,17 +19,60 @@ impl Shard {
         }
     }
 
-    /// Answers a read that has waited until its deadline.
-    pub(super) fn end_watch(&mut self, id: RequestId) {
-        let Some(&Stage::Watching { group, next }) = self.requests.get(id).map(|pending| &pending.stage) else {
+    /// The store has no change in memory for a read of a bucket with history.
+    pub(super) fn continue_watch(&mut self, id: RequestId, step: WatchStep) {
+        let Some(Pending { deadline_ms, stage: Stage::Watching { group, next, progress }, .. }) =
+            self.requests.get_mut(id)
+        else {
+            return;
+        };
+        if *progress == Progress::OfGroup {
+            *progress = Progress::OfBucket;
+            *deadline_ms = deadline_ms.saturating_sub(self.config.timing.tick_ms);
+        }
+        match step {
+            WatchStep::Awaited(from) => *next = Some(from),
+            WatchStep::OnDisk(read) => {
+                // A read that does not wait returns no changes only if there are none.
+                *next = read.from.filter(|_| read.waits);
+                if !read.waits {
+                    *deadline_ms = deadline_ms.saturating_add(self.config.timing.tick_ms);
+                }
+                let bucket = read.bucket.clone();
+                if let Some(replica) = self.replicas.get_mut(group) {
+                    replica.read_stale(id, ExtendedRead::Changes { read }.of(bucket));
+                }
+            }
+        }
+    }
+
+    /// Ends a read that has waited until its deadline.
+    pub(super) fn expire_watch(&mut self, id: RequestId, now_ms: u64) {
+        // After a stall, there is no time left to ask the store.
+        let has_time = |deadline_ms: u64| now_ms.saturating_sub(deadline_ms) < 2 * self.config.timing.tick_ms;
+        match self.requests.get_mut(id).map(|pending| (has_time(pending.deadline_ms), &mut pending.stage)) {
+            Some((true, Stage::Watching { group, progress: progress @ Progress::OfBucket, .. })) => {
+                *progress = Progress::Requested;
+                if let Some(replica) = self.replicas.get_mut(group) {
+                    replica.read_stale(id, ReadOp::ChangesEnd);
+                }
+            }
+            _ => self.end_watch(id),
+        }
+    }
+
+    /// Answers a waiting read with the version from which to continue.
+    fn end_watch(&mut self, id: RequestId) {
+        let Some(&Stage::Watching { group, next, progress }) = self.requests.get(id).map(|pending| &pending.stage)
+        else {
             return;
         };
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let answer = match next {
             Some(next) => {
                 // A change up to this version would have ended the wait.
-                let after = replica.version().0 + 1;
-                Ok(Reply::Changes(Changes { changes: Vec::new(), next: next.max(Version(after)) }))
+                let after = if progress == Progress::OfGroup { replica.version().next() } else { next };
+                Ok(Reply::Changes(Changes { changes: Vec::new(), next: next.max(after) }))
             }
             None => Err(Error::DeadlineExceeded),
         };
@@ -40,7 +83,8 @@ impl Shard {
     /// Answers all reads that wait for changes of a group, because a snapshot replaces its state.
     /// Must be called before the replica knows the new version.
     pub(super) fn end_watches_of(&mut self, group: GroupId) {
-        let is_waiting = |stage: &Stage| matches!(stage, Stage::Watching { group: of, next: Some(_) } if *of == group);
+        let is_waiting =
+            |stage: &Stage| matches!(stage, Stage::Watching { group: of, next: Some(_), .. } if *of == group);
         let waiting = self.requests.iter().filter(|(_, pending)| is_waiting(&pending.stage));
         let waiting: Vec<RequestId> = waiting.map(|(id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.end_watch(id));

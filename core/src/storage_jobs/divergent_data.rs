@@ -92,8 +92,8 @@ pub fn visit_divergent_data(
 
 /// A search for a group's divergent data, which takes several jobs.
 pub(super) struct DivergentDataSearch {
-    /// Only values with a higher version can be divergent.
-    above: Version,
+    /// Only the values of so many last writes can be divergent.
+    writes: u64,
     /// The buckets that are not searched yet.
     buckets: VecDeque<(BucketName, Bucket)>,
     /// The key at which the search continues in the first of these buckets.
@@ -105,9 +105,8 @@ pub(super) struct DivergentDataSearch {
 
 impl DivergentDataSearch {
     fn begin(machine: &Machine, sum: DivergentData, tail: Vec<Committed>, writes: Option<u64>) -> DivergentDataSearch {
-        let above = writes.map_or(0, |writes| machine.version().0.saturating_sub(writes));
         let buckets = machine.buckets().iter().map(|(name, bucket)| (name.clone(), *bucket)).collect();
-        DivergentDataSearch { above: Version(above), buckets, from: Vec::new(), tail, sum }
+        DivergentDataSearch { writes: writes.unwrap_or(u64::MAX), buckets, from: Vec::new(), tail, sum }
     }
 
     /// Keeps a record. If the same record is kept already, nothing is counted: after a restart, the
@@ -193,6 +192,7 @@ impl<S: Store> StorageWorker<S> {
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let data = self.machine(group)?.generation().data(bucket.data_version());
         let (start, end) = data.range(&KeyRange::default());
+        let above = Version(self.machine(group)?.version_of(name).0.saturating_sub(search.writes));
         let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
         self.store.scan(&start.max(search.from.clone()), &end, false, &mut |key, record| {
             if scanned >= SCANNED_BYTES_PER_JOB {
@@ -200,7 +200,7 @@ impl<S: Store> StorageWorker<S> {
                 return ControlFlow::Break(());
             }
             scanned += key.len() + record.len();
-            if ValueRecord::decode(record.clone()).is_ok_and(|value| value.version > search.above) {
+            if ValueRecord::decode(record.clone()).is_ok_and(|value| value.version > above) {
                 found.push((key, record));
             }
             ControlFlow::Continue(())

@@ -8,7 +8,7 @@
 //! - `inline` applies entries that need no disk, for a shard that does not want to wait.
 //! - `view` is the state that the worker publishes, and `reader` answers reads from it.
 //! - `background` has the jobs whose reads another thread can do.
-//! - `watches` has the reads that wait for a change.
+//! - `watches` has the reads that wait for a change, and `history_watches` those of histories.
 //! - `scans` has the views of scans that have more than one page.
 //! - `snapshot_reader` reads a snapshot in chunks, `staging` writes received chunks, and `chunk`
 //!   has their bytes.
@@ -17,6 +17,7 @@
 mod background;
 mod chunk;
 mod divergent_data;
+mod history_watches;
 mod inline;
 mod reader;
 mod scans;
@@ -105,7 +106,7 @@ pub struct Staged {
 pub struct AppliedClock {
     /// The highest stamp of an applied entry. Keys that expire up to its time no longer exist.
     pub stamp: Stamp,
-    /// A time before which no further key expires. None: no key has a time to live.
+    /// A time before which no further key expires, and no compaction is due. None: never.
     pub next_due_ms: Option<u64>,
     /// The group's version.
     pub version: Version,

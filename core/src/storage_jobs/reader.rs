@@ -12,9 +12,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::machine::Catalog;
-use crate::operation::{ReadOp, Reply};
-use crate::storage_jobs::scans::{Cursor, ReadPage, Scans};
+use crate::machine::{Catalog, Export, Failure, PastScan};
+use crate::name::KeyRange;
+use crate::operation::{ExtendedRead, Moment, ReadOp, Reply};
+use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
 use crate::storage_jobs::{StateView, StorageDone, TicketedRead};
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, Ticket, ViewId};
@@ -167,16 +168,12 @@ impl SlowRead {
     /// the view of its first page.
     pub fn run(self, view: &Arc<StateView>) -> FinishedRead {
         let SlowRead { ticket, group, clock_ms, work } = self;
-        let outcome = view.catalog(group).and_then(|catalog| match work {
-            Work::NextPage(id, cursor) => cursor.page(clock_ms).map(|page| Outcome::NextPage(id, page)),
-            Work::Read(ReadOp::Scan { bucket, range, limit, reverse, keys_only }) => {
-                match catalog.scan(&bucket, &range, limit, reverse, keys_only) {
-                    Ok(scan) => Cursor { view: Arc::clone(view), scan }.page(clock_ms).map(Outcome::FirstPage),
-                    Err(error) => Ok(Outcome::Answer(Err(error))),
-                }
-            }
-            Work::Read(read) => answer(catalog, &*view.store, &read, clock_ms).map(Outcome::Answer),
-        });
+        let outcome = match work {
+            Work::NextPage(id, cursor) => cursor.page(view, clock_ms).map(|page| Outcome::NextPage(id, page)),
+            Work::Read(read) => run_first(view, group, &read, clock_ms),
+        };
+        let outcome =
+            Failure::split(outcome).map(|outcome| outcome.unwrap_or_else(|error| Outcome::Answer(Err(error))));
         FinishedRead { ticket, outcome }
     }
 
@@ -186,8 +183,38 @@ impl SlowRead {
     }
 }
 
+/// Answers a read, or reads the first page of a scan.
+fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64) -> Result<Outcome, Failure> {
+    let catalog = view.catalog(group)?;
+    let extended = read.carried().map(|(bucket, _)| bucket).zip(read.extended().transpose()?);
+    let position = match (read, extended) {
+        (ReadOp::Scan { bucket, range, limit, reverse, keys_only }, _) if catalog.has_history(bucket) => {
+            Position::Past(PastScan::new(bucket, range.clone(), *limit, *reverse, *keys_only, Moment::Now).into())
+        }
+        (ReadOp::Scan { bucket, range, limit, reverse, keys_only }, _) => {
+            Position::Keys(Arc::clone(view), catalog.scan(bucket, range, *limit, *reverse, *keys_only)?)
+        }
+        (_, Some((bucket, ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }))) => {
+            Position::Past(PastScan::new(bucket, range, limit, reverse, keys_only, at).into())
+        }
+        (_, Some((bucket, ExtendedRead::Export))) if catalog.has_history(bucket) => {
+            Position::Export(Arc::clone(view), Export::new(bucket.clone()).into())
+        }
+        (_, Some((bucket, ExtendedRead::Export))) => {
+            Position::Keys(Arc::clone(view), catalog.scan(bucket, &KeyRange::default(), 0, false, false)?)
+        }
+        (_, Some((bucket, extended))) => {
+            let reply = catalog.read_extended(&*view.store, bucket, extended, clock_ms)?;
+            return Ok(Outcome::Answer(Ok(read.bound(reply))));
+        }
+        (_, None) => return Ok(Outcome::Answer(answer(catalog, &*view.store, read, clock_ms)?)),
+    };
+    Cursor { group, position }.page(view, clock_ms).map(Outcome::FirstPage)
+}
+
 fn is_small(read: &ReadOp) -> bool {
     match read {
+        _ if read.carried().is_some() => false,
         ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,

@@ -1,5 +1,5 @@
 //! The scans that have more than one page. Each keeps the view of its first page. Their number is
-//! limited, and idle ones are closed.
+//! limited, and idle ones are closed. The scan of a bucket with history only keeps its position.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,21 +7,27 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::limits::{VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
-use crate::machine::{Scan, ScanEnd};
+use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
+use crate::machine::{Export, Failure, PastScan, Scan, ScanEnd};
 use crate::operation::{Page, Reply};
 use crate::storage_jobs::StateView;
-use crate::store::StoreError;
 use crate::types::{GroupId, ViewId};
 
 /// How many closed views are remembered, to tell their readers at which key to resume.
 const CLOSED_MAX: usize = VIEWS_MAX;
 
-/// A position in a view.
+/// The position of a scan.
 #[derive(Clone)]
 pub(super) struct Cursor {
-    pub(super) view: Arc<StateView>,
-    pub(super) scan: Scan,
+    pub(super) group: GroupId,
+    pub(super) position: Position,
+}
+
+#[derive(Clone)]
+pub(super) enum Position {
+    Keys(Arc<StateView>, Scan),
+    Export(Arc<StateView>, Box<Export>),
+    Past(Box<PastScan>),
 }
 
 /// A page, and the position of the next one if there is one.
@@ -31,10 +37,25 @@ pub(super) struct ReadPage {
 }
 
 impl Cursor {
-    pub(super) fn page(mut self, clock_ms: u64) -> Result<ReadPage, StoreError> {
-        let (entries, end) = self.scan.page(&*self.view.store, clock_ms)?;
-        let page = Page { entries, version: self.scan.version(), next: None, more: end == ScanEnd::Limited };
+    /// Reads from its own view, or from `latest` if it needs none.
+    pub(super) fn page(mut self, latest: &StateView, clock_ms: u64) -> Result<ReadPage, Failure> {
+        let group = self.group;
+        let ((entries, end), version) = match &mut self.position {
+            Position::Keys(view, scan) => (scan.page(&*view.store, clock_ms)?, scan.version()),
+            Position::Export(view, export) => {
+                (export.page(view.catalog(group)?, &*view.store, clock_ms)?, export.version())
+            }
+            Position::Past(scan) => (scan.page(latest.catalog(group)?, &*latest.store, clock_ms)?, scan.version()),
+        };
+        let page = Page { entries, version, next: None, more: end == ScanEnd::Limited };
         Ok(ReadPage { page, rest: (end == ScanEnd::More).then_some(self) })
+    }
+
+    fn into_view(self) -> Option<Arc<StateView>> {
+        match self.position {
+            Position::Keys(view, _) | Position::Export(view, _) => Some(view),
+            Position::Past(_) => None,
+        }
     }
 }
 
@@ -48,6 +69,8 @@ struct OpenScan {
 /// All scans in progress of a shard.
 pub(super) struct Scans {
     open: BTreeMap<ViewId, OpenScan>,
+    /// The scans without a view. They end only to make room.
+    of_histories: BTreeMap<ViewId, OpenScan>,
     /// The views that were closed before their last page, oldest first, each with the last key that
     /// was returned.
     closed: VecDeque<(ViewId, Bytes)>,
@@ -61,29 +84,41 @@ impl Scans {
     /// `epoch` must be another one after each restart. It is a part of the views' numbers, so that
     /// a reader that continues an earlier view does not get the pages of another scan.
     pub(super) fn new(epoch: u32) -> Scans {
-        let last_id = u64::from(epoch) << 32;
-        Scans { open: BTreeMap::new(), closed: VecDeque::new(), unused_views: Vec::new(), last_id, refused: 0 }
+        let last_id = u64::from(epoch) << 32 & !ViewId::OF_HISTORY;
+        Scans {
+            open: BTreeMap::new(),
+            of_histories: BTreeMap::new(),
+            closed: VecDeque::new(),
+            unused_views: Vec::new(),
+            last_id,
+            refused: 0,
+        }
     }
 
     /// Returns the reply for a first page. Only a scan with more pages keeps its view.
     pub(super) fn open(&mut self, ReadPage { mut page, rest }: ReadPage, now_ms: u64) -> Result<Reply, Error> {
         let Some(cursor) = rest else { return Ok(Reply::Page(page)) };
-        if self.open.len() >= VIEWS_MAX && !self.close_most_idle(now_ms) {
+        let is_of_history = matches!(cursor.position, Position::Past(_));
+        if is_of_history && self.of_histories.len() >= HISTORY_SCANS_MAX {
+            let most_idle = self.of_histories.iter().map(|(id, open)| (open.used_ms, *id)).min();
+            most_idle.into_iter().for_each(|(_, id)| self.end(id));
+        }
+        if !is_of_history && self.open.len() >= VIEWS_MAX && !self.close_most_idle(now_ms) {
             self.refused += 1;
             return Err(Error::Overloaded(format!(
                 "{VIEWS_MAX} scans are in progress, the maximum: try again when one has ended"
             )));
         }
         self.last_id += 1;
-        let id = ViewId::here(self.last_id);
+        let id = ViewId::here(self.last_id | if is_of_history { ViewId::OF_HISTORY } else { 0 });
         page.next = Some(id);
-        self.open.insert(id, OpenScan { cursor, used_ms: now_ms, last_key: last_key(&page).unwrap_or_default() });
+        self.table(id).insert(id, OpenScan { cursor, used_ms: now_ms, last_key: last_key(&page).unwrap_or_default() });
         Ok(Reply::Page(page))
     }
 
     /// Returns the position of a scan's next page.
     pub(super) fn next(&mut self, id: ViewId, now_ms: u64) -> Result<Cursor, Error> {
-        let Some(open) = self.open.get_mut(&id) else { return Err(self.expired(id)) };
+        let Some(open) = self.table(id).get_mut(&id) else { return Err(self.expired(id)) };
         open.used_ms = now_ms;
         Ok(open.cursor.clone())
     }
@@ -96,7 +131,7 @@ impl Scans {
             return Reply::Page(page);
         };
         page.next = Some(id);
-        let known_key = match self.open.get_mut(&id) {
+        let known_key = match self.open.get_mut(&id).or(self.of_histories.get_mut(&id)) {
             Some(open) => {
                 (open.cursor, open.used_ms) = (cursor, now_ms);
                 Some(&mut open.last_key)
@@ -116,7 +151,12 @@ impl Scans {
 
     /// Closes a view. It is no error if the view is closed already.
     pub(super) fn end(&mut self, id: ViewId) {
-        self.unused_views.extend(self.open.remove(&id).map(|open| open.cursor.view));
+        let ended = self.table(id).remove(&id);
+        self.unused_views.extend(ended.and_then(|open| open.cursor.into_view()));
+    }
+
+    fn table(&mut self, id: ViewId) -> &mut BTreeMap<ViewId, OpenScan> {
+        if id.is_of_history() { &mut self.of_histories } else { &mut self.open }
     }
 
     /// Closes the views that were idle for too long.
@@ -140,7 +180,7 @@ impl Scans {
 
     /// Closes the views of a group, because its state is replaced.
     pub(super) fn close_group(&mut self, group: GroupId) {
-        self.close(|_, open| open.cursor.scan.group() == group);
+        self.close(|_, open| open.cursor.group == group);
     }
 
     fn close(&mut self, which: impl Fn(ViewId, &OpenScan) -> bool) {
@@ -149,7 +189,7 @@ impl Scans {
                 self.closed.pop_front();
             }
             self.closed.push_back((id, open.last_key));
-            self.unused_views.push(open.cursor.view);
+            self.unused_views.extend(open.cursor.into_view());
         }
     }
 

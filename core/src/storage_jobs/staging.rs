@@ -17,8 +17,14 @@ use std::ops::ControlFlow;
 use bytes::{BufMut, Bytes};
 
 use crate::limits::KEY_BYTES_MAX;
-use crate::machine::keys::{Generation, KIND_BUCKET, KIND_DATA, KIND_EXPIRY, KIND_MEMBERS, KIND_SESSION, take_number};
-use crate::machine::{Bucket, Cursor, DecodeError, Machine, Meta, SessionRecord, ValueRecord, keys};
+use crate::machine::keys::{
+    Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_HISTORY, KIND_MEMBERS, KIND_REPLACED,
+    KIND_SESSION, take_number,
+};
+use crate::machine::{
+    Bucket, Cursor, DecodeError, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record,
+    check_replaced_record, keys,
+};
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::storage_jobs::chunk::Chunk;
@@ -41,7 +47,7 @@ pub(super) struct Staging {
     complete: bool,
     last_key: Bytes,
     buckets: BTreeMap<BucketName, Bucket>,
-    /// The data versions of the buckets received so far.
+    /// The data versions of the buckets, and the ids of the histories, that were received so far.
     data_versions: BTreeSet<Version>,
     /// The sessions received so far.
     sessions: BTreeSet<u64>,
@@ -97,7 +103,7 @@ impl Staging {
         }
         let generation = Generation::new(group, staging.generation);
         let mut is_valid = true;
-        for kind in [KIND_BUCKET, KIND_SESSION] {
+        for kind in [KIND_HISTORY, KIND_BUCKET, KIND_SESSION] {
             let (start, end) = generation.kind_range(kind);
             reader.scan(&start, &end, false, &mut |key, value| {
                 is_valid &= staging.add_loaded(&generation.suffix(&key)[1..], kind, value).is_ok();
@@ -113,6 +119,8 @@ impl Staging {
             let (name, bucket) = Bucket::decode_named(key, value)?;
             self.data_versions.insert(bucket.data_version());
             self.buckets.insert(name, bucket);
+        } else if kind == KIND_HISTORY {
+            self.data_versions.extend(self.check_history(key, value)?);
         } else if let SessionRecord::Session(id) = SessionRecord::check(key, value)? {
             self.sessions.insert(id);
         }
@@ -185,10 +193,8 @@ impl Staging {
         let records = self.check_records(group, &mut chunk).map_err(|error| error.to_string())?;
         self.next_chunk += 1;
         self.complete = chunk.head.last;
-        for (name, bucket) in records.buckets {
-            self.data_versions.insert(bucket.data_version());
-            self.buckets.insert(name, bucket);
-        }
+        self.data_versions.extend(records.data_versions);
+        self.buckets.extend(records.buckets);
         self.sessions.extend(records.sessions);
         self.last_key = records.last_key;
         Ok(records.writes)
@@ -203,14 +209,21 @@ impl Staging {
                 return Err(DecodeError("the records are out of order"));
             }
             match key[0] {
-                KIND_BUCKET => records.buckets.push(self.check_bucket(&key, value.clone())?),
-                KIND_DATA => self.check_value(&key, value.clone(), &records.buckets)?,
+                KIND_HISTORY => records.data_versions.extend(self.check_history(&key[1..], value.clone())?),
+                KIND_BUCKET => {
+                    let (name, bucket) = self.check_bucket(&key, value.clone())?;
+                    records.data_versions.insert(bucket.data_version());
+                    records.buckets.push((name, bucket));
+                }
+                KIND_CHANGES => check_changes_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
+                KIND_REPLACED => check_replaced_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
+                KIND_DATA => self.check_value(&key, value.clone(), &records)?,
                 KIND_MEMBERS if group == SYSTEM_GROUP && key.len() == 1 => {
                     if Members::decode(value.clone())?.format() > CLUSTER_FORMAT {
                         return Err(DecodeError("its cluster has a later format"));
                     }
                 }
-                KIND_EXPIRY => self.check_expiry(&key, &value, &records.buckets)?,
+                KIND_EXPIRY => self.check_expiry(&key, &value, &records)?,
                 KIND_SESSION => match SessionRecord::check(&key[1..], value.clone())? {
                     SessionRecord::Session(id) => records.sessions.push(self.check_session(id)?),
                     SessionRecord::Reply(id) if self.sessions.contains(&id) || records.sessions.contains(&id) => {}
@@ -237,6 +250,14 @@ impl Staging {
         Ok((name, bucket))
     }
 
+    /// Returns the numbers in the keys of a history's other records.
+    fn check_history(&self, name: &[u8], value: Bytes) -> Result<Vec<Version>, DecodeError> {
+        let (_, history) = History::decode_named(name, value)?;
+        let numbers: Vec<Version> = history.former_data_versions().chain([history.id]).collect();
+        let is_possible = numbers.iter().chain([&history.version()]).all(|number| *number <= self.meta.version);
+        if is_possible { Ok(numbers) } else { Err(DecodeError("a history's version is not possible")) }
+    }
+
     fn check_session(&self, id: u64) -> Result<u64, DecodeError> {
         if id == 0 || Version(id) > self.meta.version {
             return Err(DecodeError("a session's number is not possible"));
@@ -244,7 +265,7 @@ impl Staging {
         Ok(id)
     }
 
-    fn check_value(&self, key: &[u8], value: Bytes, new: &[(BucketName, Bucket)]) -> Result<(), DecodeError> {
+    fn check_value(&self, key: &[u8], value: Bytes, new: &Records) -> Result<(), DecodeError> {
         let key = self.after_data_version(&key[1..], new)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(DecodeError("a value's key has a bad length"));
@@ -255,7 +276,7 @@ impl Staging {
         Ok(())
     }
 
-    fn check_expiry(&self, key: &[u8], value: &[u8], new: &[(BucketName, Bucket)]) -> Result<(), DecodeError> {
+    fn check_expiry(&self, key: &[u8], value: &[u8], new: &Records) -> Result<(), DecodeError> {
         let time = self.after_data_version(&key[1..], new)?;
         let (_, key) = take_number(time).ok_or(DecodeError("an entry of the expiry index without a time"))?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
@@ -269,12 +290,10 @@ impl Staging {
 
     /// Returns the part of a key behind the data version. The bucket's record must have been
     /// received before.
-    fn after_data_version<'a>(&self, key: &'a [u8], new: &[(BucketName, Bucket)]) -> Result<&'a [u8], DecodeError> {
+    fn after_data_version<'a>(&self, key: &'a [u8], new: &Records) -> Result<&'a [u8], DecodeError> {
         let (data_version, rest) = take_number(key).ok_or(DecodeError("a record without a bucket's number"))?;
         let data_version = Version(data_version);
-        if !self.data_versions.contains(&data_version)
-            && !new.iter().any(|(_, bucket)| bucket.data_version() == data_version)
-        {
+        if !self.data_versions.contains(&data_version) && !new.data_versions.contains(&data_version) {
             return Err(DecodeError("a record without a bucket"));
         }
         Ok(rest)
@@ -291,6 +310,7 @@ impl Staging {
 struct Records {
     last_key: Bytes,
     sessions: Vec<u64>,
+    data_versions: BTreeSet<Version>,
     buckets: Vec<(BucketName, Bucket)>,
     writes: WriteSet,
 }

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use interavl::IntervalTree;
 
 use crate::error::Error;
-use crate::machine::RecentChange;
+use crate::machine::{Histories, Machine, RecentChange};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::{Changes, ChangesRead, Reply};
 use crate::storage_jobs::StorageWorker;
@@ -88,6 +89,17 @@ impl Watches {
         self.ranges.contains_key(&group)
     }
 
+    /// Returns the buckets of a group for whose changes reads wait.
+    pub(super) fn buckets(&self, group: GroupId) -> Vec<BucketName> {
+        self.ranges.get(&group).into_iter().flat_map(BTreeMap::keys).cloned().collect()
+    }
+
+    /// Returns the reads that wait for changes of a bucket.
+    pub(super) fn of_bucket(&self, group: GroupId, bucket: &BucketName) -> BTreeSet<Ticket> {
+        let ranges = self.ranges.get(&group).and_then(|buckets| buckets.get(bucket));
+        ranges.into_iter().flat_map(Ranges::iter).flat_map(|(_, tickets)| tickets).copied().collect()
+    }
+
     /// Returns the reads that wait for one of these changes, in the order of tickets.
     pub(super) fn that_want<'a>(
         &self,
@@ -109,10 +121,25 @@ impl Watches {
         found
     }
 
-    /// Ends the wait of all reads of a group. Returns their tickets.
-    pub(super) fn remove_group(&mut self, group: GroupId) -> Vec<Ticket> {
-        self.ranges.remove(&group);
-        self.waiting.extract_if(.., |_, (of, _)| *of == group).map(|(ticket, _)| ticket).collect()
+    /// Ends the wait of a group's reads of some buckets. Returns their tickets.
+    pub(super) fn remove_all(&mut self, group: GroupId, which: &dyn Fn(&BucketName) -> bool) -> Vec<Ticket> {
+        let found = self.waiting.iter().filter(|(_, (of, read))| *of == group && which(&read.bucket));
+        let tickets: Vec<Ticket> = found.map(|(ticket, _)| *ticket).collect();
+        tickets.iter().for_each(|ticket| drop(self.remove(*ticket)));
+        tickets
+    }
+}
+
+/// A group before some entries were applied.
+pub(super) struct Before {
+    epoch: u64,
+    version: Version,
+    histories: Arc<Histories>,
+}
+
+impl Before {
+    pub(super) fn of(machine: &Machine) -> Before {
+        Before { epoch: machine.epoch(), version: machine.version(), histories: Arc::clone(machine.histories()) }
     }
 }
 
@@ -128,6 +155,9 @@ impl<S: Store> StorageWorker<S> {
         let Some(machine) = self.machines.get_mut(&group) else {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));
         };
+        if let Some(reply) = self.watches.read_history(machine, ticket, read, clock_ms) {
+            return Ok(Ok(reply));
+        }
         let next = Version(machine.version().0 + 1);
         if read.with_previous {
             machine.recent_changes_mut().want_previous();
@@ -162,20 +192,24 @@ impl<S: Store> StorageWorker<S> {
         Ok(Ok(Reply::ChangesAwaited { next }))
     }
 
-    /// Answers the reads that wait for the changes since `before`, the epoch and version at that
-    /// time.
-    pub(super) fn answer_watches(&mut self, group: GroupId, before: (u64, Version)) -> Vec<(Ticket, Reply)> {
+    /// Answers the reads that wait for the changes since `before`.
+    pub(super) fn answer_watches(&mut self, group: GroupId, before: Before) -> Vec<(Ticket, Reply)> {
         let Some(machine) = self.machines.get(&group).filter(|_| self.watches.has(group)) else {
             return Vec::new();
         };
-        let (epoch, version) = before;
+        let Before { epoch, version, histories } = before;
+        let mut watched = match Arc::ptr_eq(&histories, machine.histories()) {
+            true => Vec::new(),
+            false => self.watches.answer_histories(machine, &histories, version),
+        };
         let recent = machine.recent_changes();
         if machine.epoch() != epoch || recent.has_forgotten_since(version) {
             let forgotten = |ticket| (ticket, Reply::ChangesForgotten { first: Version(machine.version().0 + 1) });
-            return self.watches.remove_group(group).into_iter().map(forgotten).collect();
+            let tickets = self.watches.remove_all(group, &|name| !machine.histories().contains_key(name));
+            watched.extend(tickets.into_iter().map(forgotten));
+            return watched;
         }
         let tickets = self.watches.that_want(group, recent.since(version));
-        let mut watched = Vec::with_capacity(tickets.len());
         for ticket in tickets {
             let Some(read) = self.watches.remove(ticket) else { continue };
             // Earlier changes would have ended the wait.

@@ -20,7 +20,7 @@ use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
-use crate::storage_jobs::watches::Watches;
+use crate::storage_jobs::watches::{Before, Watches};
 use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
@@ -242,7 +242,7 @@ impl<S: Store> StorageWorker<S> {
         let Some(machine) = self.machines.get_mut(&group) else {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));
         };
-        let (members_before, position_before) = (machine.members().cloned(), (machine.epoch(), machine.version()));
+        let (members_before, position_before) = (machine.members().cloned(), Before::of(machine));
         let last = entries.last().map(|entry| entry.index);
         let (mut writes, mut replies) = machine.apply_part(&self.store, entries, CHANGES_PER_BATCH)?;
         while last.is_some_and(|last| machine.applied() < last) {
@@ -273,7 +273,10 @@ impl<S: Store> StorageWorker<S> {
         for (ticket, read) in reads {
             match read {
                 ReadOp::Changes(read) => results.push((ticket, self.read_changes(group, ticket, &read, clock_ms)?)),
-                ReadOp::ChangesEnd => drop(self.watches.remove(ticket)),
+                ReadOp::ChangesEnd => {
+                    let reply = self.machines.get(&group).and_then(|machine| self.watches.end(machine, ticket));
+                    results.extend(reply.map(|reply| (ticket, Ok(reply))));
+                }
                 read => {
                     let view = view.get_or_insert_with(|| Arc::new(self.own_view()));
                     let started = self.reader.start(view, group, vec![(ticket, read)], (now_ms, clock_ms))?;
@@ -290,13 +293,14 @@ impl<S: Store> StorageWorker<S> {
 
     /// Forgets the oldest changes of the groups that have most of them, if there are too many.
     fn shrink_recent_changes(&mut self) {
-        let bytes = |machine: &Machine| machine.recent_changes().bytes();
-        let excess = self.machines.values().map(bytes).sum::<usize>().saturating_sub(self.changes_bytes_max);
-        if excess > 0
-            && let Some(largest) = self.machines.values_mut().max_by_key(|machine| bytes(machine))
-        {
-            let left = bytes(largest).saturating_sub(excess);
-            largest.recent_changes_mut().shrink(left);
+        let all = self.machines.values_mut().flat_map(Machine::all_recent_changes);
+        let mut excess = all.map(|recent| recent.bytes()).sum::<usize>().saturating_sub(self.changes_bytes_max);
+        while excess > 0 {
+            let all = self.machines.values_mut().flat_map(Machine::all_recent_changes);
+            let Some(largest) = all.max_by_key(|recent| recent.bytes()) else { break };
+            let bytes = largest.bytes();
+            largest.shrink(bytes.saturating_sub(excess));
+            excess = excess.saturating_sub(bytes);
         }
     }
 
@@ -412,7 +416,7 @@ impl<S: Store> StorageWorker<S> {
             )));
         }
         self.reader.close_group(group);
-        self.watches.remove_group(group);
+        self.watches.remove_all(group, &|_| true);
         let staged = Meta { configuration: meta.configuration.clone(), ..staged };
         let mut writes = self.machine_mut(group)?.replace(staged, buckets);
         writes.changes.insert(keys::staged(group), None);

@@ -14,6 +14,7 @@
 //! | 10 | [`crate::operation::Write::RenameBucket`] and [`crate::operation::Write::SkipVersions`] |
 //! | 11 | sessions and idempotency keys with an [`crate::operation::Owner`] |
 //! | 12 | [`super::Notice`], and the receipts of [tasks](crate::executor) |
+//! | 13 | buckets with history: [`crate::operation::ExtendedWrite`] and [`crate::operation::ExtendedRead`] |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -26,7 +27,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 12;
+pub const FORMAT: u16 = 13;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -48,5 +49,7 @@ pub const FORMAT_WITH_RENAMES: u16 = 10;
 pub const FORMAT_WITH_OWNERS: u16 = 11;
 /// The format that introduced notices, and the receipts of tasks.
 pub const FORMAT_WITH_TASKS: u16 = 12;
+/// The format that introduced buckets with history, and extended operations.
+pub const FORMAT_WITH_HISTORY: u16 = 13;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

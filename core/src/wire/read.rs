@@ -9,6 +9,7 @@
 //! end       view u64
 //! list      prefix, to the end
 //! describe  bucket
+//! extended  bucket | the read, as `operation::codec` describes
 //! members   nothing
 //! bucket: length u8 | name; key: length u16 | key
 //! ```
@@ -19,8 +20,9 @@ use bytes::{BufMut, Bytes};
 
 use crate::limits::GET_MANY_KEYS_MAX;
 use crate::machine::{Cursor, DecodeError, known_flags, put_key, take_bucket, take_key};
-use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::ReadOp;
+use crate::name::{Key, KeyRange};
+use crate::operation::codec::Codec;
+use crate::operation::{ExtendedRead, ReadOp};
 use crate::types::ViewId;
 
 const GET: u8 = 0;
@@ -30,6 +32,7 @@ const SCAN_NEXT: u8 = 3;
 const SCAN_END: u8 = 4;
 const LIST: u8 = 5;
 const DESCRIBE: u8 = 6;
+const EXTENDED: u8 = 7;
 const MEMBERS: u8 = 16;
 
 const HAS_START: u8 = 1;
@@ -45,6 +48,7 @@ pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 pub(crate) fn can_carry(op: &ReadOp) -> bool {
     let bytes = |key: &Key| 2 + key.as_bytes().len();
     match op {
+        _ if matches!(op.extended(), Some(Err(_) | Ok(ExtendedRead::Changes { .. }))) => false,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => {
             keys.len() <= GET_MANY_KEYS_MAX && keys.iter().map(bytes).sum::<usize>() < READ_BYTES_MAX - 256
         }
@@ -57,22 +61,27 @@ pub(crate) fn can_carry(op: &ReadOp) -> bool {
 
 /// Appends the encoding of a read. The read was validated when it came in.
 pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
+    if let Some((bucket, read)) = op.carried() {
+        out.put_u8(EXTENDED);
+        bucket.put(out);
+        return out.put_slice(read);
+    }
     match op {
         // The limit protects the memory of the requesting node. Links have a limit of their own.
         ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
             out.put_u8(GET);
-            put_bucket(bucket, out);
+            bucket.put(out);
             put_key(key, out);
         }
         ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
             out.put_u8(GET_MANY);
-            put_bucket(bucket, out);
+            bucket.put(out);
             out.put_u16_le(keys.len() as u16);
             keys.iter().for_each(|key| put_key(key, out));
         }
         ReadOp::Scan { bucket, range, limit, reverse, keys_only } => {
             out.put_u8(SCAN);
-            put_bucket(bucket, out);
+            bucket.put(out);
             let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
             out.put_u8(
                 flag(range.start.is_some(), HAS_START)
@@ -100,7 +109,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         }
         ReadOp::DescribeBucket { bucket } => {
             out.put_u8(DESCRIBE);
-            put_bucket(bucket, out);
+            bucket.put(out);
         }
         ReadOp::Members => out.put_u8(MEMBERS),
         ReadOp::Changes(_) | ReadOp::ChangesEnd => unreachable!("`can_carry` excludes them"),
@@ -138,16 +147,15 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
             ReadOp::ListBuckets { prefix }
         }
         DESCRIBE => ReadOp::DescribeBucket { bucket: take_bucket(&mut input)? },
+        EXTENDED => match (take_bucket(&mut input)?, ExtendedRead::take(&mut input, 0)?) {
+            (_, ExtendedRead::Changes { .. }) => return Err(DecodeError("changes stay on their node")),
+            (bucket, read) => read.of(bucket),
+        },
         MEMBERS => ReadOp::Members,
         _ => return Err(DecodeError("unknown kind of read")),
     };
     input.finish()?;
     Ok(op)
-}
-
-fn put_bucket(bucket: &BucketName, out: &mut Vec<u8>) {
-    out.put_u8(bucket.as_bytes().len() as u8);
-    out.put_slice(bucket.as_bytes());
 }
 
 fn take_bound(input: &mut Cursor, present: bool) -> Result<Option<Bytes>, DecodeError> {
@@ -162,6 +170,7 @@ fn take_bound(input: &mut Cursor, present: bool) -> Result<Option<Bytes>, Decode
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::name::BucketName;
 
     #[test]
     fn reads_decode_as_encoded_unless_they_are_cut_short() {

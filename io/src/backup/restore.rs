@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::archive::{
-    ArchiveError, Reader, Record, is_unfinished, last_possible_version, restoring_batches, unfinished_names,
+    ArchiveError, Part, Reader, Record, expiring_batches, is_unfinished, last_possible_version, restoring_batches,
+    unfinished_names,
 };
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
@@ -24,7 +25,7 @@ use futures_lite::future::block_on;
 
 use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
-use crate::calls::buckets;
+use crate::calls::{buckets, history};
 use crate::embedded::{Batch, Bucket, BucketOptions};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -96,7 +97,7 @@ impl NodeHandle {
     /// for both.
     ///
     /// All keys get higher versions than the archived cluster can have used. The time since the
-    /// backup counts for keys that expire.
+    /// backup counts for keys that expire. A history keeps its versions and times.
     ///
     /// # Errors
     /// [`Error::DataLoss`] for a damaged archive, [`Error::BucketExists`], [`Error::NotFound`] if
@@ -228,7 +229,10 @@ async fn check_format(node: &NodeHandle) -> Result<(), Error> {
 async fn check_buckets(node: &NodeHandle, targets: &Targets, replace: bool) -> Result<(), Error> {
     for Target { name, .. } in targets.values().filter(|_| !replace) {
         match repeat(START_PATIENCE, is_not_applied, || node.describe_bucket(name.as_bytes().clone())).await {
-            Ok(bucket) if *name == BucketName::DEFAULT && bucket.keys_estimate == 0 => {}
+            Ok(bucket)
+                if *name == BucketName::DEFAULT
+                    && bucket.keys_estimate == 0
+                    && history::describe(node, name.clone()).await?.is_none() => {}
             Ok(_) => return Err(Error::BucketExists(name.as_str().to_owned())),
             Err(error) if matches!(error.plain(), Error::BucketNotFound(_)) => {}
             Err(error) => return Err(error),
@@ -285,7 +289,7 @@ impl<'a> Restoration<'a> {
             false => target.options,
         };
         for name in unfinished_names(&target.name, self.node.groups()) {
-            let create = || buckets::create_any(self.node, name.clone(), None, options);
+            let create = || buckets::create_any(self.node, name.clone(), None, options, None);
             match repeat(START_PATIENCE, is_not_applied, create).await {
                 Ok((bucket, _)) => return Ok(bucket),
                 // Another restore uses it, or has left it behind.
@@ -296,26 +300,36 @@ impl<'a> Restoration<'a> {
         Err(Error::QuotaExceeded("all temporary names are in use".to_owned()))
     }
 
-    /// Writes all keys. Returns their number.
-    async fn write(&self, archive: &mut File) -> Result<u64, Error> {
-        let mut reader = open(archive)?;
-        let mut keys = 0;
-        let mut target = None;
+    /// Writes all histories and keys. Returns the number of keys.
+    async fn write(&mut self, archive: &mut File) -> Result<u64, Error> {
+        let (node, mut reader) = (self.node, open(archive)?);
+        let (mut keys, mut history_parts, mut is_copy) = (0, 0, false);
+        let mut target: Option<&mut BucketInfo> = None;
         let mut writes = Writes::default();
-        while let Some(record) = reader.next().map_err(unreadable)? {
-            match record {
-                Record::Bucket(bucket) => target = self.unfinished.get(&bucket.name),
-                Record::Entries { read_ms, entries } => {
-                    let Some(target) = target else { continue };
-                    let bucket = self.node.bucket(target.name.as_bytes().clone());
+        while let Some(part) = reader.next_part().map_err(unreadable)? {
+            match (part, target.as_deref_mut()) {
+                (Part::Record(Record::Bucket(bucket)), _) => {
+                    is_copy = self.targets.get(&bucket.name).is_some_and(|target| target.name != bucket.name);
+                    (target, history_parts) = (self.unfinished.get_mut(&bucket.name), 0);
+                }
+                (Part::History(steps), Some(target)) => {
+                    let replay = || buckets::replay(node, target.name.clone(), history_parts, steps.clone(), is_copy);
+                    *target = repeat(PATIENCE, is_temporary, replay).await?;
+                    history_parts += 1;
+                }
+                (Part::Record(Record::Entries { read_ms, entries }), Some(target)) => {
+                    let bucket = node.bucket(target.name.as_bytes().clone());
                     let elapsed_ms = runtime::now().wall_ms.saturating_sub(read_ms);
-                    for batch in restoring_batches(entries, elapsed_ms, target.default_ttl_ms.is_some())? {
+                    let mut batches =
+                        if history_parts > 0 { expiring_batches(&entries, elapsed_ms)? } else { Vec::new() };
+                    batches.extend(restoring_batches(entries, elapsed_ms, target.default_ttl_ms.is_some())?);
+                    for batch in batches {
                         keys += batch.keys;
                         writes.pending.push(Box::pin(write(bucket.clone(), Batch::of(batch.ops))));
                         writes.wait(BATCHES_MAX - 1).await?;
                     }
                 }
-                Record::EndOfBucket(_) => writes.wait(0).await?,
+                _ => writes.wait(0).await?,
             }
         }
         Ok(keys)

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::archive::{ArchivedBucket, Source, Writer, is_unfinished};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
-use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
-use crate::embedded::{IntoBytes, Scan};
+use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
 
@@ -88,7 +87,7 @@ async fn write(
     let (mut archive, start) = Writer::start(&source);
     send(start)?;
     for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
-        let mut scan = node.bucket(BucketName::as_bytes(&name).clone()).scan(Scan::all());
+        let mut scan = Entries::export(node.clone(), name.clone());
         let mut page = match scan.next_page().await {
             // It was dropped after it was listed.
             Err(error) if is_complete && matches!(error.plain(), Error::BucketNotFound(_)) => continue,

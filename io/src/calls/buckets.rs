@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, Command, Operation, ReadMode, ReadOp, Reply, Write, WriteId};
+use drey_core::operation::{BucketInfo, Command, ExtendedWrite, Operation, ReadMode, ReadOp, Reply, Write, WriteId};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
@@ -54,19 +54,35 @@ pub async fn create<A: Ask>(
     id: Option<WriteId>,
     options: BucketOptions,
 ) -> Result<(BucketInfo, bool), Error> {
-    create_any(node, unreserved(given_name(name)?)?, id, options).await
+    create_with_history(node, name, id, options, None).await
 }
 
-/// Like [`create`], but also with a reserved name.
+/// Like [`create`]. With `keep_ms`, a new bucket keeps its changes for that time.
+pub async fn create_with_history<A: Ask>(
+    node: &A,
+    name: Bytes,
+    id: Option<WriteId>,
+    options: BucketOptions,
+    keep_ms: Option<u64>,
+) -> Result<(BucketInfo, bool), Error> {
+    create_any(node, unreserved(given_name(name)?)?, id, options, keep_ms).await
+}
+
+/// Like [`create_with_history`], but also with a reserved name.
 pub(crate) async fn create_any<A: Ask>(
     node: &A,
     bucket: BucketName,
     id: Option<WriteId>,
     options: BucketOptions,
+    keep_ms: Option<u64>,
 ) -> Result<(BucketInfo, bool), Error> {
     let BucketOptions { default_ttl_ms, max_bytes, if_not_exists } = options;
     let created_ms = runtime::now().wall_ms;
-    let write = Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms };
+    let write = match keep_ms {
+        Some(keep_ms) => ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms }
+            .into_write()?,
+        None => Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms },
+    };
     match node.ask(Operation::Write(Command { bucket, id, write })).await? {
         Reply::Created { bucket, created } => Ok((bucket, created)),
         other => Err(unexpected(&other)),
@@ -107,6 +123,21 @@ pub async fn rename<A: Ask>(
 pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Version) -> Result<(), Error> {
     let command = Command { bucket, id: None, write: Write::SkipVersions { last } };
     node.ask(Operation::Write(command)).await.map(|_| ())
+}
+
+/// Rebuilds a part of a history. Can be repeated: see [`ExtendedWrite::Replay`].
+pub(crate) async fn replay<A: Ask>(
+    node: &A,
+    bucket: BucketName,
+    part: u64,
+    steps: Bytes,
+    is_copy: bool,
+) -> Result<BucketInfo, Error> {
+    let write = ExtendedWrite::Replay { part, steps, is_copy }.into_write()?;
+    match node.ask(Operation::Write(Command { bucket, id: None, write })).await? {
+        Reply::Created { bucket, .. } => Ok(bucket),
+        other => Err(unexpected(&other)),
+    }
 }
 
 /// Describes one bucket.

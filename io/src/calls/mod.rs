@@ -6,6 +6,7 @@
 //! [`Ask`].
 
 pub mod buckets;
+pub mod history;
 pub mod members;
 pub mod watch;
 

@@ -98,6 +98,10 @@ impl Watcher {
                 self.read.bytes_max = if is_full { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
                 Ok(changes)
             }
+            Reply::TooLarge { bytes, read: ReadOp::Changes(read) } => {
+                self.read = ChangesRead { bytes_max: bytes, ..*read };
+                Ok(self.nothing())
+            }
             Reply::ChangesForgotten { first } => Err(Error::Compacted(format!(
                 "this node no longer has the changes before version {first}: read the keys again, and watch from the \
                  version after that of the read"

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{Command, Condition, Entry, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::operation::{
+    Branch, Command, Condition, Entry, ExtendedReply, ExtendedWrite, Operation, ReadMode, ReadOp, Reply, Transaction,
+    Write,
+};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 
@@ -25,9 +28,9 @@ use crate::node::handle::NodeHandle;
 /// with [`Error::OutcomeUnknown`]: it may or may not have been applied. No write is applied twice.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    node: NodeHandle,
+    pub(super) node: NodeHandle,
     /// An invalid name is reported by the first call.
-    name: Result<BucketName, Error>,
+    pub(super) name: Result<BucketName, Error>,
 }
 
 impl Bucket {
@@ -319,6 +322,18 @@ impl Bucket {
         }
     }
 
+    /// Like [`Bucket::txn`], with ranges and nested transactions. Also returns the version after it.
+    ///
+    /// # Errors
+    /// As [`Bucket::batch`].
+    pub async fn transaction(&self, transaction: Transaction) -> Result<(Branch, Version), Error> {
+        let reply = self.write(ExtendedWrite::Transaction(transaction).into_write()?).await?;
+        match reply.extended() {
+            Some(ExtendedReply::Transaction { version, branch }) => Ok((branch, version)),
+            _ => Err(unexpected(&reply)),
+        }
+    }
+
     async fn read(&self, read: ReadMode, op: impl FnOnce(BucketName) -> ReadOp) -> Result<Reply, Error> {
         let bucket = self.name.clone()?;
         let group = group_of(&bucket, self.node.groups());
@@ -330,6 +345,6 @@ impl Bucket {
     }
 }
 
-fn all_keys<K: IntoBytes>(keys: impl IntoIterator<Item = K>) -> Result<Vec<Key>, Error> {
+pub(super) fn all_keys<K: IntoBytes>(keys: impl IntoIterator<Item = K>) -> Result<Vec<Key>, Error> {
     keys.into_iter().map(|key| Key::new(key.into_bytes())).collect()
 }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::vec;
 
 use drey_core::name::BucketName;
-use drey_core::operation::{Entry, Operation, Page, ReadMode, ReadOp, Reply};
+use drey_core::operation::{Entry, ExtendedRead, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, GroupId, Version, ViewId};
 use futures_lite::Stream;
@@ -28,7 +28,8 @@ type PageFuture = Pin<Box<dyn Future<Output = Result<Page, Error>> + Send>>;
 ///
 /// All of them come from one consistent view of the bucket. The node keeps the view until the last
 /// entry, or until this is dropped. A view that is not read for half a minute is closed, and the
-/// scan ends with [`Error::Compacted`].
+/// scan ends with [`Error::Compacted`]. The scan of a bucket with history needs no view, and lasts as
+/// long as its version is kept.
 pub struct Entries {
     node: NodeHandle,
     group: GroupId,
@@ -42,13 +43,29 @@ pub struct Entries {
 
 impl Entries {
     pub(super) fn new(node: NodeHandle, bucket: Result<BucketName, Error>, scan: Scan) -> Entries {
-        let Scan { range, read, limit, reverse, keys_only, error } = scan;
-        let bucket = error.map_or(bucket, Err);
+        let Scan { range, read, limit, reverse, keys_only, at, error } = scan;
+        Entries::start(node, error.map_or(bucket, Err), read, |bucket| match at {
+            Some(at) => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket),
+            None => ReadOp::Scan { bucket, range, limit, reverse, keys_only },
+        })
+    }
+
+    /// See [`ExtendedRead::Export`].
+    pub(crate) fn export(node: NodeHandle, bucket: BucketName) -> Entries {
+        Entries::start(node, Ok(bucket), ReadMode::Linearizable, |bucket| ExtendedRead::Export.of(bucket))
+    }
+
+    fn start(
+        node: NodeHandle,
+        bucket: Result<BucketName, Error>,
+        read: ReadMode,
+        first: impl FnOnce(BucketName) -> ReadOp,
+    ) -> Entries {
         let group = bucket.as_ref().map_or(GroupId(1), |bucket| group_of(bucket, node.groups()));
         let mut entries =
             Entries { node, group, page: Vec::new().into_iter(), fetching: None, view: None, version: Version(0) };
         match bucket {
-            Ok(bucket) => entries.fetch(read, ReadOp::Scan { bucket, range, limit, reverse, keys_only }),
+            Ok(bucket) => entries.fetch(read, first(bucket)),
             Err(error) => entries.fetching = Some(Box::pin(async { Err(error) })),
         }
         entries

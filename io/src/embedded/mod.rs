@@ -6,6 +6,7 @@
 mod bucket;
 mod bytes;
 mod entries;
+mod history;
 mod range;
 mod requests;
 mod watch;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Condition, Entry, OpResult, ReadMode};
+use drey_core::operation::{BatchOp, Condition, Entry, Moment, OpResult, ReadMode};
 use drey_core::{Error, Version};
 
 use super::IntoBytes;
@@ -255,6 +255,7 @@ pub struct Scan {
     pub(super) limit: u64,
     pub(super) reverse: bool,
     pub(super) keys_only: bool,
+    pub(super) at: Option<Moment>,
     pub(super) error: Option<Error>,
 }
 
@@ -286,6 +287,13 @@ impl Scan {
     #[must_use]
     pub fn read(mut self, read: ReadMode) -> Scan {
         self.read = read;
+        self
+    }
+
+    /// Reads the keys as they were at a version or a time. The bucket must have history.
+    #[must_use]
+    pub fn at(mut self, at: impl Into<Moment>) -> Scan {
+        self.at = Some(at.into());
         self
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::operation::{Operation, ReadOp, Write};
+use drey_core::operation::{ExtendedRead, Operation, ReadOp, Write};
 
 use super::{Counter, Durations, Histogram, Protocol};
 
@@ -20,7 +20,7 @@ const KEY_WRITES: usize = 6;
 const OPERATIONS: usize = Write::NAMES.len() + READS.len();
 
 /// The outcomes of an operation: `ok`, or the code of an error.
-const CODES: [&str; 19] = [
+const CODES: [&str; 21] = [
     "ok",
     "bucket_not_found",
     "bucket_exists",
@@ -39,6 +39,8 @@ const CODES: [&str; 19] = [
     "not_found",
     "permission_denied",
     "unauthenticated",
+    "future_version",
+    "no_history",
     // Errors that are newer than this list.
     "other",
 ];
@@ -161,7 +163,11 @@ fn position_of(operation: &Operation) -> usize {
             return Write::NAMES.iter().position(|known| *known == name).unwrap_or(OPERATIONS - 1);
         }
         Operation::Read(_, _, ReadOp::Get { .. } | ReadOp::GetUpTo { .. }) => 0,
-        Operation::Read(_, _, ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. }) => 1,
+        Operation::Read(_, _, read @ (ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. })) => match read.extended() {
+            Some(Ok(ExtendedRead::ScanAt { .. })) => 2,
+            Some(Ok(ExtendedRead::Histories { .. })) => 4,
+            _ => 1,
+        },
         Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanNext { .. }) => 2,
         Operation::Read(_, _, ReadOp::ListBuckets { .. }) => 3,
         Operation::Read(_, _, ReadOp::DescribeBucket { .. }) => 4,

@@ -17,6 +17,7 @@ use drey_core::storage_jobs::{DivergentData, visit_divergent_data};
 use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
 use drey_core::{GroupId, INITIAL_LOG_POSITION, NodeId};
 
+use super::histories::HistoryArchive;
 use super::inspect::NodeFiles;
 use crate::error::StartError;
 use crate::files::damaged_store;
@@ -53,6 +54,20 @@ impl NodeFiles {
     /// # Errors
     /// If the node runs, or there is no space for the copy.
     pub fn salvage(&self, visit: &mut dyn FnMut(SalvagedEntry)) -> Result<SalvageReport, StartError> {
+        self.salvage_with_histories(visit, &mut drop)
+    }
+
+    /// Like [`NodeFiles::salvage`]. If there are buckets with an undamaged history, also passes the
+    /// parts of an archive of them to `archive`.
+    ///
+    /// # Errors
+    /// As [`NodeFiles::salvage`].
+    pub fn salvage_with_histories(
+        &self,
+        visit: &mut dyn FnMut(SalvagedEntry),
+        archive: &mut dyn FnMut(Bytes),
+    ) -> Result<SalvageReport, StartError> {
+        let mut histories = HistoryArchive::new(archive);
         let _lock = DirectoryLock::acquire(self.data_dir())?;
         let mut report = SalvageReport::default();
         let owned = self.identity().check_log_owner(self.log_dir()).map_err(StartError::from);
@@ -65,19 +80,20 @@ impl NodeFiles {
         };
         let mut groups: Vec<GroupId> = all_groups(self.identity().groups).collect();
         if self.identity().engine == Engine::Memory {
-            groups = self.each_group(&groups, MemoryStore::new(), log.as_ref(), &mut report, visit);
+            groups = self.each_group(&groups, MemoryStore::new(), log.as_ref(), &mut report, visit, &mut histories);
         } else {
             let store = self.data_dir().join("store");
-            groups = self.salvage_store(&store, &groups, log.as_ref(), &mut report, visit)?;
+            groups = self.salvage_store(&store, &groups, log.as_ref(), &mut report, visit, &mut histories)?;
             let damaged = damaged_store::path(self.data_dir());
             if !groups.is_empty() && damaged.exists() {
-                groups = self.salvage_store(&damaged, &groups, log.as_ref(), &mut report, visit)?;
+                groups = self.salvage_store(&damaged, &groups, log.as_ref(), &mut report, visit, &mut histories)?;
             }
         }
         if !groups.is_empty() {
             let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
             report.lost.push(format!("all data of these groups, which no store here has: {}", groups.join(", ")));
         }
+        histories.end();
         report.buckets.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
         Ok(report)
     }
@@ -90,6 +106,7 @@ impl NodeFiles {
         log: Option<&RecoveredLog>,
         report: &mut SalvageReport,
         visit: &mut dyn FnMut(SalvagedEntry),
+        histories: &mut HistoryArchive,
     ) -> Result<Vec<GroupId>, StartError> {
         let engine = self.identity().engine;
         let copy = StoreCopy::of(path)
@@ -107,8 +124,8 @@ impl NodeFiles {
             report.lost.push(format!("{cut} bytes at the end of the store's journal: an unfinished write, or damage"));
         }
         Ok(match store {
-            AnyStore::Lsm(store) => self.each_group(groups, store, log, report, visit),
-            AnyStore::Btree(store) => self.each_group(groups, store, log, report, visit),
+            AnyStore::Lsm(store) => self.each_group(groups, store, log, report, visit, histories),
+            AnyStore::Btree(store) => self.each_group(groups, store, log, report, visit, histories),
             AnyStore::Memory => Vec::new(),
         })
     }
@@ -121,6 +138,7 @@ impl NodeFiles {
         log: Option<&RecoveredLog>,
         report: &mut SalvageReport,
         visit: &mut dyn FnMut(SalvagedEntry),
+        histories: &mut HistoryArchive,
     ) -> Vec<GroupId> {
         let identity = self.identity();
         let founders = if identity.joined { Vec::new() } else { identity.first_members() };
@@ -166,6 +184,8 @@ impl NodeFiles {
             for name in names {
                 let mut found = |entry| visit(SalvagedEntry { bucket: &name, entry, is_divergent: false });
                 let salvaged = salvage(&store, &machine, &name, &mut found);
+                let unreadable = histories.add(&store, &machine, &name).err();
+                report.lost.extend(unreadable.map(|error| format!("the history of bucket {name}: {error}")));
                 report.buckets.extend(salvaged.map(|salvaged| (name, salvaged)));
             }
             report.lost.extend(read_divergent(&store, group, &mut report.divergent, visit));

@@ -6,8 +6,8 @@
 //!
 //! - [`options`] parses the command line, [`mod@config`] the settings of a node, and [`context`]
 //!   connects to the cluster, with the options that [`contexts`] has saved;
-//! - [`keys`], [`buckets`], [`backup`], [`cluster`], [`access`] and [`live`] have the commands, by
-//!   subject, and [`offline`] those for the files of a stopped node;
+//! - [`keys`], [`buckets`], [`history`], [`backup`], [`cluster`], [`access`] and [`live`] have the
+//!   commands, by subject, and [`offline`] those for the files of a stopped node;
 //! - [`mod@shell`], `top` and [`demo`] are interactive;
 //! - [`output`] prints results and errors, and [`child`] runs the user's commands.
 
@@ -24,6 +24,7 @@ pub mod config;
 mod context;
 mod contexts;
 pub mod demo;
+mod history;
 mod keys;
 pub mod limited_input;
 mod live;

@@ -6,8 +6,8 @@ use crate::blocking::{self, blocking_methods};
 use crate::logic::Kind;
 use crate::proto::{
     BatchRequest, BatchResponse, Condition, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse,
-    Entry, ExpireRequest, ExpireResponse, GetManyRequest, GetRequest, KeyRange, PutRequest, PutResponse, ReadMode,
-    TxnRequest, TxnResponse,
+    Entry, ExpireRequest, ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, KeyRange, PutRequest,
+    PutResponse, ReadMode, TxnRequest, TxnResponse,
 };
 use crate::sessions::has_request_id;
 use crate::transport::Stubs;
@@ -56,7 +56,7 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::get`].
     pub async fn get_with(&self, key: impl Into<Bytes>, read: ReadMode) -> Result<Option<Entry>, Error> {
-        let request = GetRequest { bucket: self.name.clone(), key: key.into(), read: read.into() };
+        let request = GetRequest { bucket: self.name.clone(), key: key.into(), read: read.into(), at_version: None };
         let response = self.client.call(kind_of(read), Some(&self.name), request, Stubs::get).await?;
         Ok(response.entry)
     }
@@ -66,14 +66,13 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::get`].
     pub async fn get_many(&self, keys: Vec<Bytes>, read: ReadMode) -> Result<Vec<Option<Entry>>, Error> {
-        let request = GetManyRequest { bucket: self.name.clone(), keys, read: read.into() };
-        let response = self
-            .client
-            .call(kind_of(read), Some(&self.name), request, |mut stubs, request| async move {
-                stubs.kv.get_many(request).await
-            })
-            .await?;
-        Ok(response.entries.into_iter().map(|found| found.entry).collect())
+        let request = GetManyRequest { bucket: self.name.clone(), keys, read: read.into(), at_version: None };
+        Ok(self.get_many_with(request).await?.entries.into_iter().map(|found| found.entry).collect())
+    }
+
+    pub(crate) async fn get_many_with(&self, request: GetManyRequest) -> Result<GetManyResponse, Error> {
+        let call = |mut stubs: Stubs, request| async move { stubs.kv.get_many(request).await };
+        self.client.call(kind_of(request.read()), Some(&self.name), request, call).await
     }
 
     /// Writes a key with its value. Returns the version of the write.

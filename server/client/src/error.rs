@@ -14,6 +14,11 @@ pub const ERROR_METADATA_KEY: &str = "drey-error";
 /// does so when the number is new on the connection.
 pub const MEMBERS_METADATA_KEY: &str = "drey-members";
 
+/// The refusals that have a name of their own, each with the first words of its message. Programs
+/// match [`Code`] exhaustively, so it cannot get variants for them.
+const NAMED_REFUSALS: [(&str, &str); 2] =
+    [("future_version", "the bucket has not reached "), ("no_history", "there is no history of ")];
+
 /// Why a call failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Code {
@@ -132,7 +137,8 @@ impl Code {
     /// Returns the code with this name, or `None` if the name is unknown. A newer server may have
     /// more codes.
     pub fn from_name(name: &str) -> Option<Code> {
-        Code::ALL.into_iter().find(|code| code.as_str() == name)
+        let refused = NAMED_REFUSALS.iter().any(|(known, _)| *known == name).then_some(Code::Refused);
+        Code::ALL.into_iter().find(|code| code.as_str() == name).or(refused)
     }
 
     /// Returns what a program can do about this error.
@@ -183,7 +189,7 @@ impl fmt::Display for Code {
 
 /// The error of a failed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message} ({code})")]
+#[error("{message} ({})", self.name())]
 pub struct Error {
     /// The kind of failure, for programs.
     pub code: Code,
@@ -197,6 +203,13 @@ impl Error {
     /// Creates an error without an endpoint.
     pub fn new(code: Code, message: impl Into<String>) -> Error {
         Error { code, message: message.into(), endpoint: None }
+    }
+
+    /// Returns the name of the error in drey's table of errors. It is that of its code, except that a
+    /// [`Code::Refused`] can also be `future_version` or `no_history`.
+    pub fn name(&self) -> &'static str {
+        let named = NAMED_REFUSALS.iter().find(|(_, words)| self.code == Code::Refused && self.message.contains(words));
+        named.map_or(self.code.as_str(), |(name, _)| name)
     }
 
     /// Returns the same error with the address of the node that reported it or caused it.

@@ -49,6 +49,8 @@ mod codec;
 #[cfg(feature = "transport")]
 mod election;
 #[cfg(feature = "transport")]
+mod history;
+#[cfg(feature = "transport")]
 mod live;
 #[cfg(feature = "transport")]
 mod lock;

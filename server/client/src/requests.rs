@@ -182,6 +182,13 @@ impl Scan {
         self
     }
 
+    /// Reads the state at this version. The bucket must have history.
+    #[must_use]
+    pub fn at_version(mut self, version: u64) -> Scan {
+        self.request.at_version = Some(version);
+        self
+    }
+
     /// Sets the first key (inclusive).
     #[must_use]
     pub fn start(mut self, start: impl Into<Bytes>) -> Scan {

@@ -3,9 +3,10 @@
 //! All chunks of a scan come from one consistent view of the bucket, which exists only on the node
 //! that sends them. The node closes a view that is not read for half a minute, and loses all views
 //! when it stops. The scan then continues after the last received key in a new view, unless the
-//! caller requires a single one.
+//! caller requires a single one. The scan of a bucket with history continues at the same version.
 
 use crate::bucket::kind_of;
+use crate::history::too_old;
 use crate::proto::{Entry, KeyRange, ScanChunk, ScanRequest};
 use crate::{Client, Code, Error, Scan, transport};
 use bytes::Bytes;
@@ -23,6 +24,8 @@ pub struct ScanStream {
     remaining: ScanRequest,
     /// Whether all requested entries have arrived.
     reached_limit: bool,
+    /// The version at which any node can continue the scan.
+    resumable_at: Option<u64>,
     consistent: bool,
     first: Option<ScanChunk>,
     rest: Streaming<ScanChunk>,
@@ -41,6 +44,7 @@ impl ScanStream {
             client,
             remaining,
             reached_limit: false,
+            resumable_at: None,
             consistent,
             first,
             rest,
@@ -63,6 +67,7 @@ impl ScanStream {
                 Ok(Some(chunk)) if self.remaining.glob.is_some() && chunk.count.is_none() => {
                     return Err(Error::new(Code::Unimplemented, "the node is too old to search for a pattern"));
                 }
+                Ok(Some(chunk)) if self.remaining.at_version.is_some() && !chunk.resumable => return Err(too_old()),
                 Ok(chunk) => {
                     if let Some(chunk) = &chunk {
                         self.advance(chunk);
@@ -72,11 +77,22 @@ impl ScanStream {
                 Err(_) if self.reached_limit => return Ok(None),
                 Err(error) if self.may_resume(error.code) => {
                     self.lost_views += 1;
-                    let opened = open_view(&self.client, &self.remaining).await;
+                    let opened = self.resume().await;
                     (self.first, self.rest) = opened.map_err(|error| self.with_position(error))?;
                 }
                 Err(error) => return Err(self.with_position(error)),
             }
+        }
+    }
+
+    async fn resume(&self) -> Result<(Option<ScanChunk>, Streaming<ScanChunk>), Error> {
+        let Some(version) = self.resumable_at else { return open_view(&self.client, &self.remaining).await };
+        match open_view(&self.client, &ScanRequest { at_version: Some(version), ..self.remaining.clone() }).await {
+            // The history no longer has that version.
+            Err(error) if matches!(error.code, Code::Compacted | Code::Refused) && !self.consistent => {
+                open_view(&self.client, &self.remaining).await
+            }
+            opened => opened,
         }
     }
 
@@ -113,6 +129,7 @@ impl ScanStream {
     /// Removes the delivered entries from the remaining request, so that a new view starts after
     /// them.
     fn advance(&mut self, chunk: &ScanChunk) {
+        self.resumable_at = chunk.resumable.then_some(chunk.version);
         let delivered = chunk.entries.last().map(|last| &last.key);
         let Some(last) = Some(&chunk.searched_to).filter(|key| !key.is_empty()).or(delivered) else { return };
         self.lost_views = 0;
@@ -136,7 +153,7 @@ impl ScanStream {
                 | Code::NoLeader
                 | Code::Overloaded
         );
-        view_is_gone && !self.consistent && self.lost_views < LOST_VIEWS_MAX
+        view_is_gone && (!self.consistent || self.resumable_at.is_some()) && self.lost_views < LOST_VIEWS_MAX
     }
 
     fn with_position(&self, error: Error) -> Error {

@@ -5,19 +5,21 @@ use drey_client::proto::{
     ListBucketsRequest, ListBucketsResponse,
 };
 use drey_core::name::BucketName;
-use drey_core::operation::BucketInfo;
+use drey_core::operation::{BucketInfo, HistoryInfo};
 use drey_core::{Error, Version};
-use drey_service::Call;
 use drey_service::buckets::{self, BucketOptions};
+use drey_service::{Call, history, json};
 
 use crate::convert;
 
 /// `Buckets.Create`.
 pub(crate) async fn create(call: &Call, request: CreateBucketRequest) -> Result<CreateBucketResponse, Error> {
-    let CreateBucketRequest { name, default_ttl_ms, max_bytes, if_not_exists, id } = request;
+    let CreateBucketRequest { name, default_ttl_ms, max_bytes, if_not_exists, id, history_ms } = request;
     let options = BucketOptions { default_ttl_ms, max_bytes, if_not_exists };
-    let (info, created) = buckets::create(call, name.into(), convert::write_id(id), options).await?;
-    Ok(CreateBucketResponse { bucket: Some(bucket(info)), created })
+    let (info, created) =
+        buckets::create_with_history(call, name.into(), convert::write_id(id), options, history_ms).await?;
+    let history = history::after_creation(call, &info, created, history_ms).await;
+    Ok(CreateBucketResponse { bucket: Some(bucket((info, history))), created })
 }
 
 /// `Buckets.Drop`.
@@ -29,16 +31,17 @@ pub(crate) async fn drop(call: &Call, request: DropBucketRequest) -> Result<Drop
 
 /// `Buckets.Describe`.
 pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Result<Bucket, Error> {
-    buckets::describe(call, BucketName::new(request.name)?).await.map(bucket)
+    let name = BucketName::new(request.name)?;
+    Ok(bucket((buckets::describe(call, name.clone()).await?, history::describe(call, name).await?)))
 }
 
 /// `Buckets.List`.
 pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<ListBucketsResponse, Error> {
-    let found = buckets::list(call, &request.prefix).await?;
+    let found = history::describe_all(call, buckets::list(call, &request.prefix).await?).await?;
     Ok(ListBucketsResponse { buckets: found.into_iter().map(bucket).collect() })
 }
 
-fn bucket(info: BucketInfo) -> Bucket {
+fn bucket((info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
     Bucket {
         name: info.name.as_str().to_owned(),
         group: info.group.0,
@@ -48,5 +51,6 @@ fn bucket(info: BucketInfo) -> Bucket {
         max_bytes: info.max_bytes,
         created_ms: info.created_ms,
         created_version: info.created_version.0,
+        history: history.map(json::history::message),
     }
 }

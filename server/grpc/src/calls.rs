@@ -7,10 +7,10 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
-use drey_core::Error;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Reply, Write};
+use drey_core::operation::{Command, Moment, Reply, Write};
 use drey_core::printable::printable;
+use drey_core::{Error, Version, ViewId};
 use drey_service::live::activity;
 use drey_service::scan::{PageWithCall, Scan};
 use drey_service::search::Search;
@@ -23,7 +23,7 @@ use crate::body::{Messages, ResponseBody};
 use crate::dispatch::IncomingCall;
 use crate::message::frame;
 use crate::refusal::Refusal;
-use crate::{backups, buckets, cluster, convert, health, pipeline, reflection, tokens, watch};
+use crate::{backups, buckets, cluster, convert, health, history, pipeline, reflection, tokens, watch};
 
 /// The maximum length of an unknown path in an error message.
 const PATH_CHARS_MAX: usize = 100;
@@ -53,12 +53,16 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
         "/drey.v1.Kv/Scan" => call.stream(scan).await,
         "/drey.v1.Kv/Watch" => call.stream(watch::watch).await,
+        "/drey.v1.Kv/KeyHistory" => call.unary(history::of_key).await,
+        "/drey.v1.Kv/FindVersion" => call.unary(history::find_version).await,
         "/drey.v1.Kv/Pipeline" => call.bidirectional(pipeline::pipeline),
 
         "/drey.v1.Buckets/Create" => call.unary(buckets::create).await,
         "/drey.v1.Buckets/Drop" => call.unary(buckets::drop).await,
         "/drey.v1.Buckets/List" => call.unary(buckets::list).await,
         "/drey.v1.Buckets/Describe" => call.unary(buckets::describe).await,
+        "/drey.v1.Buckets/SetHistory" => call.unary(history::set).await,
+        "/drey.v1.Buckets/Compact" => call.unary(history::compact).await,
 
         "/drey.v1.Cluster/Status" => call.unary(status::of_member).await,
         "/drey.v1.Cluster/Activity" => call.unary(activity).await,
@@ -253,6 +257,11 @@ pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q:
 
 /// `Kv.Get`.
 pub(crate) async fn get(call: &Call, request: GetRequest) -> Result<GetResponse, Error> {
+    if let GetRequest { bucket, key, read, at_version: at_version @ Some(_) } = request {
+        // Boxed, because it would make the future of every get larger.
+        let found = Box::pin(get_many(call, GetManyRequest { bucket, keys: vec![key], read, at_version }));
+        return Ok(found.await?.entries.pop().unwrap_or_default());
+    }
     let mode = convert::read_mode(request.read)?;
     let found = kv::get(call, mode, BucketName::new(request.bucket)?, Key::new(request.key)?).await?;
     Ok(GetResponse { entry: found.map(convert::entry) })
@@ -262,9 +271,13 @@ pub(crate) async fn get(call: &Call, request: GetRequest) -> Result<GetResponse,
 async fn get_many(call: &Call, request: GetManyRequest) -> Result<GetManyResponse, Error> {
     let mode = convert::read_mode(request.read)?;
     let keys = request.keys.into_iter().map(Key::new).collect::<Result<_, _>>()?;
-    let found = kv::get_many(call, mode, BucketName::new(request.bucket)?, keys).await?;
+    let bucket = BucketName::new(request.bucket)?;
+    let found = match request.at_version {
+        Some(version) => drey_service::history::get_at(call, mode, bucket, keys, Version(version).into()).await?.1,
+        None => kv::get_many(call, mode, bucket, keys).await?,
+    };
     let entries = found.into_iter().map(|found| GetResponse { entry: found.map(convert::entry) });
-    Ok(GetManyResponse { entries: entries.collect() })
+    Ok(GetManyResponse { entries: entries.collect(), at_version: request.at_version })
 }
 
 /// `Kv.OpenSession`. The session belongs to the bucket's group, whether the bucket exists or not.
@@ -286,14 +299,16 @@ async fn scan(call: &Call, request: ScanRequest) -> Result<Messages, Refusal> {
         reverse: request.reverse,
         keys_only: request.keys_only || request.count_only,
     };
+    let at = request.at_version.map(|version| Moment::Version(Version(version)));
     if request.glob.is_some() || request.count_only {
-        let search = Search::start(call, BucketName::new(request.bucket)?, scan, request.glob).await?;
-        return Ok(steps(search, request.count_only));
+        let search = Search::start(call, BucketName::new(request.bucket)?, scan, request.glob, at).await?;
+        return Ok(steps(search, request.count_only, at.is_some()));
     }
-    let mut pages = drey_service::scan::scan(call, BucketName::new(request.bucket)?, scan).await?;
-    let message = |(page, call): PageWithCall| {
+    let mut pages = drey_service::scan::scan_at(call, BucketName::new(request.bucket)?, scan, at).await?;
+    let message = move |(page, call): PageWithCall| {
+        let resumable = at.is_some() || page.next.is_some_and(ViewId::is_of_history);
         let entries = page.entries.into_iter().map(convert::entry).collect();
-        let chunk = ScanChunk { entries, version: page.version.0, more: page.more, ..ScanChunk::default() };
+        let chunk = ScanChunk { entries, version: page.version.0, more: page.more, resumable, ..ScanChunk::default() };
         Ok(call.reply_part(frame(&chunk)?))
     };
     let first = pages.next().await.transpose()?.map(message).transpose()?;
@@ -301,7 +316,7 @@ async fn scan(call: &Call, request: ScanRequest) -> Result<Messages, Refusal> {
 }
 
 /// Returns a chunk for each step of a search.
-fn steps(search: Search, count_only: bool) -> Messages {
+fn steps(search: Search, count_only: bool, is_past: bool) -> Messages {
     Box::pin(stream::try_unfold(search, move |mut search| async move {
         let Some(step) = search.step().await? else { return Ok(None) };
         let chunk = ScanChunk {
@@ -309,6 +324,7 @@ fn steps(search: Search, count_only: bool) -> Messages {
             entries: step.entries.into_iter().filter(|_| !count_only).map(convert::entry).collect(),
             version: step.version.0,
             more: step.is_at_limit && step.has_rest,
+            resumable: is_past || step.is_resumable,
             searched_to: step.searched_to.unwrap_or_default(),
         };
         Ok(Some((step.call.reply_part(frame(&chunk)?), search)))

@@ -28,6 +28,7 @@ mod convert;
 mod dispatch;
 mod encoding;
 mod health;
+mod history;
 mod live;
 mod message;
 mod pipeline;

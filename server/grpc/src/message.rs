@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn an_encoded_frame_can_be_decoded() {
-        let message = drey_client::proto::GetRequest { bucket: "b".into(), key: "k".into(), read: 1 };
+        let message = drey_client::proto::GetRequest { bucket: "b".into(), key: "k".into(), read: 1, at_version: None };
         let frame = frame(&message).unwrap();
         let (again, _) = receive_all(&[&frame]).unwrap().decode::<drey_client::proto::GetRequest>().unwrap();
         assert_eq!(again, message);

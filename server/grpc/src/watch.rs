@@ -34,7 +34,7 @@ fn events(changes: Changes) -> WatchEvents {
     WatchEvents { events: changes.changes.into_iter().map(event).collect(), version }
 }
 
-fn event(change: Change) -> Event {
+pub(crate) fn event(change: Change) -> Event {
     let version = change.version;
     let without_value = |key: Bytes| Entry { key, value: Bytes::new(), version, ttl_ms: None };
     let (kind, entry) = match change.kind {

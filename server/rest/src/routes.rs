@@ -14,7 +14,8 @@ use hyper::body::Incoming;
 use matchit::Router;
 
 use crate::calls::{
-    batches, buckets, cluster, dashboard, keys, live, metrics, node, overview, ranges, simple, snapshots, tokens, watch,
+    batches, buckets, cluster, dashboard, history, keys, live, metrics, node, overview, ranges, simple, snapshots,
+    tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -97,6 +98,7 @@ modules! {
     Ranges: ranges;
     Batches: batches;
     Buckets: buckets;
+    History: history;
     Cluster: cluster;
     Snapshots: snapshots;
     Tokens: tokens;

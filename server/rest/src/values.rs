@@ -8,7 +8,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use drey_core::limits::{KEY_BYTES_MAX, TTL_MS_MAX};
 use drey_core::name::Key;
+use drey_core::operation::Moment;
 use drey_service::text::duration::parse_ttl_ms;
+use drey_service::text::moment;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -92,6 +94,33 @@ impl<'de> Deserialize<'de> for Cursor {
         let key = URL_SAFE_NO_PAD.decode(&*text).ok().filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len()));
         let key = key.ok_or_else(|| D::Error::custom("copy it from the `next` of a reply"))?;
         Ok(Cursor(key.into()))
+    }
+}
+
+/// A version or a time, as people type it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct At(pub(crate) Moment);
+
+schema!(At, {
+    "type": ["string", "integer"],
+    "minimum": 0,
+    "pattern": "^(now|[0-9].*)$",
+    "examples": ["10m ago", "2026-12-24T18:30:00Z"]
+});
+
+impl<'de> Deserialize<'de> for At {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<At, D::Error> {
+        moment::parse(&Cow::<str>::deserialize(deserializer)?).map(At).map_err(D::Error::custom)
+    }
+}
+
+impl At {
+    /// Returns the state that the parameters `at` and `at_version` name, if any.
+    pub(crate) fn or_version(at: Option<At>, version: Option<u64>) -> Result<Option<Moment>, drey_core::Error> {
+        match (at, version) {
+            (Some(_), Some(_)) => Err(drey_core::Error::invalid("use either at or at_version")),
+            _ => Ok(at.map(|At(at)| at).or(version.map(|version| drey_core::Version(version).into()))),
+        }
     }
 }
 

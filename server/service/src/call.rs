@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use drey_core::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX, VALUE_BYTES_MAX};
-use drey_core::operation::{BatchOp, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::operation::{BatchOp, ExtendedRead, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
 use drey_io::metrics::{Started, name_of};
@@ -428,8 +428,12 @@ fn reply_bytes_max(operation: &Operation) -> usize {
     };
     match operation {
         Operation::Read(_, _, ReadOp::GetUpTo { bytes_max, .. }) => *bytes_max,
-        Operation::Read(_, _, ReadOp::GetManyUpTo { keys, bytes_max, .. }) => {
-            (*bytes_max).max(keys.len() * MISSING_KEY_BYTES)
+        Operation::Read(_, _, read @ ReadOp::GetManyUpTo { keys, bytes_max, .. }) => {
+            (*bytes_max).max(match read.extended() {
+                None | Some(Ok(ExtendedRead::Histories { .. })) => keys.len() * MISSING_KEY_BYTES,
+                Some(Ok(ExtendedRead::GetAt { keys, .. })) => keys.len() * MISSING_KEY_BYTES,
+                Some(_) => SCAN_PAGE_BYTES_MAX,
+            })
         }
         Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanNext { .. }) => SCAN_PAGE_BYTES_MAX,
         Operation::Read(_, _, ReadOp::Changes(read)) => read.bytes_max,
@@ -439,6 +443,7 @@ fn reply_bytes_max(operation: &Operation) -> usize {
             Write::Put { return_previous: true, .. } | Write::Delete { return_previous: true, .. } => ENTRY_BYTES_MAX,
             Write::Batch { ops } => of_ops(ops),
             Write::Txn { success, failure, .. } => of_ops(success).max(of_ops(failure)),
+            write if write.is_transaction() => REPLY_BYTES_MAX,
             _ => 0,
         },
         _ => 0,

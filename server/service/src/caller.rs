@@ -393,6 +393,7 @@ fn required_permission(operation: &Operation) -> Option<(Permission, &str)> {
                 | Write::DropBucket { .. }
                 | Write::RenameBucket { .. }
                 | Write::SkipVersions { .. } => Permission::Admin,
+                write if write.administers_history() => Permission::Admin,
                 // `Call::administration` has checked the permission before.
                 Write::System(_) => return None,
                 _ => Permission::Write,

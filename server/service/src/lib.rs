@@ -9,8 +9,8 @@
 //!
 //! - [`kv`] reads and writes keys, [`scan`] reads ranges of them in pages, and [`watch`] returns
 //!   their changes;
-//! - [`buckets`] creates, drops and lists buckets. Programs with an embedded node use the same
-//!   code;
+//! - [`buckets`] creates, drops and lists buckets, and [`history`] reads their past. Programs with
+//!   an embedded node use the same code;
 //! - [`tasks`] read, compute and then write, at their bucket's executor;
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
 //! - [`time_slice`] lets long work take turns with other clients;
@@ -53,7 +53,7 @@ pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 pub use caller::{Caller, Permissions};
 pub use connection::{BoxedBody, Duplex, Socket};
 pub use drey_core::executor::{Overlay, overlay};
-pub use drey_io::calls::{buckets, unexpected};
+pub use drey_io::calls::{buckets, history, unexpected};
 pub use drey_io::metrics::Protocol;
 pub use reload::{Change, Reload};
 pub use time_slice::TimeSlice;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Operation, Page, ReadMode, ReadOp, Reply};
+use drey_core::operation::{ExtendedRead, Moment, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, ViewId};
 use drey_io::runtime;
@@ -58,6 +58,16 @@ pub struct Pages<B: Backend> {
 /// Starts a scan. If the caller has set a deadline, it applies to all pages together. Otherwise,
 /// each page has the time limit of a call, and the whole scan has none.
 pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) -> Result<Pages<B>, Error> {
+    scan_at(call, bucket, scan, None).await
+}
+
+/// Like [`scan`]. With `at`, reads a past state of a bucket with history.
+pub async fn scan_at<B: Backend>(
+    call: &Call<B>,
+    bucket: BucketName,
+    scan: Scan,
+    at: Option<Moment>,
+) -> Result<Pages<B>, Error> {
     let Scan { mode, range, limit, reverse, keys_only } = scan;
     let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
     // Wait before there is a view, because the view would take the place of another client's.
@@ -65,7 +75,11 @@ pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) ->
     let group = group_of(&bucket, call.groups());
     let call = call.new_part(left_ms);
     let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
-    pages.fetch(mode, ReadOp::Scan { bucket, range, limit, reverse, keys_only });
+    let first = match at {
+        Some(at) => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket),
+        None => ReadOp::Scan { bucket, range, limit, reverse, keys_only },
+    };
+    pages.fetch(mode, first);
     Ok(pages)
 }
 

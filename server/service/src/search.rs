@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::Entry;
-use drey_core::{Error, Version};
+use drey_core::operation::{Entry, Moment};
+use drey_core::{Error, Version, ViewId};
 use futures_lite::StreamExt;
 
 use crate::pattern::{Matcher, Pattern};
-use crate::scan::{Pages, Scan, scan};
+use crate::scan::{Pages, Scan, scan_at};
 use crate::{AnyBackend, Call, TimeSlice};
 
 /// A search in progress.
@@ -34,6 +34,8 @@ pub struct Step {
     pub version: Version,
     /// Whether the range has keys that were not examined yet.
     pub has_rest: bool,
+    /// Whether a search at this version can examine them on any node.
+    pub is_resumable: bool,
     /// Whether the search has reached its limit.
     pub is_at_limit: bool,
     /// The part of the call that holds the memory of the entries.
@@ -47,6 +49,7 @@ impl Search {
         bucket: BucketName,
         mut wanted: Scan,
         glob: Option<Bytes>,
+        at: Option<Moment>,
     ) -> Result<Search, Error> {
         if glob.as_ref().is_some_and(|glob| glob.len() > KEY_BYTES_MAX) {
             return Err(Error::invalid(format!("a pattern has at most {KEY_BYTES_MAX} bytes")));
@@ -62,7 +65,7 @@ impl Search {
         }
         let limit = std::mem::take(&mut wanted.limit);
         Ok(Search {
-            pages: Some(scan(call, bucket, wanted).await?),
+            pages: Some(scan_at(call, bucket, wanted, at).await?),
             matcher: pattern.map(|pattern| pattern.matcher(KEY_BYTES_MAX)),
             wanted: if limit == 0 { u64::MAX } else { limit },
         })
@@ -86,6 +89,7 @@ impl Search {
             slice.yield_if_used().await;
         }
         let is_at_limit = self.pages.take_if(|_| self.wanted == 0).is_some();
-        Ok(Some(Step { entries, searched_to, version: page.version, has_rest, is_at_limit, call }))
+        let is_resumable = page.next.is_some_and(ViewId::is_of_history);
+        Ok(Some(Step { is_resumable, entries, searched_to, version: page.version, has_rest, is_at_limit, call }))
     }
 }

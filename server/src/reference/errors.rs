@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use drey_cli::Exit;
 use drey_client::{Code, Retry};
-use drey_core::Error;
+use drey_core::name::BucketName;
+use drey_core::{Error, Version};
 
 const INTRODUCTION: &str = "\
 # Errors
@@ -40,8 +41,13 @@ compressed message is `unimplemented`, with the header `grpc-accept-encoding: id
 /// Returns the page.
 pub(super) fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    for code in Code::ALL {
-        let (meaning, error) = describe(code);
+    let refusals = [
+        ("The bucket has not reached the version or the time", Error::future_version("", Version(0))),
+        ("The call needs a bucket with [history](history.md)", Error::no_history(&BucketName::DEFAULT)),
+    ];
+    let refusals = refusals.map(|(meaning, error)| (Code::Refused, (meaning, Some(error))));
+    for (code, (meaning, error)) in Code::ALL.map(|code| (code, describe(code))).into_iter().chain(refusals) {
+        let name = error.as_ref().map_or(code.as_str(), Error::code);
         let [grpc, rest, redis] = match error {
             Some(error) => [
                 screaming_snake_case(&format!("{:?}", drey_grpc::code_of(error.clone()))),
@@ -56,7 +62,7 @@ pub(super) fn page() -> String {
             Retry::CheckFirst => "check first",
         };
         let exit = Exit::from(code) as u8;
-        let _ = writeln!(page, "| `{}` | {meaning} | {grpc} | {rest} | {redis} | {exit} | {retry} |", code.as_str());
+        let _ = writeln!(page, "| `{name}` | {meaning} | {grpc} | {rest} | {redis} | {exit} | {retry} |");
     }
     page += CONCLUSION;
     page
@@ -93,7 +99,9 @@ fn describe(code: Code) -> (&'static str, Option<Error>) {
         }
         Code::Refused => ("The call would do harm; the message says why", Some(Error::Refused(text()))),
         Code::DeadlineExceeded => ("No answer in time; a write may have been applied", Some(Error::DeadlineExceeded)),
-        Code::Compacted => ("The node no longer keeps what the call continues", Some(Error::Compacted(text()))),
+        Code::Compacted => {
+            ("The node no longer keeps the version, or what the call continues", Some(Error::Compacted(text())))
+        }
         Code::Unauthenticated => ("The call needs a token or a certificate", Some(Error::Unauthenticated(text()))),
         Code::PermissionDenied => ("The token does not allow the call", Some(Error::PermissionDenied(text()))),
         Code::NotFound => ("The member or the group does not exist", Some(Error::NotFound(text()))),

@@ -32,7 +32,12 @@ pub(super) fn page() -> String {
         ("the name of a bucket", Bytes(limits::BUCKET_NAME_BYTES_MAX), "Letters, digits, `.`, `_`, `-`; no `.` first"),
         ("the size of a bucket", Words("none"), "`drey create --max-bytes` sets one"),
         ("buckets of a group", Count(limits::BUCKETS_PER_GROUP_MAX), "A cluster has 16 groups by default"),
-        ("a time to live", Words("100 years"), ""),
+        ("a time to live, or the time of a history", Words("100 years"), ""),
+        (
+            "times that a bucket is emptied at once within its history",
+            Count(limits::EMPTYINGS_KEPT_MAX),
+            "After that, the limits for deleting keys apply",
+        ),
     ];
     let calls = [
         ("operations of a batch or a transaction", Count(limits::BATCH_OPS_MAX), ""),
@@ -45,6 +50,7 @@ pub(super) fn page() -> String {
             "`drey delete --in-steps` deletes any number, and `--all` empties a bucket of any size",
         ),
         ("data that is deleted at once", Bytes(limits::DELETE_RANGE_BYTES_MAX), "The same"),
+        ("data that a write replaces in a bucket with history", Bytes(limits::HISTORY_WRITE_BYTES_MAX as usize), ""),
         ("sessions of a group", Count(limits::SESSIONS_PER_GROUP_MAX), "The least recently used expire"),
         (
             "idempotency keys of a group",

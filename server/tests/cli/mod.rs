@@ -4,6 +4,7 @@ mod commands;
 mod contexts;
 mod endless_input;
 mod files;
+mod history;
 mod locks;
 mod private_files;
 mod process_trees;

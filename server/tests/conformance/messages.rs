@@ -96,7 +96,7 @@ pub fn request(calls: &mut impl Calls, bucket: &str, request: &Request) -> Answe
                 default_ttl_ms: options.default_ttl_ms,
                 max_bytes: options.max_bytes,
                 if_not_exists: options.if_not_exists,
-                id: None,
+                ..Default::default()
             })?;
             Reply::Created { bucket: from_bucket(bucket), created }
         }

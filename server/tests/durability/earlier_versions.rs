@@ -26,6 +26,9 @@ struct Expected {
     /// Name of the node.
     name: String,
     buckets: BTreeMap<String, Entries>,
+    /// The bucket `default` at some versions, if it has history.
+    #[serde(default)]
+    past: BTreeMap<u64, Entries>,
     /// The session and the sequence number of the last write to each bucket's counter.
     sessions: BTreeMap<String, (u64, u64)>,
     /// The administrator's token, if the cluster has tokens.
@@ -43,7 +46,17 @@ fn archives() -> Vec<PathBuf> {
 }
 
 async fn entries(client: &Client, bucket: &str) -> Entries {
-    let found = client.bucket(bucket).scan(Scan::all()).await.unwrap().collect().await.unwrap();
+    scanned(client, bucket, Scan::all()).await
+}
+
+async fn check_past(client: &Client, expected: &Expected) {
+    for (version, saved) in &expected.past {
+        assert_eq!(&scanned(client, "default", Scan::all().at_version(*version)).await, saved, "version {version}");
+    }
+}
+
+async fn scanned(client: &Client, bucket: &str, scan: Scan) -> Entries {
+    let found = client.bucket(bucket).scan(scan).await.unwrap().collect().await.unwrap();
     let entry = |entry: Entry| {
         (STANDARD.encode(entry.key), (STANDARD.encode(entry.value), entry.version, entry.ttl_ms.is_some()))
     };
@@ -85,6 +98,7 @@ async fn read_and_go_on(archive: &Path) {
     for (bucket, saved) in &expected.buckets {
         assert_eq!(&entries(&client, bucket).await, saved, "{bucket} of {}", archive.display());
     }
+    check_past(&client, &expected).await;
     for (bucket, last) in &expected.sessions {
         repeat(&cluster, &expected, bucket, *last).await;
         // The repeated write did not count again.
@@ -101,12 +115,12 @@ async fn read_and_go_on(archive: &Path) {
 
     let backup = directory.path().join("backup.drey");
     if backup.exists() {
-        restore(&backup, &expected.buckets).await;
+        restore(&backup, &expected).await;
     }
 }
 
 /// Restores a backup into a new cluster, where all keys get new versions.
-async fn restore(backup: &Path, saved: &BTreeMap<String, Entries>) {
+async fn restore(backup: &Path, expected: &Expected) {
     let cluster = Cluster::start_single();
     cluster.wait_until_reachable(0, TIMEOUT).await;
     cluster.command(0, &["backup", "restore", backup.to_str().unwrap()]);
@@ -114,7 +128,8 @@ async fn restore(backup: &Path, saved: &BTreeMap<String, Entries>) {
     let without_versions = |entries: Entries| -> Vec<_> {
         entries.into_iter().map(|(key, (value, _, expires))| (key, value, expires)).collect()
     };
-    for (bucket, entries) in saved {
+    check_past(&client, expected).await;
+    for (bucket, entries) in &expected.buckets {
         let found = self::entries(&client, bucket).await;
         assert_eq!(without_versions(found), without_versions(entries.clone()), "{bucket}");
     }

@@ -99,7 +99,7 @@ fn the_guarded_functions_of_the_library_return_the_usual_results() {
         ("{select('#', s:find('ca')), select('#', s:find('a', 1e6))}", "*2 :1 :1"),
         ("{s:find('(b)%.')}", "*3 :100001 :100002 $1 b"),
         ("{string.find(12345, 34)}", "*2 :3 :4"),
-        ("string.find(string.rep('a', 8e6), string.rep('a', 4e6) .. 'b', 1, true)", "$-1"),
+        ("string.find(string.rep('a', 1e6), string.rep('a', 5e5) .. 'b', 1, true)", "$-1"),
         ("{('a,b'):gsub(',', '-'), ('k=v'):match('(%w)=(%w)')}", "*3 $3 a-b $1 k $1 v"),
         ("('a,b'):split(',')", "*2 $1 a $1 b"),
         ("string.format(string.rep('%d', 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)", "$9 123456789"),

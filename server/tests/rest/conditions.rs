@@ -13,7 +13,7 @@ const LONG_AGO: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 /// Creates everything that [`calls`] names. Returns a client.
 fn prepare(server: &Server) -> Client {
     let mut client = Client::connect(server);
-    client.request("PUT /v1/buckets/fruits", "", "").json(201);
+    client.request("PUT /v1/buckets/fruits", "", r#"{"history_ms": 60000}"#).json(201);
     client.request(&format!("PUT {KEY}"), "", "red").json(200);
     client.request("PUT /kv/apple", "", r#"{"value": "red"}"#).json(200);
     client
@@ -29,7 +29,13 @@ fn calls(client: &mut Client) -> Vec<(String, String)> {
         let path = path.replace("{id}", "first");
         for (method, call) in methods.as_object().unwrap() {
             let has = |name: &str| call["parameters"].as_array().unwrap().iter().any(|found| found["name"] == name);
-            let wanted = [("follow", "?follow=false"), ("all", "?all=true"), ("ttl", "?ttl=1h")];
+            let wanted = [
+                ("follow", "?follow=false"),
+                ("all", "?all=true"),
+                ("ttl", "?ttl=1h"),
+                ("to", "?to=now"),
+                ("before", "?key=apple"),
+            ];
             let query = wanted.into_iter().find(|(name, _)| has(name)).map_or("", |(_, query)| query);
             calls.push((method.to_uppercase(), format!("{path}{query}")));
         }

@@ -2,6 +2,7 @@
 
 mod conditions;
 mod dashboard;
+mod history;
 mod keys;
 mod live;
 mod metrics;

@@ -18,6 +18,7 @@ pub mod linearizability;
 pub mod local_reads;
 pub mod locks;
 pub mod model;
+pub(crate) mod past;
 pub mod quiescence;
 pub mod scans;
 pub mod states;

@@ -47,6 +47,11 @@ pub struct WorkloadPlan {
 }
 
 impl WorkloadPlan {
+    /// Returns whether further clients use buckets with history. They join the seeds with most watchers.
+    pub fn has_history(&self) -> bool {
+        self.watches >= 4
+    }
+
     pub(super) fn draw(seed: u64) -> WorkloadPlan {
         let rng = &mut Rng::stream(seed, "asks", 0);
         let mut some = |of_seeds: u32, low: u64, high: u64| {

@@ -64,6 +64,10 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReceiptsNotKept, "no increment is done twice", 118),
     bug(Mutation::FenceIgnored, "no increment is lost", 1),
     bug(Mutation::DoubtNotSettled, "a node finds out what became of its calls", 0),
+    bug(Mutation::ProgressOneEarly, "progress never precedes its changes", 0),
+    bug(Mutation::CompactedVersionRemoved, "a history keeps what is neither old nor compacted", 0),
+    bug(Mutation::HistoryOnlyFromMemory, "a watch of a history has no silent gap", 0),
+    bug(Mutation::PastHasLaterKeys, "a past state is an older one with the changes since", 0),
 ];
 
 #[cfg(test)]
@@ -80,6 +84,7 @@ mod tests {
         (
             "the unit tests of its checker break it with fixed histories",
             &[
+                "a history has each committed write once, and no other",
                 "a journal has each entry once, and none that was refused",
                 "a journal only grows, at its end",
                 "an owner finds what it wrote",

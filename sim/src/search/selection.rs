@@ -18,12 +18,15 @@ pub struct Selection {
     /// Skip the seeds without shared counters, whose clients also send tasks to executors.
     #[arg(long)]
     counters: bool,
+    /// Skip the seeds without buckets with history.
+    #[arg(long)]
+    history: bool,
 }
 
 impl Selection {
     /// Returns whether no seed is skipped.
     pub fn is_everything(&self) -> bool {
-        self.scenarios.is_none() && self.drills.is_none() && !self.counters
+        self.scenarios.is_none() && self.drills.is_none() && !self.counters && !self.history
     }
 
     /// Returns the selected seeds of a range.
@@ -31,6 +34,7 @@ impl Selection {
         seeds.filter(|&seed| {
             let plan = Plan::draw(seed);
             (!self.counters || plan.workloads.counters > 0)
+                && (!self.history || plan.workloads.has_history())
                 && is_among(Scenario::draw(&plan), self.scenarios.as_deref())
                 && is_among(plan.drill, self.drills.as_deref())
         })

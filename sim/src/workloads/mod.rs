@@ -6,6 +6,7 @@
 pub mod backups;
 pub mod counters;
 pub mod dropped_buckets;
+mod history;
 pub mod identities;
 pub mod invalid_requests;
 pub mod journal;
@@ -179,6 +180,9 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     }
     if counts.watches > 0 {
         workloads.push((counts.watches, Box::new(watches::Watches::new(plan, keyspace))));
+    }
+    if counts.has_history() {
+        workloads.push((history::CLIENTS, Box::new(history::History::new(plan))));
     }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));

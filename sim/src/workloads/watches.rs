@@ -13,7 +13,7 @@ use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, Oper
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::{Answer, Context, ReplyOrigin, Request, Workload, backups, owned_buckets, unexpected_reply};
+use super::{Answer, Context, ReplyOrigin, Request, Workload, backups, history, owned_buckets, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -66,6 +66,7 @@ impl Watches {
             others: (0..plan.workloads.owned_buckets)
                 .map(|client| owned_buckets::bucket(client, 0))
                 .chain((1..plan.workloads.backups).map(|client| backups::restored(client - 1)))
+                .chain(plan.workloads.has_history().then(history::changing_bucket))
                 .collect(),
             watchers: Vec::new(),
             reported: BTreeMap::new(),

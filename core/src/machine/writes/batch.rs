@@ -14,7 +14,6 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX};
 use crate::machine::applier::{Applier, Failure, Outcome, TargetBucket};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{put_entry, put_keys, take_count, take_entry, take_keys};
-use crate::machine::writes::batch_op::RunningBatch;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
 use crate::name::{BucketName, Key};
@@ -74,16 +73,16 @@ impl Applier<'_> {
     pub(super) fn batch(&mut self, bucket: &BucketName, ops: &[BatchOp]) -> Outcome {
         let target = self.target(bucket)?;
         let results = self.apply_ops(&target, ops)?;
-        Ok(Reply::Batch { version: self.machine.version(), results })
+        Ok(Reply::Batch { version: self.version_of(&target), results })
     }
 
     /// Applies all operations, or none if one of them is refused.
     pub(super) fn apply_ops(&mut self, target: &TargetBucket, ops: &[BatchOp]) -> Result<Vec<OpResult>, Failure> {
         let can_be_refused = |op: &BatchOp| !matches!(op, BatchOp::Put { .. } | BatchOp::Delete { .. });
-        if ops.iter().any(can_be_refused) {
-            self.begin();
+        if target.has_history || ops.iter().any(can_be_refused) {
+            self.begin(target);
         }
-        let mut batch = RunningBatch::new(target, self.next_version());
+        let mut batch = self.start_batch(target);
         let mut results = Vec::with_capacity(ops.len());
         for op in ops {
             match self.apply_op(&mut batch, op) {

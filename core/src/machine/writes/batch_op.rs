@@ -28,6 +28,7 @@ use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::delete_range::{decode_range, encode_range, range_len, too_many_keys};
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{Key, KeyRange};
+use crate::operation::codec::Codec;
 use crate::operation::{BatchOp, Entry, OpResult};
 use crate::store::StoreError;
 use crate::types::Version;
@@ -104,6 +105,16 @@ pub(super) fn decode(input: &mut Cursor) -> Result<BatchOp, DecodeError> {
     })
 }
 
+impl Codec for BatchOp {
+    fn put(&self, out: &mut Vec<u8>) {
+        encode(self, &mut CommandWriter::new(Some(out)));
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<BatchOp, DecodeError> {
+        decode(input)
+    }
+}
+
 pub(super) fn validate(op: &BatchOp) -> Result<(), Error> {
     match op {
         BatchOp::Put { value, ttl_ms, .. } => {
@@ -143,15 +154,13 @@ pub(super) struct RunningBatch<'a> {
     version: Version,
     /// The size of all keys and values in the results so far.
     reply_bytes: usize,
+    /// What the entry had added to histories before.
+    recorded_bytes: u64,
 }
 
-impl<'a> RunningBatch<'a> {
-    pub(super) fn new(target: &'a TargetBucket<'a>, version: Version) -> RunningBatch<'a> {
-        RunningBatch { target, version, reply_bytes: 0 }
-    }
-
+impl RunningBatch<'_> {
     /// Counts bytes of a result. Returns an error if the reply becomes too large.
-    fn add_reply_bytes(&mut self, bytes: usize) -> Result<(), Error> {
+    pub(super) fn add_reply_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         self.reply_bytes += bytes;
         if self.reply_bytes > REPLY_BYTES_MAX {
             return Err(Error::invalid(format!("the batch reads more than {REPLY_BYTES_MAX} bytes: split it")));
@@ -161,7 +170,13 @@ impl<'a> RunningBatch<'a> {
 }
 
 impl Applier<'_> {
+    pub(super) fn start_batch<'a>(&self, target: &'a TargetBucket<'a>) -> RunningBatch<'a> {
+        let version = self.version_of(target).next();
+        RunningBatch { target, version, reply_bytes: 0, recorded_bytes: self.recorder.bytes }
+    }
+
     pub(super) fn apply_op(&mut self, batch: &mut RunningBatch, op: &BatchOp) -> Result<OpResult, Failure> {
+        self.recorder.check_growth(batch.recorded_bytes)?;
         match op {
             BatchOp::Put { key, value, ttl_ms } => {
                 let expiry_ms = self.expiry_ms(batch.target, *ttl_ms);

@@ -90,12 +90,10 @@ impl Applier<'_> {
             let message = format!("group {group} has {BUCKETS_PER_GROUP_MAX} buckets, the maximum");
             return Err(Error::QuotaExceeded(message).into());
         }
-        let created_version = self.next_version();
+        let created_version = self.take_version();
         let bucket = Bucket { created_version, created_ms, default_ttl_ms, max_bytes, emptied_version: None };
-        self.machine.meta.version = created_version;
-        self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
         self.machine.sizes.add_empty(&bucket);
-        self.machine.buckets_mut().insert(name.unshared(), bucket);
+        self.put_bucket(name, bucket);
         Ok(Reply::Created { bucket: bucket.describe(name, group), created: true })
     }
 
@@ -111,8 +109,8 @@ impl Applier<'_> {
         }
         let data_version = bucket.data_version();
         self.writes.changes.insert(self.machine.generation().bucket(name), None);
-        let version = self.next_version();
-        self.machine.meta.version = version;
+        self.remove_history(name);
+        let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);
         self.machine.buckets_mut().remove(name);
         self.leave_to_purge(data_version);

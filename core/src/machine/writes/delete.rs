@@ -45,9 +45,15 @@ impl Applier<'_> {
         let existed = existing.record.is_some();
         let applied = condition::holds(condition, existing.record.as_ref());
         if applied && existed {
-            self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Delete, self.next_version())?;
+            self.change(
+                &target,
+                target.store_key(key),
+                existing.expiry_ms,
+                NewValue::Delete,
+                self.version_of(&target).next(),
+            )?;
         }
-        let version = self.machine.version();
+        let version = self.version_of(&target);
         let previous = existing.record.filter(|_| return_previous).map(|record| self.entry_of(key, record));
         Ok(Reply::Delete { applied, existed, version, previous })
     }

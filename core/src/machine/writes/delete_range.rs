@@ -2,7 +2,8 @@
 //! bucket is emptied at once.
 //!
 //! To empty a bucket, the write gives it another data version. All keys with the old one are
-//! unreachable, and are left to the purge. So this is one small write, however many keys there are.
+//! left to the purge, or to the bucket's history. So this is one small write, however many keys
+//! there are.
 //!
 //! ```text
 //! command  range
@@ -15,17 +16,17 @@ use std::ops::ControlFlow;
 use bytes::{BufMut, Bytes};
 
 use crate::error::Error;
-use crate::limits::{DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, REPLY_BYTES_MAX};
+use crate::limits::{DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EMPTYINGS_KEPT_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
 use crate::machine::cursor::{Cursor, DecodeError, known_flags};
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
 use crate::machine::recent_changes::RecentKind;
-use crate::machine::record::{ValueRecord, damaged};
+use crate::machine::record::{Bucket, ValueRecord, damaged};
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::{Reply, Write};
-use crate::store::StoreError;
+use crate::store::{Read, StoreError};
 use crate::types::Version;
 
 const RETURN_KEYS: u8 = 1 << 4;
@@ -120,8 +121,9 @@ impl Applier<'_> {
         in_steps: bool,
     ) -> Outcome {
         let target = self.target(name)?;
-        if range.is_everything() && !return_keys && !in_steps {
-            return self.empty_bucket(name, &target);
+        let emptyings = self.machine.histories.get(name).map_or(0, |history| history.emptyings.len());
+        if range.is_everything() && !return_keys && !in_steps && emptyings < EMPTYINGS_KEPT_MAX {
+            return self.empty_bucket(&target);
         }
         let found = self.find_range(&target, range, return_keys)?;
         if found.more && !in_steps {
@@ -129,8 +131,8 @@ impl Applier<'_> {
         }
         let keys = if return_keys { found.live_keys() } else { Vec::new() };
         let more = found.more;
-        let deleted = Some(self.remove_found(&target, found, self.next_version())?);
-        Ok(Reply::DeleteRange { deleted, keys, more, version: self.machine.version() })
+        let deleted = Some(self.remove_found(&target, found, self.version_of(&target).next())?);
+        Ok(Reply::DeleteRange { deleted, keys, more, version: self.version_of(&target) })
     }
 
     /// Finds the records of a range that one command may remove: at least one, if there are any.
@@ -146,9 +148,8 @@ impl Applier<'_> {
         if start >= end {
             return Ok(found);
         }
-        let clock_ms = self.machine.clock_ms();
         let (mut bytes, mut key_bytes, mut failed) = (0, 0, None);
-        self.visit_range(&start, &end, &mut |store_key, value| {
+        self.scan(&start, &end, false, &mut |store_key, value| {
             // The prefix does not count, because its length differs between replicas.
             bytes += store_key.len() - prefix_len + value.len();
             key_bytes += store_key.len() - prefix_len;
@@ -161,7 +162,7 @@ impl Applier<'_> {
             }
             match ValueRecord::decode(value) {
                 Ok(record) => {
-                    let (expiry_ms, is_live) = (record.expiry_ms, record.lives_at(clock_ms));
+                    let (expiry_ms, is_live) = (record.expiry_ms, record.lives_at(target.hidden_ms));
                     found.records.push(FoundRecord { store_key, expiry_ms, is_live });
                     ControlFlow::Continue(())
                 }
@@ -191,21 +192,28 @@ impl Applier<'_> {
         Ok(removed)
     }
 
-    fn empty_bucket(&mut self, name: &BucketName, target: &TargetBucket) -> Outcome {
-        let reply = |deleted, version| Reply::DeleteRange { deleted, keys: Vec::new(), more: false, version };
-        if self.is_empty(target.data_version)? {
-            return Ok(reply(Some(0), self.machine.version()));
+    fn empty_bucket(&mut self, target: &TargetBucket) -> Outcome {
+        let is_empty = self.is_empty(target.data_version)?;
+        if !is_empty {
+            self.empty_at_once(target, self.version_of(target).next())?;
         }
-        let version = self.next_version();
-        let mut bucket = *self.machine.bucket(name)?;
-        bucket.emptied_version = Some(version);
-        self.machine.meta.version = version;
-        self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
-        self.note_bucket_change(name, RecentKind::Clear, version);
-        self.leave_to_purge(target.data_version);
+        let (deleted, version) = (is_empty.then_some(0), self.version_of(target));
+        Ok(Reply::DeleteRange { deleted, keys: Vec::new(), more: false, version })
+    }
+
+    /// Gives a bucket the group's next version as its data version.
+    pub(super) fn empty_at_once(&mut self, target: &TargetBucket, version: Version) -> Result<(), Error> {
+        let bucket = Bucket { emptied_version: Some(self.next_version()), ..*self.machine.bucket(target.name)? };
+        if target.has_history {
+            self.record_emptying(target, version);
+        } else {
+            self.machine.meta.version = version;
+            self.note_bucket_change(target.name, RecentKind::Clear, version);
+            self.leave_to_purge(target.data_version);
+        }
         self.machine.sizes.add_empty(&bucket);
-        self.machine.buckets_mut().insert(name.clone(), bucket);
-        Ok(reply(None, version))
+        self.put_bucket(target.name, bucket);
+        Ok(())
     }
 }
 

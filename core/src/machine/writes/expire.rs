@@ -53,12 +53,12 @@ impl Applier<'_> {
         let existed = existing.record.is_some();
         let applied = condition::holds(condition, existing.record.as_ref());
         if let Some(record) = existing.record.filter(|_| applied) {
-            let version = self.next_version();
+            let version = self.version_of(&target).next();
             // Without a time to live, the key stays: the bucket's default does not apply.
             let record = ValueRecord { version, expiry_ms: self.expiry_without_default_ms(ttl_ms), ..record };
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
         }
-        Ok(Reply::Expire { applied, existed, version: self.machine.version() })
+        Ok(Reply::Expire { applied, existed, version: self.version_of(&target) })
     }
 }
 

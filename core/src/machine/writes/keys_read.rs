@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use crate::machine::entry::EntryCommands;
 use crate::machine::read::Catalog;
-use crate::machine::record::Bucket;
 use crate::name::Key;
 use crate::operation::{BatchOp, Write};
 
@@ -17,17 +16,19 @@ impl Catalog {
         for command in EntryCommands::new(commands).into_iter().flatten().flatten() {
             let Some(bucket) = self.buckets.get(&command.bucket) else { continue };
             let data = self.generation.data(bucket.data_version());
-            visit_keys_read(&command.write, bucket, &mut |key| store_keys.push(data.key(key.as_bytes())));
+            // A time to live needs the old expiry, a bound the old size, and a history the old value.
+            let puts_read =
+                bucket.default_ttl_ms.is_some() || bucket.max_bytes.is_some() || self.has_history(&command.bucket);
+            visit_keys_read(&command.write, puts_read, &mut |key| store_keys.push(data.key(key.as_bytes())));
         }
         store_keys
     }
 }
 
-fn visit_keys_read(write: &Write, bucket: &Bucket, visit: &mut impl FnMut(&Key)) {
-    // A time to live needs the old expiry, and a bound needs the old size.
-    let puts_read = bucket.default_ttl_ms.is_some() || bucket.max_bytes.is_some();
+fn visit_keys_read(write: &Write, puts_read: bool, visit: &mut impl FnMut(&Key)) {
     let key_of = |op| key_read_by(op, puts_read);
     match write {
+        _ if write.carried().is_some() => {}
         Write::Put { ttl_ms: None, condition: None, return_previous: false, .. } if !puts_read => {}
         Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => visit(key),
         Write::Batch { ops } => ops.iter().filter_map(key_of).for_each(visit),

@@ -13,13 +13,7 @@
 //! format u8 = 1 | kind u8 | by kind
 //! ```
 //!
-//! A new write touches at most six files of this crate:
-//! - `operation/write.rs`: its variant of [`Write`], its name, and its text in a log;
-//! - `operation/reply.rs`: its reply, unless it shares one;
-//! - a file here, with its bytes, its limits and its effect;
-//! - this file, which dispatches to it;
-//! - `wire/format.rs`: a new format, if it is the first new write of a release;
-//! - `disk_space.rs`: whether it needs disk space, if it adds data.
+//! [`Write`] can get no further variants, so a new write is an `ExtendedWrite`: see `extended`.
 
 mod batch;
 mod batch_op;
@@ -29,13 +23,16 @@ mod condition;
 mod delete;
 mod delete_range;
 mod expire;
+mod extended;
 mod keys_read;
 mod limits;
 mod members;
 mod put;
 mod rename_bucket;
+mod replay;
 mod session;
 mod skip_versions;
+mod transaction;
 mod txn;
 
 use bytes::{BufMut, Bytes};
@@ -45,11 +42,12 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::cursor::{Cursor, DecodeError, known_flags};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
-use crate::operation::{BatchOp, Command, Reply, Write, WriteId};
+use crate::operation::codec::Codec;
+use crate::operation::{BatchOp, Command, ExtendedWrite, Reply, Write, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_IDENTITIES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES,
-    FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
+    FORMAT_OLDEST, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS,
+    FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
 };
 pub(crate) use batch_op::size as op_bytes;
 
@@ -68,6 +66,7 @@ const EXPIRE: u8 = 7;
 const DELETE_RANGE: u8 = 8;
 const RENAME_BUCKET: u8 = 9;
 const SKIP_VERSIONS: u8 = 10;
+const EXTENDED: u8 = 11;
 const SYSTEM: u8 = 16;
 
 // `machine::reply` uses the numbers from 8 to 12, and 255.
@@ -119,6 +118,10 @@ impl Command {
             out.u64(id.session);
             out.u64(id.sequence);
             out.u64(id.first_unacked);
+        }
+        if let Some(bytes) = self.write.carried() {
+            out.value(bytes);
+            return EXTENDED;
         }
         match &self.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms } => {
@@ -190,6 +193,7 @@ impl Command {
             DELETE_RANGE => delete_range::decode(&mut input, flags),
             BATCH => batch::decode_ops(&mut input).map(|ops| Write::Batch { ops }),
             TXN => txn::decode(&mut input),
+            EXTENDED => Codec::take(&mut input, 0).map(Write::carrying),
             OPEN_SESSION => Ok(Write::OpenSession),
             SYSTEM => SystemWrite::take(&mut input).map(Write::System),
             _ => Err(DecodeError("unknown kind of command")),
@@ -209,6 +213,12 @@ impl Command {
                 "invalid request id: sequence {sequence} and first_unacked {first_unacked} must be at least 1, and \
                  first_unacked cannot be the higher one"
             )));
+        }
+        if let Some(bytes) = self.write.carried().map(Bytes::len).filter(|bytes| *bytes > extended::BYTES_MAX) {
+            return Err(Error::invalid(format!("the write has {bytes} bytes; the maximum is {}", extended::BYTES_MAX)));
+        }
+        if let Some(write) = self.write.extended() {
+            return write?.validate();
         }
         match &self.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, .. } => {
@@ -241,6 +251,7 @@ impl Command {
                 FORMAT_WITH_IDENTITIES
             }
             Write::System(SystemWrite::Move { .. }) => FORMAT_WITH_MOVES,
+            write if write.carried().is_some() => FORMAT_WITH_HISTORY,
             _ if self.session_owner().or(self.id.and_then(WriteId::key_owner)).is_some() => FORMAT_WITH_OWNERS,
             Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
             Write::System(SystemWrite::GiveVote { .. } | SystemWrite::Join { never_votes: true, .. }) => {
@@ -274,7 +285,7 @@ impl Command {
             Write::DeleteRange { .. } => true,
             Write::Batch { ops } => deletes(ops),
             Write::Txn { success, failure, .. } => deletes(success) || deletes(failure),
-            _ => false,
+            write => matches!(write.extended(), Some(Ok(ExtendedWrite::Transaction(all))) if deletes(&all.batch_ops())),
         }
     }
 }
@@ -290,7 +301,7 @@ fn flags_of(kind: u8) -> Result<u8, DecodeError> {
         DELETE => delete::FLAGS,
         EXPIRE => expire::FLAGS,
         DELETE_RANGE => delete_range::FLAGS,
-        BATCH | TXN => 0,
+        BATCH | TXN | EXTENDED => 0,
         OPEN_SESSION => return Ok(HAS_ID),
         SYSTEM => return Ok(0),
         _ => return Err(DecodeError("unknown kind of command")),
@@ -318,6 +329,9 @@ impl Applier<'_> {
     /// Applies a write.
     pub(super) fn write(&mut self, command: &Command) -> Outcome {
         let name = &command.bucket;
+        if let Some(write) = command.write.extended() {
+            return self.write_extended(name, write?);
+        }
         match &command.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms } => {
                 self.create_bucket(name, *default_ttl_ms, *max_bytes, *if_not_exists, *created_ms)

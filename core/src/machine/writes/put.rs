@@ -66,7 +66,7 @@ impl Applier<'_> {
         let existing = if is_blind { StoredValue::default() } else { self.existing(&target, key)? };
         let applied = condition::holds(condition, existing.record.as_ref());
         let version = if applied {
-            let version = self.next_version();
+            let version = self.version_of(&target).next();
             let record = ValueRecord { version, expiry_ms, value: value.clone() };
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
             version

@@ -63,25 +63,34 @@ impl Applier<'_> {
         if bucket.created_version != created_version || bucket.data_version() != created_version {
             return Err(Error::BucketNotFound(name.to_string()).into());
         }
+        if self.machine.histories.get(name).is_some_and(|history| history.replaying.is_some()) {
+            return Err(Error::invalid("the history cannot be restored: it has no end").into());
+        }
         let is_default = *to == BucketName::DEFAULT;
         if let Some(replaced) = replaced
             && !replace
-            && !(is_default && self.is_empty(replaced.data_version())?)
+            && !(is_default && !self.machine.histories.contains_key(to) && self.is_empty(replaced.data_version())?)
         {
             return Err(Error::BucketExists(to.to_string()).into());
         }
         if let Some(default) = replaced.filter(|_| is_default) {
             // This bucket always exists, and has no options. It only gets other keys.
             bucket = Bucket { emptied_version: Some(bucket.data_version()), ..default };
-            self.machine.sizes.forget(bucket.data_version());
+            let data_versions: Vec<Version> = self.machine.data_versions(name, &bucket).collect();
+            data_versions.into_iter().for_each(|data_version| self.machine.sizes.forget(data_version));
         }
-        let version = self.next_version();
-        self.machine.meta.version = version;
-        let generation = self.machine.generation();
-        self.writes.changes.insert(generation.bucket(name), None);
-        self.writes.changes.insert(generation.bucket(to), Some(bucket.encode()));
+        let version = self.take_version();
+        self.writes.changes.insert(self.machine.generation().bucket(name), None);
         self.machine.buckets_mut().remove(name);
-        self.machine.buckets_mut().insert(to.unshared(), bucket);
+        self.put_bucket(to, bucket);
+        let replaced_origin = self.remove_history(to);
+        if let Some(mut history) = self.detach_history(name) {
+            history.skip_to(version);
+            if replace && replaced.is_some() && replaced_origin != Some(history.origin) {
+                history.named_since = version.next();
+            }
+            self.attach_history(to, history);
+        }
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
             self.leave_to_purge(replaced.data_version());
         }

@@ -59,7 +59,7 @@ impl Applier<'_> {
             succeeded &= condition::holds(Some(condition), self.existing(&target, key)?.record.as_ref());
         }
         let results = self.apply_ops(&target, if succeeded { success } else { failure })?;
-        Ok(Reply::Txn { succeeded, version: self.machine.version(), results })
+        Ok(Reply::Txn { succeeded, version: self.version_of(&target), results })
     }
 }
 

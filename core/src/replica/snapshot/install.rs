@@ -94,7 +94,10 @@ impl Replica {
         let entries = self.raft.entries(LogIndex(after.0 + 1), last);
         let mut writes = entries.len() as u64;
         for command in entries.into_iter().filter_map(|entry| EntryCommands::new(entry.data).ok()).flatten() {
-            if command.is_ok_and(|command| matches!(command.write, Write::SkipVersions { .. })) {
+            if command.is_ok_and(|command| {
+                matches!(command.write, Write::SkipVersions { .. } | Write::RenameBucket { .. })
+                    || command.write.administers_history()
+            }) {
                 return None;
             }
             writes += 1;

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod divergent_data;
+mod history;
 mod inline;
 mod lost_states;
 mod persists;

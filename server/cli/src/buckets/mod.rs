@@ -14,8 +14,9 @@ use clap::{Args, Subcommand};
 use drey_client::proto::{Bucket, CreateBucketRequest};
 use drey_client::{Code, Error};
 use drey_core::limits::KEYS_COUNTED_MAX;
-use drey_service::text::duration;
+use drey_service::json::history::History;
 use drey_service::text::numbers::format_bytes;
+use drey_service::text::{duration, moment};
 use serde::Serialize;
 
 use crate::keys::key_path::implied_bucket;
@@ -79,6 +80,9 @@ pub struct CreateArgs {
     /// Approximate limit for all its keys and values: 512KiB, 10GiB, or a number of bytes
     #[arg(long, value_name = "BYTES", value_parser = drey_service::text::size::parse)]
     max_bytes: Option<u64>,
+    /// Keep each change for this time, to read the past and to undo mistakes: 10m, 2h, 7d, or forever
+    #[arg(long, value_name = "TIME", value_parser = moment::parse_keep_ms)]
+    history: Option<u64>,
     /// Succeed if the bucket exists already
     #[arg(long)]
     if_not_exists: bool,
@@ -120,6 +124,8 @@ struct BucketLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
 }
 
@@ -134,6 +140,7 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             created_version: bucket.created_version,
             default_ttl_ms: bucket.default_ttl_ms,
             max_bytes: bucket.max_bytes,
+            history: bucket.history.map(History::from),
             created: None,
         }
     }
@@ -144,6 +151,7 @@ pub(crate) async fn create(context: &mut Context, args: &CreateArgs) -> Result<(
         name: args.bucket.clone(),
         default_ttl_ms: args.ttl,
         max_bytes: args.max_bytes,
+        history_ms: args.history,
         if_not_exists: args.if_not_exists,
         ..CreateBucketRequest::default()
     };
@@ -156,7 +164,8 @@ pub(crate) async fn create(context: &mut Context, args: &CreateArgs) -> Result<(
     } else if created {
         context.output.line(&format!("created bucket `{}`", bucket.name))?;
     } else {
-        context.output.line(&format!("bucket `{}` already exists", bucket.name))?;
+        let lacks = if args.history.is_some() && bucket.history.is_none() { ", without history" } else { "" };
+        context.output.line(&format!("bucket `{}` already exists{lacks}", bucket.name))?;
     }
     Ok(())
 }
@@ -219,10 +228,13 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
             bucket.max_bytes.map_or("-".to_owned(), format_bytes),
             bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
             bucket.group.to_string(),
+            bucket.history.map_or("-".to_owned(), |history| moment::format_keep(history.keep_ms)),
         ]
     };
-    let rows = buckets.iter().map(row).collect();
-    context.output.table(&["BUCKET", "KEYS", "SIZE", "MAX SIZE", "TTL", "GROUP"], &[1, 2, 3, 4, 5], rows)?;
+    let header = ["BUCKET", "KEYS", "SIZE", "MAX SIZE", "TTL", "GROUP", "HISTORY"];
+    let shown = header.len() - usize::from(buckets.iter().all(|bucket| bucket.history.is_none()));
+    let rows = buckets.iter().map(|bucket| row(bucket)[..shown].to_vec()).collect();
+    context.output.table(&header[..shown], &[1, 2, 3, 4, 5, 6], rows)?;
     Ok(())
 }
 

@@ -17,14 +17,14 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use drey_client::proto::{Condition, Entry, ExpireRequest, PutRequest};
+use drey_client::proto::{Condition, Entry, ExpireRequest, Moment, PutRequest};
 use drey_client::{Code, ReadMode};
 use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
 
 use crate::output::{printable, printable_lines, shell_word};
-use crate::{Context, Exit, Failure};
+use crate::{Context, Exit, Failure, history};
 use key_path::{KeyPath, Usage, set_without_bucket};
 use scan::EntryLine;
 
@@ -132,6 +132,9 @@ pub struct GetArgs {
     /// Read the node's own copy, which may be out of date
     #[arg(long)]
     local: bool,
+    /// Read the state at a version, or at a time such as '10m ago'; the bucket must have history
+    #[arg(long, value_name = "WHEN", value_parser = history::parse_moment)]
+    at: Option<Moment>,
 }
 
 /// Arguments of `drey expire`.
@@ -190,9 +193,16 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
 pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Failure> {
     let (key_path, _) = KeyPath::parse(args.words, GET)?;
     let read = if args.local { ReadMode::Local } else { ReadMode::Linearizable };
-    let answer = context.client.bucket(&key_path.bucket).get_with(key_path.key.clone(), read).await;
-    let answer = answer.map_err(|error| key_path.failed(context, "read", &error))?;
-    let Some(entry) = answer else { return Err(key_not_found(context, &key_path)) };
+    let bucket = context.client.bucket(&key_path.bucket);
+    let failed = |error| key_path.failed(context, "read", &error);
+    let entry = if let Some(at) = args.at {
+        let version = history::version_at(context, &key_path.bucket, at, read).await?;
+        let found = bucket.get_many_at(vec![key_path.key.clone()], version, read).await.map_err(failed)?.pop();
+        found.flatten().ok_or_else(|| history::key_not_found(context, &key_path, version))?
+    } else {
+        let found = bucket.get_with(key_path.key.clone(), read).await.map_err(failed)?;
+        found.ok_or_else(|| key_not_found(context, &key_path))?
+    };
     if context.output.is_json_explicit() {
         context.output.json(&EntryLine::new(&entry, false))?;
         return Ok(());

@@ -6,15 +6,15 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::proto::{Entry, KeyRange};
-use drey_client::{Code, Error, Scan};
+use drey_client::proto::{Entry, KeyRange, Moment};
+use drey_client::{Code, Error, ReadMode, Scan};
 use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
 
 use super::key_path::{KeyPath, implied_bucket};
 use crate::output::{Output, printable};
-use crate::{Context, Failure};
+use crate::{Context, Failure, history};
 
 /// The maximum width of the key and value columns on a terminal, in characters.
 const KEY_WIDTH_MAX: usize = 40;
@@ -51,6 +51,9 @@ pub struct ScanArgs {
     /// List keys without their values
     #[arg(long)]
     keys_only: bool,
+    /// Read the state at a version, or at a time such as '10m ago'; the bucket must have history
+    #[arg(long, value_name = "WHEN", value_parser = history::parse_moment)]
+    at: Option<Moment>,
     /// Fail if one snapshot cannot serve the whole listing
     ///
     /// Without this option, a reader that pauses for half a minute gets the other keys from a newer
@@ -65,7 +68,10 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
     let range = KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) };
     let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
     let glob = bytes(args.glob);
-    let scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.consistent);
+    let mut scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.consistent);
+    if let Some(at) = args.at {
+        scan = scan.at_version(history::version_at(context, &bucket, at, ReadMode::Linearizable).await?);
+    }
     let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
     if args.count {
         let count = context.client.bucket(&bucket).count(scan).await.map_err(|error| failed(context, &error))?;

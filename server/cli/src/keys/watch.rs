@@ -54,7 +54,8 @@ pub struct WatchArgs {
     /// Upper bound of the keys, exclusive
     #[arg(long, value_name = "KEY")]
     end: Option<OsString>,
-    /// Start with the changes of this version, which must be recent [default: the next change]
+    /// Start with the changes of this version, which must be recent or in the bucket's history
+    /// [default: the next change]
     #[arg(long, value_name = "VERSION")]
     from: Option<u64>,
     /// Stop after this many changes

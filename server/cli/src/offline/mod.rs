@@ -2,15 +2,16 @@
 
 pub(crate) mod recovered;
 pub(crate) mod recovery_plan;
+mod saved_file;
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_core::log::DumpLine;
 use drey_core::recovery::salvage::Salvaged;
-use drey_io::{NodeFiles, SalvagedEntry, StartError, private_files};
+use drey_io::{NodeFiles, SalvagedEntry, StartError};
 use drey_service::json::JsonBytes;
 use drey_service::text::numbers::format_bytes;
 use serde::Serialize;
@@ -19,6 +20,7 @@ use crate::output::spinner::Spinner;
 use crate::output::{Output, printable};
 use crate::{CommonArgs, Exit, Failure};
 use recovery_plan::PlanArgs;
+use saved_file::SavedFile;
 
 /// How many gaps of a bucket the command lists individually.
 const GAPS_SHOWN: usize = 20;
@@ -60,7 +62,8 @@ pub struct RecoverArgs {
     /// Save the readable data to this new file
     ///
     /// Each line is a JSON object with bucket, key, value, version and time to live. Without this
-    /// option, the command only reports what is readable.
+    /// option, the command only reports what is readable. Buckets with history also go to the backup
+    /// FILE.history.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
 }
@@ -193,41 +196,28 @@ struct SavedBucket<'a> {
 
 fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
     let files = args.files.open("recover")?;
-    let cannot_save = |path: &PathBuf, error: &io::Error| {
-        let what = format!("cannot write {}", path.display());
-        Failure::new(Exit::Refused, what, error.to_string(), "drey recover --save FILE with a new file")
-    };
-    let mut file = match &args.save {
-        Some(path) => Some(BufWriter::new(
-            private_files::options()
-                .write(true)
-                .create_new(true)
-                .open(path)
-                .map_err(|error| cannot_save(path, &error))?,
-        )),
-        None => None,
-    };
-    let mut failed = None;
+    let (mut file, mut archive) = (args.save.clone().map(SavedFile::create), None);
+    file.iter_mut().try_for_each(SavedFile::sync)?;
     let spinner = Spinner::counting("reading the data of the node", "keys");
-    let report = files
-        .salvage(&mut |SalvagedEntry { bucket, entry, is_divergent: set_aside }| {
-            spinner.add();
-            let Some(file) = file.as_mut().filter(|_| failed.is_none()) else { return };
-            let (key, value) = (JsonBytes(&entry.key), JsonBytes(&entry.value));
-            let (bucket, version, ttl_ms) = (bucket.as_str(), entry.version.0, entry.ttl_ms);
-            let saved = Saved { bucket, key, value, version, ttl_ms, set_aside };
-            let line = serde_json::to_vec(&saved).map_err(io::Error::from);
-            failed = line.and_then(|line| file.write_all(&line).and_then(|()| file.write_all(b"\n"))).err();
-        })
-        .map_err(|error| failure("cannot read the data", &error, ""))?;
-    drop(spinner);
-    let flushed = match &mut file {
-        Some(file) if failed.is_none() => file.flush().and_then(|()| file.get_ref().sync_all()),
-        _ => Ok(()),
+    let mut save_entry = |SalvagedEntry { bucket, entry, is_divergent: set_aside }: SalvagedEntry| {
+        spinner.add();
+        let Some(file) = &mut file else { return };
+        let (key, value) = (JsonBytes(&entry.key), JsonBytes(&entry.value));
+        let (bucket, version, ttl_ms) = (bucket.as_str(), entry.version.0, entry.ttl_ms);
+        file.write(|file| {
+            serde_json::to_writer(&mut *file, &Saved { bucket, key, value, version, ttl_ms, set_aside })?;
+            file.write_all(b"\n")
+        });
     };
-    if let (Some(path), Some(error)) = (&args.save, failed.or(flushed.err())) {
-        return Err(cannot_save(path, &error));
-    }
+    let mut save_history = |part: Bytes| {
+        let Some(path) = &args.save else { return };
+        let archive = archive.get_or_insert_with(|| SavedFile::create(path.with_added_extension("history")));
+        archive.write(|file| file.write_all(&part));
+    };
+    let report = files.salvage_with_histories(&mut save_entry, &mut save_history);
+    let report = report.map_err(|error| failure("cannot read the data", &error, ""))?;
+    drop(spinner);
+    file.iter_mut().chain(&mut archive).try_for_each(SavedFile::sync)?;
     let mut output = Output::stdout(common.output);
     for (name, salvaged) in &report.buckets {
         let gaps = salvaged.gaps.len();
@@ -255,10 +245,10 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
         let kept = format!("{keys} keys, {}, which the cluster does not have", format_bytes(bytes));
         output.line(&format!("{name:<20} {kept}"))?;
     }
-    if let Some(path) = &args.save
-        && !output.is_json()
-    {
-        output.line(&format!("saved the readable data to {}", path.display()))?;
+    for (file, what) in [(file, "the readable data"), (archive, "a backup of the buckets with history")] {
+        if let Some(file) = file.filter(|_| !output.is_json()) {
+            output.line(&format!("saved {what} to {}", file.path.display()))?;
+        }
     }
     output.finish()?;
     let mut lost = report.lost;

@@ -12,6 +12,7 @@ use crate::config::command::ConfigCommand;
 use crate::config::{ConfigFile, Origins, Table, variables};
 use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
+use crate::history::HistoryCommand;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
 
 /// The start of clap's own hint, which is replaced by a command to try.
@@ -45,6 +46,7 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("Nodes", words(&["start", "demo", "config", "secret", "cert"])),
         ("Keys", [names::<KeyCommand>(), words(&["shell"])].concat()),
         ("Buckets", names::<BucketCommand>()),
+        ("History", names::<HistoryCommand>()),
         ("Cluster", [names::<ClusterCommand>(), words(&["context", "bench"])].concat()),
         ("Live", names::<LiveCommand>()),
         ("Backups", words(&["backup", "snapshot"])),
@@ -107,6 +109,7 @@ pub(super) fn definition() -> Command {
     let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
     let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
+    let drey = HistoryCommand::augment_subcommands(drey);
     paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.arg(check)))
 }
 
@@ -115,6 +118,7 @@ enum Parsed {
     Cli(Box<Cli>, Given),
     CheckCluster(CommonArgs, Given),
     Context(CommonArgs, Given, ContextCommand),
+    History(CommonArgs, Given, HistoryCommand),
 }
 
 impl Parsed {
@@ -139,6 +143,15 @@ impl Parsed {
             Parsed::CheckCluster(mut common, given) => {
                 given.apply(&mut common)?;
                 crate::context::run_with(&common, false, crate::cluster::status::cluster).map(Err)
+            }
+            Parsed::History(mut common, given, command) => {
+                given.apply(&mut common)?;
+                // A revert whose output was cut off has not written its changes.
+                let only_prints = !matches!(command, HistoryCommand::Revert(_));
+                match crate::context::run_with(&common, command.makes_many_calls(), async |it| command.run(it).await) {
+                    Err(failure) if !(failure.is_closed_pipe() && only_prints) => Err(failure),
+                    _ => Ok(Err(Exit::Success)),
+                }
             }
             Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
         }
@@ -167,6 +180,10 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
     let (given, common) = (Given::of(&matches), || CommonArgs::from_arg_matches(&matches).map_err(Refusal::Line));
     match matches.subcommand() {
         Some(("cluster", options)) if options.get_flag("check") => return Ok(Parsed::CheckCluster(common()?, given)),
+        Some((name, _)) if HistoryCommand::has_subcommand(name) => {
+            let asked = HistoryCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
+            return Ok(Parsed::History(common()?, given, asked));
+        }
         Some(("context", options)) => {
             let asked =
                 options.subcommand().map_or(Ok(ContextCommand::Ls), |_| ContextCommand::from_arg_matches(options));

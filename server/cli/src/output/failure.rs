@@ -104,7 +104,7 @@ impl Failure {
     pub(crate) fn of_call(what: impl Into<String>, error: &Error, next: impl FnOnce(Code) -> String) -> Failure {
         let why = match &error.endpoint {
             Some(endpoint) if !error.message.contains(endpoint.as_str()) => {
-                format!("{} ({}, from {endpoint})", error.message, error.code)
+                format!("{} ({}, from {endpoint})", error.message, error.name())
             }
             _ => error.to_string(),
         };

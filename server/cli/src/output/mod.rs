@@ -103,6 +103,17 @@ impl Output {
     }
 }
 
+/// Asks the user at the terminal. Anything but yes means no.
+pub(crate) fn confirm(question: &str) -> bool {
+    eprint!("{} [y/N] ", printable(question.as_bytes()));
+    let mut answer = String::new();
+    let is_yes = io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&&*answer.trim().to_lowercase());
+    if !is_yes {
+        eprintln!("Nothing was changed.");
+    }
+    is_yes
+}
+
 /// Returns the lines of a table, as [`Output::table`] prints it.
 pub(crate) fn table_lines(header: &[&str], numbers: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
     let mut table = Table::new();

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use drey_service::text::words::split_words;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::output::confirm;
 use crate::{CommonArgs, Exit, Failure};
 use commands::Commands;
 use connection::{Connection, Lost};
@@ -89,17 +90,6 @@ fn parse_line(line: &str, commands: &Commands, connection: &Connection) -> Line 
         "drey" => Line::Own(words.split_off(1)),
         _ => Line::Own(words),
     }
-}
-
-/// Asks the user at the terminal. Anything but yes means no.
-fn confirm(question: &str) -> bool {
-    eprint!("{} [y/N] ", crate::output::printable(question.as_bytes()));
-    let mut answer = String::new();
-    let is_yes = io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&&*answer.trim().to_lowercase());
-    if !is_yes {
-        eprintln!("Nothing was changed.");
-    }
-    is_yes
 }
 
 /// Returns false if a Redis command would empty buckets, and the user does not want that.

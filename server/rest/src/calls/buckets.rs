@@ -2,12 +2,14 @@
 
 use std::borrow::Cow;
 
+use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
 use drey_core::name::BucketName;
-use drey_core::operation::BucketInfo;
+use drey_core::operation::{BucketInfo, HistoryInfo};
 use drey_core::{Error, Version};
-use drey_service::Call;
 use drey_service::buckets::{self, BucketOptions};
+use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
+use drey_service::{Call, history};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -94,10 +96,12 @@ pub(crate) struct Bucket {
     /// The time of creation, since the Unix epoch.
     created_ms: u64,
     created_version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
 }
 
-impl From<BucketInfo> for Bucket {
-    fn from(info: BucketInfo) -> Bucket {
+impl From<(BucketInfo, Option<HistoryInfo>)> for Bucket {
+    fn from((info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
         Bucket {
             name: info.name.as_str().to_owned(),
             group: info.group.0,
@@ -107,6 +111,7 @@ impl From<BucketInfo> for Bucket {
             max_bytes: info.max_bytes,
             created_ms: info.created_ms,
             created_version: info.created_version.0,
+            history: history.map(History::from),
         }
     }
 }
@@ -126,7 +131,7 @@ pub(crate) struct Buckets {
 }
 
 pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<WithData<Json<Buckets>>, Refusal> {
-    let found = buckets::list(call, &input.query.prefix).await?;
+    let found = history::describe_all(call, buckets::list(call, &input.query.prefix).await?).await?;
     let data_bytes = found.len() * size_of::<BucketInfo>();
     Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(Bucket::from).collect() })))
 }
@@ -139,6 +144,9 @@ pub(crate) struct NewBucket {
     default_ttl_ms: Option<TtlMs>,
     /// The maximum size of all keys and values.
     max_bytes: Option<u64>,
+    /// Keeps each change for this time.
+    #[schemars(range(min = HISTORY_MS_MIN, max = HISTORY_MS_MAX))]
+    history_ms: Option<u64>,
 }
 
 /// The parameters for creating a bucket.
@@ -166,19 +174,23 @@ pub(crate) async fn create(
     input: Input<BucketPath, CreateQuery, CreateHeaders, Option<JsonBody<NewBucket>>>,
 ) -> Result<Created<Bucket>, Refusal> {
     let Input { path: BucketPath { bucket }, query, headers, body, id } = input;
-    let NewBucket { default_ttl_ms, max_bytes } = body.map_or_else(NewBucket::default, |JsonBody(body)| body);
+    let NewBucket { default_ttl_ms, max_bytes, history_ms } =
+        body.map_or_else(NewBucket::default, |JsonBody(body)| body);
     let default_ttl_ms = default_ttl_ms.map(|TtlMs(ttl_ms)| ttl_ms);
     let must_be_new = headers.if_none_match.is_some();
     let options = BucketOptions { default_ttl_ms, max_bytes, if_not_exists: query.if_not_exists || must_be_new };
-    let (info, is_new) = buckets::create(call, bucket.0.as_bytes().clone(), id, options).await?;
+    let (info, is_new) =
+        buckets::create_with_history(call, bucket.0.as_bytes().clone(), id, options, history_ms).await?;
     if must_be_new && !is_new {
         return Err(Error::ConditionFailed.into());
     }
-    Ok(Created { is_new, body: info.into() })
+    let history = history::after_creation(call, &info, is_new, history_ms).await;
+    Ok(Created { is_new, body: (info, history).into() })
 }
 
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
-    Ok(Json(buckets::describe(call, input.path.bucket.0).await?.into()))
+    let name = input.path.bucket.0;
+    Ok(Json((buckets::describe(call, name.clone()).await?, history::describe(call, name).await?).into()))
 }
 
 /// The condition of a drop.

@@ -7,7 +7,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Condition, Reply, Write, WriteId};
 use drey_core::{Error, Version};
 use drey_service::json::values::TtlMs;
-use drey_service::{Call, TIMEOUT_DEFAULT_MS, kv};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, history, kv};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::conditions::Tags;
 use crate::refusal::Refusal;
 use crate::request::Input;
 use crate::routes::calls;
-use crate::values::{PathKey, ReadMode, Ttl};
+use crate::values::{At, PathKey, ReadMode, Ttl};
 
 calls! {
     /// Reads the value of a key.
@@ -141,6 +141,10 @@ pub(crate) struct ReadQuery {
     /// `local` reads the copy of the node that receives the request, which may be out of date.
     #[serde(default)]
     read: ReadMode,
+    /// Reads the state at this version. The bucket must have history.
+    at_version: Option<u64>,
+    /// The same for a time, such as `10m ago`, `2026-12-24T18:30:00Z` or `now`.
+    at: Option<At>,
 }
 
 /// The result of a write.
@@ -161,7 +165,13 @@ pub(crate) struct Deleted {
 
 pub(crate) async fn get(call: &Call, input: Input<KeyPath, ReadQuery>) -> Result<Stored, Refusal> {
     let Input { path: KeyPath { bucket, key: PathKey(key) }, query, .. } = input;
-    kv::get(call, query.read.into(), bucket.0, key).await?.map(Stored).ok_or_else(Refusal::key_not_found)
+    let found = match At::or_version(query.at, query.at_version)? {
+        Some(at) => {
+            Box::pin(history::get_at(call, query.read.into(), bucket.0, vec![key], at)).await?.1.pop().flatten()
+        }
+        None => kv::get(call, query.read.into(), bucket.0, key).await?,
+    };
+    found.map(Stored).ok_or_else(Refusal::key_not_found)
 }
 
 /// The options of a write.

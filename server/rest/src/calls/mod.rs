@@ -4,6 +4,7 @@ pub(crate) mod batches;
 pub(crate) mod buckets;
 pub(crate) mod cluster;
 pub(crate) mod dashboard;
+pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod live;
 pub(crate) mod metrics;

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::{Command, Entry, Page, Reply, Write};
+use drey_core::operation::{Command, Entry, Moment, Page, Reply, Write};
 use drey_service::json::values::{JsonData, JsonEntry, data_bytes};
-use drey_service::scan::{Scan, range, scan};
+use drey_service::scan::{Scan, range, scan_at};
 use drey_service::search::Search;
-use drey_service::{Call, kv};
+use drey_service::{Call, history, kv};
 use futures_lite::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use crate::answer::{Json, WithData};
 use crate::refusal::Refusal;
 use crate::request::Input;
 use crate::routes::calls;
-use crate::values::{Cursor, PathKey, RawBytes, ReadMode};
+use crate::values::{At, Cursor, PathKey, RawBytes, ReadMode};
 
 calls! {
     /// Reads the keys of a range in order, or several keys at once.
@@ -68,12 +68,20 @@ pub(crate) struct ReadQuery {
     /// `local` reads the copy of the node that receives the request, which may be out of date.
     #[serde(default)]
     read: ReadMode,
+    /// Reads the state at this version. The bucket must have history.
+    at_version: Option<u64>,
+    /// The same for a time, such as `10m ago`, `2026-12-24T18:30:00Z` or `now`.
+    at: Option<At>,
 }
 
 /// Entries in order.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Entries {
     entries: Vec<JsonEntry>,
+    /// With the parameter `at` or `at_version`: the version that was read. Pass it with `next`, to any
+    /// node, so that all replies show one state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at_version: Option<u64>,
     /// With the parameter `count`: the number of keys, up to `next`.
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u64>,
@@ -84,24 +92,47 @@ pub(crate) struct Entries {
 
 pub(crate) async fn get(call: &Call, input: Input<BucketPath, ReadQuery>) -> Result<WithData<Json<Entries>>, Refusal> {
     let Input { path: BucketPath { bucket }, query, .. } = input;
-    if query.key.is_empty() { read_range(call, bucket.0, query).await } else { read_keys(call, bucket.0, query).await }
+    let version = match At::or_version(query.at, query.at_version)? {
+        Some(Moment::Version(version)) => Some(version),
+        Some(at) => Some(history::version_at(call, query.read.into(), bucket.0.clone(), at).await?),
+        None => None,
+    };
+    let at = version.map(Moment::Version);
+    let WithData(data_bytes, Json(entries)) = match query.key.is_empty() {
+        true => read_range(call, bucket.0, query, at).await?,
+        false => read_keys(call, bucket.0, query, at).await?,
+    };
+    Ok(WithData(data_bytes, Json(Entries { at_version: version.map(|version| version.0), ..entries })))
 }
 
-async fn read_keys(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
-    let ReadQuery { prefix, start, end, glob, count, limit, reverse, keys_only, next, key, read } = query;
+async fn read_keys(
+    call: &Call,
+    bucket: BucketName,
+    query: ReadQuery,
+    at: Option<Moment>,
+) -> Result<WithData<Json<Entries>>, Refusal> {
+    let ReadQuery { prefix, start, end, glob, count, limit, reverse, keys_only, next, key, read, .. } = query;
     let has_range =
         [prefix, start, end, glob].iter().any(Option::is_some) || limit.is_some() || next.is_some() || reverse || count;
     if has_range {
         return Err(Refusal::invalid("use either key or a range, not both"));
     }
     let keys = key.into_iter().map(|PathKey(key)| key).collect();
-    let found = kv::get_many(call, read.into(), bucket, keys).await?;
+    let found = match at {
+        Some(at) => history::get_at(call, read.into(), bucket, keys, at).await?.1,
+        None => kv::get_many(call, read.into(), bucket, keys).await?,
+    };
     let data_bytes = data_bytes(found.iter().flatten());
     let entries = found.into_iter().flatten().map(|entry| JsonEntry::new(entry, !keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, count: None, next: None })))
+    Ok(WithData(data_bytes, Json(Entries { entries, ..Entries::default() })))
 }
 
-async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result<WithData<Json<Entries>>, Refusal> {
+async fn read_range(
+    call: &Call,
+    bucket: BucketName,
+    query: ReadQuery,
+    at: Option<Moment>,
+) -> Result<WithData<Json<Entries>>, Refusal> {
     let mut range = range(bytes(query.prefix), bytes(query.start), bytes(query.end))?;
     // A cursor of another range must not widen this one.
     match query.next {
@@ -117,17 +148,21 @@ async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result
     if query.glob.is_some() || query.count {
         let wanted =
             if query.count { Scan { limit: query.limit.unwrap_or(0), keys_only: true, ..wanted } } else { wanted };
-        return search(Search::start(call, bucket, wanted, bytes(query.glob)).await?, query.count, !query.keys_only)
-            .await;
+        return search(
+            Search::start(call, bucket, wanted, bytes(query.glob), at).await?,
+            query.count,
+            !query.keys_only,
+        )
+        .await;
     }
-    let mut pages = scan(call, bucket, wanted).await?;
+    let mut pages = scan_at(call, bucket, wanted, at).await?;
     // Take the first page with entries. A page may be empty, because the amount of data that it
     // reads is limited.
     let (Page { entries, next, more, .. }, part) = loop {
         match pages.next().await.transpose()? {
             Some((page, part)) if !page.entries.is_empty() || page.next.is_none() => break (page, part),
             Some(_) => {}
-            None => return Ok(WithData(0, Json(Entries { entries: Vec::new(), count: None, next: None }))),
+            None => return Ok(WithData(0, Json(Entries::default()))),
         }
     };
     // This holds the memory of the page until the reply is complete.
@@ -135,7 +170,7 @@ async fn read_range(call: &Call, bucket: BucketName, query: ReadQuery) -> Result
     let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
     let data_bytes = data_bytes(&entries);
     let entries = entries.into_iter().map(|entry| JsonEntry::new(entry, !query.keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, count: None, next })))
+    Ok(WithData(data_bytes, Json(Entries { entries, next, ..Entries::default() })))
 }
 
 /// Takes the steps of a search that fit into one reply.
@@ -153,7 +188,7 @@ async fn search(mut search: Search, count_only: bool, with_values: bool) -> Resu
     }
     let data_bytes = data_bytes(&found);
     let entries = found.into_iter().map(|entry| JsonEntry::new(entry, with_values)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, count: count_only.then_some(count), next })))
+    Ok(WithData(data_bytes, Json(Entries { entries, count: count_only.then_some(count), next, at_version: None })))
 }
 
 fn bytes(parameter: Option<RawBytes>) -> Option<Bytes> {

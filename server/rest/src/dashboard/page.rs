@@ -17,6 +17,7 @@ const STYLE: &str = concat!(
     include_str!("style/parts.css"),
     include_str!("style/overview.css"),
     include_str!("style/data.css"),
+    include_str!("style/versions.css"),
 );
 
 /// The script that runs before the first paint.
@@ -51,6 +52,8 @@ const MODULES: &[(&str, &str)] = files! {
     "data/ranges.js"
     "data/editor.js"
     "data/dialogs.js"
+    "data/difference.js"
+    "data/versions.js"
     "data/entry.js"
     "data/tree.js"
     "data/bucket.js"

@@ -9,6 +9,7 @@
 
 pub mod batches;
 pub mod former_names;
+pub mod history;
 pub mod live;
 pub mod scrub;
 pub mod status;

@@ -45,6 +45,11 @@ export function showBucket(main, signal, bucket, query) {
     await tree.start(state.prefix, state.split, state.key).catch((error) => showError(tree.element, error));
   };
   const filter = prefixField((prefix) => showKeys({ prefix }));
+  // The tree lacks deleted keys, which may still have versions.
+  filter.element.onkeydown = ({ key, target }) => {
+    const typed = encodeText(target.value);
+    if (key === "Enter" && typed && !isPattern(typed)) go(typed);
+  };
   const splits = delimiterField((split) => showKeys({ split }));
 
   let open = new AbortController();

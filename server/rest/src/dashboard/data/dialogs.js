@@ -11,9 +11,9 @@ import { countKeys, deleteKeys } from "./ranges.js";
 const MIB = 1 << 20;
 const NAME_PATTERN = "[A-Za-z0-9_\\-][A-Za-z0-9._\\-]{0,127}";
 
-function ttlField(label, placeholder, note) {
+function ttlField(label, placeholder, note, name = "ttl") {
   const title = "A number with a unit, such as 30s, 5m, 2h or 7d";
-  return field(label, h("input", { name: "ttl", pattern: TTL_PATTERN, autocomplete: "off", placeholder, title }), note);
+  return field(label, h("input", { name, pattern: TTL_PATTERN, autocomplete: "off", placeholder, title }), note);
 }
 
 export function createBucket() {
@@ -29,12 +29,13 @@ export function createBucket() {
     fields: [
       field("Name", name),
       ttlField("Keys expire after", "never", "Unless a write says something else."),
+      ttlField("Keep a history for", "no history", "For example 7d. You can restore earlier values.", "history"),
       field("Maximum size in MiB", h("input", { name: "size", type: "number", min: 1, placeholder: "no limit" })),
     ],
     label: "Create",
-    action: async ({ name, ttl, size }) => {
+    action: async ({ name, ttl, history, size }) => {
       const body = { default_ttl_ms: milliseconds(ttl), max_bytes: size ? Number(size) * MIB : undefined };
-      await send("PUT", `v1/buckets/${name}`, body);
+      await send("PUT", `v1/buckets/${name}`, { ...body, history_ms: milliseconds(history) });
       notice(`Created ${name}`);
       location.hash = `#/data/${name}`;
     },

@@ -13,6 +13,7 @@ import { expire, read, remove } from "./entries.js";
 import { bestFormat, FORMATS } from "./formats.js";
 import { printable } from "./keys.js";
 import { colored, download } from "./value.js";
+import { showVersions } from "./versions.js";
 
 /** The pause between two reads of the key, however often it changes. */
 const PAUSE_MS = 300;
@@ -25,6 +26,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   const facts = h("p", { class: "note facts" });
   const content = h("div");
   const actions = h("span", { class: "end" });
+  const versions = h("div", { class: "versions" });
+  const refreshVersions = showVersions(versions, { bucket, key, signal });
   let entry;
   let format = null;
   let isEditing = false;
@@ -163,7 +166,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       action: async () => {
         await remove(bucket, key, version);
         notice("Deleted");
-        deleted();
+        // A key with versions stays open, so that it can be restored.
+        if (!versions.firstChild) deleted();
       },
     });
 
@@ -176,7 +180,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   replace(
     container,
     h("header", {}, h("h2", { class: "mono" }, printable(key)), copyButton(printable(key), "the key"), actions),
-    h("div", { class: "body" }, facts, content),
+    h("div", { class: "body" }, facts, content, versions),
   );
   if (may("write", bucket)) onKey("e", "Edit the value", edit, { signal });
   const changes = new Changes(bucket, { start: key, end: `${key}%00` });
@@ -185,6 +189,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     if (!isFirst) await changes.next(signal);
     isFirst = false;
     await load().catch(failed);
+    await refreshVersions();
   });
 }
 

@@ -1,0 +1,155 @@
+//! Reads the changes of a history from the store, and finds the versions of times.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::reads::Past;
+use super::records::{HistoryKeys, Kind, Listed, decode_changes};
+use super::state::{State, visit_records};
+use super::{Mark, Position};
+use crate::limits::CHANGES_EXAMINED_MAX;
+use crate::machine::DecodeError;
+use crate::machine::record::{StoredRecord, damaged};
+use crate::operation::{Change, ChangeKind, Changes, ChangesRead, ReadOp, Reply, WatchStep};
+use crate::store::{Read, StoreError};
+use crate::types::Version;
+
+/// The approximate number of changes that are fetched with one seek.
+const FETCHED_MAX: usize = 512;
+/// How far a version may take a reply beyond its limit. For more, the caller must reserve memory.
+const EXCESS_BYTES_MAX: usize = 256 << 10;
+
+/// Visits the `c` records with the changes from a position on, each with the mark of its last one.
+pub(super) fn visit_changes(
+    reader: &dyn Read,
+    keys: HistoryKeys,
+    from: Position,
+    visit: &mut dyn FnMut(Mark, Vec<Listed>) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    visit_records(reader, keys.changes_from(from), false, |_, record| {
+        decode_changes(Bytes::copy_from_slice(record)).map(|(last, changes)| visit(last, changes))
+    })
+}
+
+impl Kind {
+    /// Returns a change that is no put, as users see it.
+    pub(super) fn removal_of(self, key: Bytes) -> ChangeKind {
+        match self {
+            Kind::Put | Kind::Delete => ChangeKind::Delete(key),
+            Kind::Expire => ChangeKind::Expire(key),
+            Kind::Clear => ChangeKind::Clear,
+        }
+    }
+}
+
+impl Past<'_> {
+    /// Returns some changes from a position on, or none if there are no more.
+    pub(super) fn fetch_changes(&self, from: Position) -> Result<Vec<Listed>, StoreError> {
+        let mut fetched = Vec::new();
+        visit_changes(self.reader, self.keys(), from, &mut |_, changes| {
+            fetched.extend(changes.into_iter().filter(|change| change.mark.position >= from));
+            if fetched.len() < FETCHED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(fetched)
+    }
+
+    /// Returns the record that a put has written.
+    pub(super) fn written_by(&self, Listed { mark, key, .. }: &Listed) -> Result<StoredRecord, StoreError> {
+        // A later change of the same version may have replaced it.
+        let state = State { history: Some(self.keys()), ..self.state(mark.position.version) };
+        let record = match state.replaced_from(key, mark.position.next())? {
+            Some(record) => Some(record),
+            None => state.unchanged(key)?,
+        };
+        record.ok_or_else(|| damaged(key, DecodeError("the history lacks the value of a put")))
+    }
+
+    fn change_of(&self, listed: &Listed, with_previous: bool) -> Result<Change, StoreError> {
+        // The key shares the buffer of its record.
+        let key = Bytes::copy_from_slice(&listed.key);
+        let mut previous = None;
+        if with_previous && listed.replaced_bytes.is_some() {
+            let store_key = self.keys().replaced(listed);
+            let record = self.reader.get(&store_key)?;
+            let record = record.ok_or_else(|| damaged(&store_key, DecodeError("it is missing")))?;
+            previous = Some(StoredRecord::decode(&store_key, record)?.entry(key.clone(), self.clock_ms));
+        }
+        let kind = match listed.kind {
+            Kind::Put => ChangeKind::Put(self.written_by(listed)?.entry(key, self.clock_ms)),
+            kind => kind.removal_of(key),
+        };
+        Ok(Change { version: listed.mark.position.version, kind, previous })
+    }
+
+    /// Answers a watcher's read.
+    pub(super) fn read_changes(&self, read: ChangesRead) -> Result<Reply, StoreError> {
+        let from = read.from.unwrap_or_default();
+        let first = self.history.first_watchable(from);
+        if first > from {
+            return Ok(Reply::ChangesForgotten { first });
+        }
+        let (mut changes, mut bytes, mut examined, mut rest) = (Vec::new(), 0, 0, None);
+        let bytes_held_max = read.bytes_max.saturating_add(EXCESS_BYTES_MAX);
+        let mut fetched = self.fetch_changes(Position::first_of(from))?;
+        'fetch: while let Some(last) = fetched.last() {
+            for listed in &fetched {
+                let is_full = bytes >= read.bytes_max.max(1) || changes.len() >= FETCHED_MAX;
+                // A watcher must get all changes of a version at once.
+                if listed.mark.position.ordinal == 0 && (is_full || examined >= CHANGES_EXAMINED_MAX) {
+                    rest = Some(listed.mark.position.version);
+                    break 'fetch;
+                }
+                examined += 1;
+                if listed.kind == Kind::Clear || read.range.contains(&listed.key) {
+                    let change = self.change_of(listed, read.with_previous)?;
+                    bytes += change.size();
+                    changes.extend((bytes <= bytes_held_max).then_some(change));
+                }
+            }
+            fetched = self.fetch_changes(last.mark.position.next())?;
+        }
+        Ok(if bytes > bytes_held_max {
+            Reply::TooLarge { bytes, read: ReadOp::Changes(read.into()) }
+        } else if changes.is_empty() && rest.is_some() {
+            Reply::carrying(&WatchStep::OnDisk(ChangesRead { from: rest, ..read }))
+        } else {
+            Reply::Changes(Changes { changes, next: rest.unwrap_or(self.history.version().next().max(from)) })
+        })
+    }
+
+    /// Returns the first version in the first `c` record with a change from `version` on, and the
+    /// mark of its last change.
+    fn record_from(&self, version: Version) -> Result<Option<(Version, Mark)>, StoreError> {
+        let mut found = None;
+        visit_changes(self.reader, self.keys(), Position::first_of(version), &mut |last, changes| {
+            found = changes.first().map(|first| (first.mark.position.version, last));
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+
+    /// Returns the time of a version on the group's clock, if it is known.
+    pub(in crate::machine) fn clock_of(&self, version: Version) -> Result<Option<u64>, StoreError> {
+        if version <= self.history.first {
+            return Ok((version == self.history.first).then_some(self.history.first_ms));
+        }
+        Ok(self.record_from(version)?.filter(|(first, _)| *first <= version).map(|(_, last)| last.clock_ms))
+    }
+
+    /// Returns the version that was current at a time of the group's clock, if it is kept.
+    pub(super) fn version_at(&self, clock_ms: u64) -> Result<Option<Version>, StoreError> {
+        let mut found = (clock_ms >= self.history.first_ms).then_some(self.history.first);
+        let (mut low, mut high) = (self.history.first_change, self.history.version().next());
+        while low < high {
+            let middle = Version(low.0.midpoint(high.0));
+            match self.record_from(middle)? {
+                Some((_, last)) if last.clock_ms <= clock_ms => {
+                    (found, low) = (Some(last.position.version), last.position.version.next());
+                }
+                _ => high = middle,
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,67 @@
+//! Removes old changes in bounded steps, oldest first.
+//!
+//! Each entry does one step, by its own stamp, so all replicas remove the same records at the same
+//! index. While records are due, the leader proposes stamps. A step reads only what it removes.
+
+use std::ops::ControlFlow;
+
+use super::changes::visit_changes;
+use super::records::HistoryKeys;
+use super::{History, Mark};
+use crate::machine::applier::Applier;
+use crate::name::BucketName;
+use crate::store::StoreError;
+
+impl Applier<'_> {
+    /// Removes about `limit` changes that are due.
+    pub(in crate::machine) fn compact_histories(&mut self, mut limit: usize) -> Result<(), StoreError> {
+        let clock_ms = self.machine.clock_ms();
+        while limit > 0 {
+            let due = self.machine.histories.iter().filter_map(|(name, history)| Some((history.due_ms()?, name)));
+            let Some((_, name)) = due.min().filter(|(due_ms, _)| *due_ms <= clock_ms) else { break };
+            limit = limit.saturating_sub(self.compact_history(&name.clone(), limit)?.max(1));
+        }
+        self.write_histories();
+        Ok(())
+    }
+
+    /// Returns the number of removed changes.
+    fn compact_history(&mut self, name: &BucketName, limit: usize) -> Result<usize, StoreError> {
+        let (history, clock_ms) = (&self.machine.histories[name], self.machine.clock_ms());
+        let keys = HistoryKeys::new(self.machine.generation(), history.id);
+        let is_too_old = |last: Mark| last.clock_ms.saturating_add(history.keep_ms) <= clock_ms;
+        let (mut garbage, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let (mut aged, mut oldest) = (None, None);
+        visit_changes(self, keys, history.oldest.unwrap_or_default().position, &mut |last, changes| {
+            if count >= limit || !(history.is_compacted(last) || is_too_old(last)) {
+                oldest = Some(last);
+                return ControlFlow::Break(());
+            }
+            aged = Some(last).filter(|last| !history.is_compacted(*last));
+            count += changes.len();
+            garbage.push(keys.changes(last.position).into());
+            for change in changes {
+                bytes += change.bytes();
+                garbage.extend(change.replaced_bytes.map(|_| keys.replaced(&change)));
+            }
+            ControlFlow::Continue(())
+        })?;
+        self.writes.changes.extend(garbage.into_iter().map(|key| (key, None)));
+        let history = self.history_mut(name);
+        (history.oldest, history.bytes) = (oldest, history.bytes.saturating_sub(bytes));
+        if let Some(Mark { position, clock_ms }) = aged {
+            (history.first, history.first_ms) = (position.version, clock_ms);
+            history.first_change = position.version.next();
+        }
+        self.purge_emptied(name);
+        Ok(count)
+    }
+
+    /// Leaves the keys of a bucket to the purge that it lost at once, before its first kept change.
+    pub(in crate::machine) fn purge_emptied(&mut self, name: &BucketName) {
+        let History { first_change, emptyings, gaps, .. } = self.history_mut(name);
+        gaps.retain(|gap| gap.before >= *first_change);
+        let passed: Vec<_> = emptyings.extract_if(.., |emptying| emptying.version < *first_change).collect();
+        passed.into_iter().for_each(|emptying| self.leave_to_purge(emptying.data_version));
+    }
+}

@@ -1,0 +1,155 @@
+//! Reads a bucket with its history, for a backup: the first state, each change, the current keys.
+//!
+//! A part of a history is a list of [`Step`]s. Archives contain these bytes, so later versions must
+//! read them. They describe writes and not records, so that no archive can make a store
+//! inconsistent. Times are in milliseconds since 1970.
+
+use bytes::Bytes;
+
+use super::state::Order;
+use super::{Gap, History, Kind, Past, PastScan, Position};
+use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX};
+use crate::machine::applier::Failure;
+use crate::machine::record::{Lineage, StoredRecord};
+use crate::machine::{Catalog, ScanEnd};
+use crate::name::{BucketName, KeyRange};
+use crate::operation::codec::codec;
+use crate::operation::{Entry, Moment};
+use crate::store::{Read, StoreError};
+use crate::types::Version;
+
+/// A step that rebuilds a history.
+#[derive(Clone, Debug)]
+pub(in crate::machine) enum Step {
+    Begin(Beginning),
+    /// A key of the state before the first change.
+    Key {
+        key: Bytes,
+        value: Bytes,
+        expiry_ms: Option<u64>,
+        version: Version,
+        lineage: Lineage,
+    },
+    /// Only a put has a value and an expiry time.
+    Change {
+        key: Bytes,
+        value: Bytes,
+        expiry_ms: Option<u64>,
+        version: Version,
+        time_ms: u64,
+        kind: Kind,
+    },
+    /// The last step, with the bucket's version.
+    End(Version),
+}
+
+/// See [`History`].
+#[derive(Clone, Debug)]
+pub(in crate::machine) struct Beginning {
+    pub origin: u64,
+    pub keep_ms: u64,
+    pub first: Version,
+    pub first_ms: u64,
+    pub first_change: Version,
+    pub named_since: Version,
+    pub gaps: Vec<Gap>,
+}
+
+codec! {
+    enum Step {
+        0: Begin(beginning),
+        1: Key { key, value, expiry_ms, version, lineage },
+        2: Change { key, value, expiry_ms, version, time_ms, kind },
+        3: End(version),
+    }
+}
+codec! { struct Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } }
+codec! { struct Lineage { created, puts, lease } }
+
+/// An export in progress. All its pages must come from the same view, or compactions would overtake it.
+#[derive(Clone, Debug)]
+pub(crate) struct Export {
+    bucket: BucketName,
+    version: Version,
+    next: Phase,
+}
+
+#[derive(Clone, Debug)]
+enum Phase {
+    Begin,
+    FirstState(KeyRange),
+    Changes(Position),
+    CurrentState(PastScan),
+}
+
+impl Export {
+    pub fn new(bucket: BucketName) -> Export {
+        Export { bucket, version: Version(0), next: Phase::Begin }
+    }
+
+    /// Returns the group's version, once a page was read. Later versions of the bucket can jump to it.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Reads the next page: current entries, or one entry that carries a part of the history.
+    pub fn page(
+        &mut self,
+        catalog: &Catalog,
+        reader: &dyn Read,
+        clock_ms: u64,
+    ) -> Result<(Vec<Entry>, ScanEnd), Failure> {
+        let past = catalog.past(reader, &self.bucket, clock_ms)?;
+        self.version = catalog.version;
+        let (mut steps, mut next) = match &mut self.next {
+            Phase::Begin => (vec![past.beginning()], Phase::FirstState(KeyRange::default())),
+            Phase::FirstState(range) => past.first_state(range)?,
+            Phase::Changes(from) => past.changes_from(*from)?,
+            Phase::CurrentState(scan) => return scan.page(catalog, reader, clock_ms),
+        };
+        if steps.is_empty() && matches!(self.next, Phase::Changes(_)) {
+            steps.push(Step::End(past.history.version()));
+            next = Phase::CurrentState(PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, Moment::Now));
+        }
+        self.next = next;
+        Ok((vec![Entry::carrying(&steps)], ScanEnd::More))
+    }
+}
+
+impl Past<'_> {
+    fn beginning(&self) -> Step {
+        let History { origin, keep_ms, first, first_ms, first_change, named_since, gaps, .. } = self.history.clone();
+        let first_ms = self.wall_ms(first_ms);
+        Step::Begin(Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps })
+    }
+
+    fn first_state(&self, range: &KeyRange) -> Result<(Vec<Step>, Phase), StoreError> {
+        let first_change = self.history.first_change;
+        let span = self.state(first_change.previous()).span(range, Order::default(), SCAN_PAGE_ENTRIES_MAX)?;
+        let step = |(key, StoredRecord { header, value })| {
+            let expiry_ms = header.expiry_ms.map(|expiry_ms| self.wall_ms(expiry_ms));
+            Step::Key { key, value, expiry_ms, version: header.version, lineage: header.lineage }
+        };
+        let next = span.rest.map_or(Phase::Changes(Position::first_of(first_change)), Phase::FirstState);
+        Ok((span.records.into_iter().map(step).collect(), next))
+    }
+
+    fn changes_from(&self, mut next: Position) -> Result<(Vec<Step>, Phase), StoreError> {
+        let (mut steps, mut bytes, mut replaced_bytes) = (Vec::new(), 0, 0);
+        for listed in self.fetch_changes(next)? {
+            let written = (listed.kind == Kind::Put).then(|| self.written_by(&listed)).transpose()?;
+            let expiry_ms = written.as_ref().and_then(|record| record.header.expiry_ms).map(|ms| self.wall_ms(ms));
+            let value = written.map(|record| record.value).unwrap_or_default();
+            bytes += listed.key.len() + value.len();
+            // A restore copies the replaced values again.
+            replaced_bytes += listed.bytes() as usize;
+            let (version, time_ms) = (listed.mark.position.version, self.wall_ms(listed.mark.clock_ms));
+            steps.push(Step::Change { key: listed.key, value, expiry_ms, version, time_ms, kind: listed.kind });
+            next = listed.mark.position.next();
+            if bytes >= SCAN_PAGE_BYTES_MAX || replaced_bytes >= SCAN_PAGE_READ_BYTES_MAX {
+                break;
+            }
+        }
+        Ok((steps, Phase::Changes(next)))
+    }
+}

@@ -1,0 +1,199 @@
+//! The reads of a history that have a single reply.
+
+use std::ops::ControlFlow;
+
+use super::records::{HistoryKeys, Kind};
+use super::state::{State, visit_records};
+use super::{History, Position};
+use crate::error::Error;
+use crate::limits::{BUCKETS_PER_GROUP_MAX, KEY_VERSIONS_MAX, SCAN_PAGE_BYTES_MAX};
+use crate::machine::Catalog;
+use crate::machine::applier::{Failure, Outcome};
+use crate::machine::keys::Generation;
+use crate::machine::read::read_entries;
+use crate::name::{BucketName, Key};
+use crate::operation::{
+    ChangeKind, Changes, ExtendedRead, ExtendedReply, HistoryInfo, KeyHistory, KeyVersion, Moment, Reply,
+};
+use crate::store::{Read, StoreError};
+use crate::types::Version;
+
+/// How far a client's clock may be ahead. Such a time means the current state.
+const CLOCK_ERROR_MS_MAX: u64 = 5_000;
+
+/// A history with all that is needed to read it.
+pub(in crate::machine) struct Past<'a> {
+    pub reader: &'a dyn Read,
+    pub history: &'a History,
+    pub generation: Generation,
+    /// That of the current keys.
+    pub data_version: Version,
+    /// An estimate of the group's clock.
+    pub clock_ms: u64,
+    pub walls_ahead_ms: i64,
+}
+
+impl Catalog {
+    pub(crate) fn has_history(&self, name: &BucketName) -> bool {
+        self.histories.contains_key(name)
+    }
+
+    pub(super) fn past<'a>(
+        &'a self,
+        reader: &'a dyn Read,
+        name: &BucketName,
+        clock_ms: u64,
+    ) -> Result<Past<'a>, Error> {
+        Ok(Past {
+            reader,
+            data_version: self.bucket(name)?.data_version(),
+            history: self.histories.get(name).ok_or_else(|| Error::no_history(name))?,
+            generation: self.generation,
+            clock_ms: clock_ms.max(self.clock_ms),
+            walls_ahead_ms: self.walls_ahead_ms,
+        })
+    }
+
+    /// Answers an extended read that is no scan.
+    pub(crate) fn read_extended(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        read: ExtendedRead,
+        clock_ms: u64,
+    ) -> Outcome {
+        let past = self.past(reader, name, clock_ms);
+        let reply = match read {
+            ExtendedRead::GetAt { keys, at } => past?.get_at(&keys, at)?,
+            ExtendedRead::KeyHistory { key, before, limit } => {
+                ExtendedReply::KeyHistory(past?.key_history(&key, before, limit)?)
+            }
+            ExtendedRead::Histories { buckets } if buckets.len() > BUCKETS_PER_GROUP_MAX => {
+                return Err(Error::invalid("a group does not have so many buckets").into());
+            }
+            ExtendedRead::Histories { buckets } => {
+                let describe = |history: &History| history.describe(self.walls_ahead_ms, &self.sizes);
+                ExtendedReply::Histories(buckets.iter().map(|name| self.histories.get(name).map(describe)).collect())
+            }
+            ExtendedRead::Changes { read } => {
+                return Ok(match past {
+                    Ok(past) => past.read_changes(read)?,
+                    // The history has just ended. The watcher's next read finds out how.
+                    Err(_) => Reply::Changes(Changes { changes: Vec::new(), next: read.from.unwrap_or_default() }),
+                });
+            }
+            ExtendedRead::ScanAt { .. } | ExtendedRead::Export => unreachable!("scans have cursors"),
+        };
+        Ok(Reply::carrying(&reply))
+    }
+}
+
+impl History {
+    /// `sizes` has the known sizes of data versions.
+    pub(in crate::machine) fn describe(
+        &self,
+        walls_ahead_ms: i64,
+        sizes: &std::collections::BTreeMap<Version, u64>,
+    ) -> HistoryInfo {
+        let emptied_bytes = self.former_data_versions().filter_map(|data_version| sizes.get(&data_version)).sum();
+        HistoryInfo {
+            keep_ms: self.keep_ms,
+            first_version: self.first,
+            first_ms: self.first_ms.saturating_add_signed(walls_ahead_ms),
+            first_watchable: self.first_watchable(Version(0)),
+            version: self.version(),
+            bytes: self.bytes.saturating_add(emptied_bytes),
+        }
+    }
+}
+
+impl<'a> Past<'a> {
+    pub(super) fn keys(&self) -> HistoryKeys {
+        HistoryKeys::new(self.generation, self.history.id)
+    }
+
+    /// Returns the state at a version, which must be readable.
+    pub fn state(&self, version: Version) -> State<'a> {
+        let emptying = self.history.emptyings.iter().find(|emptying| emptying.version > version);
+        State {
+            reader: self.reader,
+            data: self.generation.data(emptying.map_or(self.data_version, |emptying| emptying.data_version)),
+            history: (version < self.history.version()).then(|| self.keys()),
+            version,
+            hidden_ms: self.history.hidden_ms,
+        }
+    }
+
+    /// Returns a time of the group's clock as milliseconds since 1970.
+    pub(super) fn wall_ms(&self, clock_ms: u64) -> u64 {
+        clock_ms.saturating_add_signed(self.walls_ahead_ms)
+    }
+
+    /// Returns the version of a moment, if that can be read.
+    pub fn resolve(&self, moment: Moment) -> Result<Version, Failure> {
+        let (first, last) = (self.history.first, self.history.version());
+        let clock_ms = match moment {
+            Moment::Now => return Ok(last),
+            Moment::Version(version) => return Ok(self.history.check_readable(version).map(|()| version)?),
+            Moment::TimeMs(time_ms) => time_ms.saturating_sub_signed(self.walls_ahead_ms),
+            Moment::AgoMs(ago_ms) => self.clock_ms.saturating_sub(ago_ms),
+        };
+        if clock_ms > self.clock_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
+            return Err(Error::future_version("that time", last).into());
+        }
+        let is_gone = || format!("the history does not reach back to that time: the first kept version is {first}");
+        Ok(self.version_at(clock_ms)?.ok_or_else(|| Error::Compacted(is_gone()))?)
+    }
+
+    fn get_at(&self, keys: &[Key], at: Moment) -> Result<ExtendedReply, Failure> {
+        let version = self.resolve(at)?;
+        let state = self.state(version);
+        let entries = read_entries(keys, &|key| {
+            Ok(state.get(key.as_bytes())?.map(|record| record.entry(key.as_bytes().clone(), self.clock_ms)))
+        })?;
+        Ok(ExtendedReply::Entries { version, entries })
+    }
+
+    fn key_history(&self, key: &Key, before: Option<Version>, limit: u64) -> Result<KeyHistory, StoreError> {
+        let limit = if limit == 0 { KEY_VERSIONS_MAX } else { limit.min(KEY_VERSIONS_MAX) };
+        let mut before = before.unwrap_or(Version(u64::MAX)).min(self.history.version().next());
+        let (mut page, mut bytes) = (KeyHistory::default(), 0);
+        while before > self.history.first
+            && let Some((version, kind)) = self.last_change(key, before.previous())?
+        {
+            if page.versions.len() as u64 >= limit || bytes >= SCAN_PAGE_BYTES_MAX {
+                page.more = true;
+                break;
+            }
+            bytes += key.as_bytes().len() + if let ChangeKind::Put(entry) = &kind { entry.value.len() } else { 0 };
+            let time_ms = self.clock_of(version)?.map(|clock_ms| self.wall_ms(clock_ms));
+            page.versions.push(KeyVersion { version, time_ms, kind });
+            before = version;
+        }
+        Ok(page)
+    }
+
+    /// Returns the last known change of a key up to a version.
+    fn last_change(&self, key: &Key, version: Version) -> Result<Option<(Version, ChangeKind)>, StoreError> {
+        let (key, keys) = (key.as_bytes(), self.keys());
+        if let Some(record) = self.state(version).get(key)? {
+            return Ok(Some((record.header.version, ChangeKind::Put(record.entry(key.clone(), self.clock_ms)))));
+        }
+        let first = Position::first_of(self.history.first_change);
+        let range = (keys.replaced_from(key, first), keys.replaced_from(key, Position::end_of(version)));
+        let mut removal = None;
+        visit_records(self.reader, range, true, |store_key, _| {
+            let replaced = keys.parse_replaced(store_key)?;
+            removal = Some((replaced.position.version, replaced.kind));
+            Ok(ControlFlow::Break(()))
+        })?;
+        let later = removal.map_or(Version(0), |(version, _)| version)..=version;
+        for emptying in self.history.emptyings.iter().rev().filter(|emptying| later.contains(&emptying.version)) {
+            if self.state(emptying.version.previous()).unchanged(key)?.is_some() {
+                removal = Some((emptying.version, Kind::Clear));
+                break;
+            }
+        }
+        Ok(removal.map(|(version, kind)| (version, kind.removal_of(key.clone()))))
+    }
+}

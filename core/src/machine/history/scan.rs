@@ -1,0 +1,71 @@
+//! A scan of a bucket with history. It needs no view of its own: any later view has its version.
+
+use super::state::{Order, Span};
+use crate::error::Error;
+use crate::limits::SCAN_PAGE_ENTRIES_MAX;
+use crate::machine::applier::Failure;
+use crate::machine::{Catalog, ScanEnd};
+use crate::name::{BucketName, KeyRange};
+use crate::operation::{Entry, Moment};
+use crate::store::Read;
+use crate::types::Version;
+
+/// A scan in progress.
+#[derive(Clone, Debug)]
+pub(crate) struct PastScan {
+    bucket: BucketName,
+    /// The id of the history, from the first page on.
+    history: Option<Version>,
+    /// A version, from the first page on.
+    at: Moment,
+    /// The keys that are not read yet.
+    range: KeyRange,
+    order: Order,
+    /// How many more entries to return.
+    wanted: u64,
+}
+
+impl PastScan {
+    /// With `limit` 0, the scan returns all entries.
+    pub fn new(bucket: &BucketName, range: KeyRange, limit: u64, reverse: bool, keys_only: bool, at: Moment) -> Self {
+        let (order, wanted) = (Order { reverse, keys_only }, if limit == 0 { u64::MAX } else { limit });
+        PastScan { bucket: bucket.unshared(), history: None, at, range, order, wanted }
+    }
+
+    /// Returns the version that it reads, once it has read a page.
+    pub fn version(&self) -> Version {
+        if let Moment::Version(version) = self.at { version } else { Version(0) }
+    }
+
+    /// Reads the next page, which may be empty.
+    pub fn page(
+        &mut self,
+        catalog: &Catalog,
+        reader: &dyn Read,
+        clock_ms: u64,
+    ) -> Result<(Vec<Entry>, ScanEnd), Failure> {
+        self.range.check()?;
+        let past = catalog.past(reader, &self.bucket, clock_ms);
+        if self.history.is_some() && self.history != past.as_ref().ok().map(|past| past.history.id) {
+            return Err(Error::Compacted("the bucket or its history was removed during the scan".to_owned()).into());
+        }
+        let past = past?;
+        (self.history, self.at) = (Some(past.history.id), Moment::Version(past.resolve(self.at)?));
+        // One more entry shows whether the limit ends the scan.
+        let wanted = self.wanted.saturating_add(1).min(SCAN_PAGE_ENTRIES_MAX as u64) as usize;
+        let Span { mut records, rest, .. } = past.state(self.version()).span(&self.range, self.order, wanted)?;
+        let end = match rest {
+            _ if records.len() as u64 > self.wanted => {
+                records.pop();
+                ScanEnd::Limited
+            }
+            Some(rest) => {
+                self.range = rest;
+                ScanEnd::More
+            }
+            None => ScanEnd::Exhausted,
+        };
+        self.wanted -= records.len() as u64;
+        Ok((records.into_iter().map(|(key, record)| record.entry(key, past.clock_ms)).collect(), end))
+    }
+}

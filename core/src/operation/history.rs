@@ -1,0 +1,86 @@
+//! The terms of buckets with history.
+
+use super::codec::codec;
+use super::{ChangeKind, Entry};
+use crate::types::Version;
+
+/// Names a state of a bucket with history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Moment {
+    /// The current state.
+    #[default]
+    Now,
+    /// The state after the write with this version.
+    Version(Version),
+    /// The state at this time, in milliseconds since 1970.
+    TimeMs(u64),
+    /// The state so many milliseconds ago, by the cluster's clock.
+    AgoMs(u64),
+}
+
+impl From<Version> for Moment {
+    fn from(version: Version) -> Moment {
+        Moment::Version(version)
+    }
+}
+
+/// The description of a bucket's history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct HistoryInfo {
+    /// How long changes are kept.
+    pub keep_ms: u64,
+    /// The first version that can be read.
+    pub first_version: Version,
+    /// The time of that version, in milliseconds since 1970.
+    pub first_ms: u64,
+    /// The first version from which a watch can start.
+    pub first_watchable: Version,
+    /// The current version.
+    pub version: Version,
+    /// The size of the changed keys and of their former values. The keys of an emptied bucket only
+    /// count if the bucket has a maximum size.
+    pub bytes: u64,
+}
+
+/// An entry with what a bucket with history knows about it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct KeyValue {
+    /// The entry.
+    pub entry: Entry,
+    /// The version of the put that created the key. Puts before the history began count as one.
+    pub created: Version,
+    /// The number of puts since then, including that one.
+    pub puts: u64,
+}
+
+/// A version in the history of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct KeyVersion {
+    /// The version of the write.
+    pub version: Version,
+    /// Its time, in milliseconds since 1970. None: the write is older than the history.
+    pub time_ms: Option<u64>,
+    /// What the write did to the key in the end.
+    pub kind: ChangeKind,
+}
+
+/// A page of the history of a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct KeyHistory {
+    /// The versions, newest first.
+    pub versions: Vec<KeyVersion>,
+    /// Whether there are older versions.
+    pub more: bool,
+}
+
+codec! { enum Moment { 0: Now, 1: Version(version), 2: TimeMs(time_ms), 3: AgoMs(ago_ms) } }
+codec! { struct HistoryInfo { keep_ms, first_version, first_ms, first_watchable, version, bytes } }
+codec! { struct KeyValue { entry, created, puts } }
+codec! { enum ChangeKind { 0: Put(entry), 1: Delete(key), 2: Expire(key), 3: Clear, 4: Drop } }
+codec! { struct KeyVersion { version, time_ms, kind } }
+codec! { struct KeyHistory { versions, more } }

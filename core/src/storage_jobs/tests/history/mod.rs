@@ -1,0 +1,175 @@
+//! Buckets with history. `model` has random writes, and `rules` and `transactions` fixed ones.
+
+mod model;
+mod rules;
+mod transactions;
+
+use super::*;
+use crate::error::Error;
+use crate::name::KeyRange;
+use crate::operation::{
+    BatchOp, Change, ChangeKind, Changes, ChangesRead, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, HistoryInfo,
+    Moment, ReadOp, Reply, WatchStep,
+};
+use crate::types::Version;
+
+const DAY_MS: u64 = 86_400_000;
+const EMPTY: Write =
+    Write::DeleteRange { range: KeyRange { start: None, end: None }, return_keys: false, in_steps: false };
+
+/// A worker with the bucket `h`.
+struct Replica {
+    worker: StorageWorker<MemoryStore>,
+    clock_ms: u64,
+}
+
+fn extended(write: ExtendedWrite) -> Write {
+    write.into_write().unwrap()
+}
+
+fn keep(keep_ms: u64) -> Write {
+    extended(ExtendedWrite::SetHistory { keep_ms: Some(keep_ms) })
+}
+
+fn compact(to: impl Into<Moment>) -> Write {
+    extended(ExtendedWrite::Compact { to: to.into() })
+}
+
+fn set(at: &str, value: impl Into<Bytes>) -> Write {
+    put("h", at, value).write
+}
+
+fn watch(from: u64) -> ChangesRead {
+    let (bucket, range, from) = (name("h"), KeyRange::default(), Some(Version(from)));
+    ChangesRead { bucket, range, from, waits: false, with_previous: true, bytes_max: 100 }
+}
+
+impl Replica {
+    fn plain() -> Replica {
+        let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS };
+        replica.write(create("h").write).unwrap();
+        replica
+    }
+
+    /// The history begins with version 2.
+    fn keeping(keep_ms: u64) -> Replica {
+        let mut replica = Replica::plain();
+        replica.write(keep(keep_ms)).unwrap();
+        replica
+    }
+
+    fn machine(&self) -> &Machine {
+        self.worker.group(GROUP).unwrap()
+    }
+
+    fn version(&self) -> u64 {
+        self.machine().version_of(&name("h")).0
+    }
+
+    /// Applies an entry. Returns the replies to its commands, and then those to watches.
+    fn apply(&mut self, commands: &[Command]) -> Vec<Result<Reply, Error>> {
+        let entry =
+            Committed { wants_replies: true, ..stamped(self.machine().applied().0 + 1, self.clock_ms, commands) };
+        match self.worker.run(StorageJob::Apply { group: GROUP, entries: vec![entry] }) {
+            StorageDone::Applied { mut replies, watched, .. } => {
+                replies.remove(0).1.into_iter().chain(watched.into_iter().map(|(_, reply)| Ok(reply))).collect()
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn write(&mut self, write: Write) -> Result<Reply, Error> {
+        self.write_to("h", write)
+    }
+
+    fn write_to(&mut self, bucket: &str, write: Write) -> Result<Reply, Error> {
+        self.apply(&[Command { bucket: name(bucket), id: None, write }]).remove(0)
+    }
+
+    /// Applies stamps while something is due, as a leader would.
+    fn wait(&mut self, ms: u64) {
+        self.clock_ms += ms;
+        while self.machine().clock().next_due_ms.is_some_and(|due_ms| due_ms <= self.clock_ms) {
+            self.apply(&[]);
+        }
+        self.worker.purge_all();
+        assert_eq!(self.worker.stray_key(GROUP), Ok(None));
+        assert_eq!(self.worker.differs_from_store(GROUP), Ok(None));
+    }
+
+    fn read(&mut self, read: ReadOp) -> Result<Reply, Error> {
+        let reads = vec![(Ticket(1), read)];
+        match self.worker.run(StorageJob::Read { group: GROUP, reads, now_ms: self.clock_ms, clock_ms: self.clock_ms })
+        {
+            StorageDone::Read { mut results, .. } => results.remove(0).1,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn ask(&mut self, read: ExtendedRead) -> Result<ExtendedReply, Error> {
+        self.read(read.of(name("h"))).map(|reply| reply.extended().unwrap())
+    }
+
+    fn info(&mut self) -> HistoryInfo {
+        let Ok(ExtendedReply::Histories(found)) = self.ask(ExtendedRead::Histories { buckets: vec![name("h")] }) else {
+            panic!("no description")
+        };
+        found[0].unwrap()
+    }
+
+    /// Returns a value as text, `-` for none, or the code of the error.
+    fn value_at(&mut self, at: impl Into<Moment>, of: &str) -> String {
+        match self.ask(ExtendedRead::GetAt { keys: vec![key(of)], at: at.into() }) {
+            Ok(ExtendedReply::Entries { entries, .. }) => {
+                entries[0].as_ref().map_or("-".to_owned(), |entry| entry.value.escape_ascii().to_string())
+            }
+            other => other.unwrap_err().code().to_owned(),
+        }
+    }
+
+    /// Returns the entries of all pages, and whether a limit has ended them.
+    fn pages(&mut self, first: ExtendedRead) -> Result<(Vec<Entry>, bool), Error> {
+        let (mut entries, mut read) = (Vec::new(), first.of(name("h")));
+        loop {
+            let Reply::Page(page) = self.read(read)? else { panic!("no page") };
+            entries.extend(page.entries);
+            let Some(view) = page.next else { return Ok((entries, page.more)) };
+            read = ReadOp::ScanNext { view };
+        }
+    }
+
+    /// Returns all changes from a version on, or the first version that can be watched.
+    fn changes(&mut self, mut from: u64) -> Result<Vec<Change>, u64> {
+        let mut all = Vec::new();
+        loop {
+            let mut reply = self.read(ReadOp::Changes(watch(from).into())).unwrap();
+            while let Some(WatchStep::OnDisk(read)) = reply.carried() {
+                reply = self.read(ExtendedRead::Changes { read }.of(name("h"))).unwrap();
+            }
+            if let Reply::TooLarge { bytes, read: ReadOp::Changes(read) } = reply {
+                let read = ChangesRead { bytes_max: bytes, ..*read };
+                reply = self.read(ExtendedRead::Changes { read }.of(name("h"))).unwrap();
+            }
+            match reply {
+                Reply::Changes(Changes { changes, .. }) if changes.is_empty() => return Ok(all),
+                Reply::Changes(Changes { changes, next }) => (from, ()) = (next.0, all.extend(changes)),
+                Reply::ChangesForgotten { first } => return Err(first.0),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    /// Replaces the bucket with the history in the pages of an export. Each part arrives twice.
+    fn restore(&mut self, exported: &[Entry]) {
+        self.write(Write::SkipVersions { last: Version(1 << 50) }).unwrap();
+        let mut created = self.write_to("new", create("new").write);
+        for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
+            let write = extended(ExtendedWrite::Replay { part, steps: steps.clone(), is_copy: false });
+            created = self.write_to("new", write.clone());
+            assert_eq!(self.write_to("new", write), created);
+        }
+        let Ok(Reply::Created { bucket, .. }) = created else { panic!("{created:?}") };
+        let rename = Write::RenameBucket { to: name("h"), created_version: bucket.created_version, replace: true };
+        self.write_to("new", rename).unwrap();
+    }
+}

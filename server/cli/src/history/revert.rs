@@ -1,0 +1,203 @@
+//! `drey revert`: shows the differences to an earlier state, and then writes them.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use drey_client::proto::{Condition, Entry, Moment};
+use drey_client::{Batch, Bucket, Error, ReadMode, Txn};
+use drey_service::text::numbers::format_quantity;
+use serde::Serialize;
+
+use super::diff::{Counts, Difference, Differences, Selection};
+use super::{failed, parse_moment, version_at};
+use crate::output::{confirm, printable, shell_word};
+use crate::{Context, Exit, Failure};
+
+/// How many keys the command shows, except in a dry run.
+const SHOWN_MAX: u64 = 50;
+/// The limits of one write. A last key of any size still fits into a batch.
+const WRITTEN_KEYS_MAX: usize = 1_000;
+const WRITTEN_BYTES_MAX: usize = 900 << 10;
+/// A history copies the replaced values. So many of their bytes count as one that is written.
+const REPLACED_PER_WRITTEN: usize = 32;
+
+#[derive(Debug, Args)]
+pub(crate) struct RevertArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// The state to return to: a version, or a time such as '10m ago'
+    #[arg(long, value_name = "WHEN", value_parser = parse_moment)]
+    to: Moment,
+    /// Show all changes, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long, short, conflicts_with = "dry_run")]
+    yes: bool,
+}
+
+/// The last line in JSON.
+#[derive(Serialize)]
+struct Summary<'a> {
+    bucket: &'a str,
+    from_version: u64,
+    to_version: u64,
+    #[serde(flatten)]
+    counts: Counts,
+    expired: u64,
+    written: bool,
+}
+
+/// Returns whether the time to live of the earlier value has ended since. A lock or a session must
+/// not come back.
+fn has_expired(difference: &Difference) -> bool {
+    difference.after.as_ref().is_some_and(|entry| entry.ttl_ms == Some(1))
+}
+
+pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<(), Failure> {
+    let (name, word) = (&args.selection.bucket, shell_word(args.selection.bucket.as_bytes(), "BUCKET"));
+    let to_version = version_at(context, name, args.to, ReadMode::Linearizable).await?;
+    let from_version = version_at(context, name, Moment::now(), ReadMode::Linearizable).await?;
+    let differences = |context: &Context| Differences::new(context, &args.selection, from_version, to_version);
+    let (counts, expired) = preview(differences(context)?, context, args.dry_run).await?;
+    let mut summary = Summary { bucket: name, from_version, to_version, counts, expired, written: false };
+    if args.dry_run || counts.total() == 0 {
+        return summary.print(
+            &mut context.output,
+            &format!("nothing was written; a revert to version {to_version} means {counts}"),
+        );
+    }
+    context.output.finish()?;
+    let question = format!("Revert to version {to_version} ({counts})?");
+    if !(args.yes || (io::stdin().is_terminal() && confirm(&question))) {
+        let next = format!("the same command with --to {to_version} --yes");
+        return Err(Failure::new(Exit::Refused, "nothing was reverted", "the changes were not confirmed", next));
+    }
+    let described =
+        context.client.describe_bucket(name).await.map_err(|error| failed(context, "read", name, &error))?;
+    let (bucket, has_default_ttl) = (context.client.bucket(name), described.default_ttl_ms.is_some());
+    let mut writer = Writer { bucket, has_default_ttl, written: Counts::default(), conflicts: None };
+    let written = writer.write_all(context, differences(context)?).await;
+    summary = Summary { counts: writer.written, written: true, ..summary };
+    written.map_err(|failure| {
+        let done = format_quantity(writer.written.total(), "key");
+        failure.and_because(&format!(
+            "reverted so far: {done}; --to {to_version} continues, --to {from_version} goes back"
+        ))
+    })?;
+    let text = format!("reverted to version {to_version}: {}; --to {from_version} undoes this", writer.written);
+    summary.print(&mut context.output, &text)?;
+    let Some((key, count)) = writer.conflicts else { return Ok(()) };
+    let why =
+        format!("somebody has changed {} meanwhile, such as `{}`", format_quantity(count, "key"), printable(&key));
+    let next = context.suggest(&format!("diff {word} --since {to_version}"));
+    Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", why, next))
+}
+
+impl Summary<'_> {
+    fn print(&self, output: &mut crate::output::Output, text: &str) -> Result<(), Failure> {
+        if output.is_json() { output.json(self) } else { output.line(text) }?;
+        Ok(output.finish()?)
+    }
+}
+
+/// Prints the changes. Returns their numbers, and that of the values that have expired.
+async fn preview(
+    mut differences: Differences,
+    context: &mut Context,
+    shows_all: bool,
+) -> Result<(Counts, u64), Failure> {
+    let shown_max = if shows_all || context.output.is_json() { u64::MAX } else { SHOWN_MAX };
+    let (mut counts, mut expired) = (Counts::default(), 0);
+    while let Some(difference) = differences.next(context).await? {
+        if has_expired(&difference) {
+            expired += 1;
+            continue;
+        }
+        counts.add(&difference);
+        if counts.total() <= shown_max {
+            difference.print(&mut context.output)?;
+        }
+    }
+    if counts.total() > shown_max {
+        let rest = format_quantity(counts.total() - shown_max, "more key");
+        context.output.line(&format!("and {rest}, which --dry-run shows"))?;
+    }
+    if expired > 0 && !context.output.is_json() {
+        let expired = format_quantity(expired, "key");
+        context
+            .output
+            .line(&format!("not reverted: {expired} whose earlier value has expired; `drey diff` shows which"))?;
+    }
+    Ok((counts, expired))
+}
+
+/// Writes differences, each only if its key is still as it was shown.
+struct Writer {
+    bucket: Bucket,
+    has_default_ttl: bool,
+    written: Counts,
+    /// The first key that has changed meanwhile, and the number of such keys.
+    conflicts: Option<(Bytes, u64)>,
+}
+
+impl Writer {
+    async fn write_all(&mut self, context: &Context, mut differences: Differences) -> Result<(), Failure> {
+        let size = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.value.len());
+        loop {
+            let (mut part, mut bytes) = (Vec::new(), 0);
+            while part.len() < WRITTEN_KEYS_MAX
+                && bytes < WRITTEN_BYTES_MAX
+                && let Some(one) = differences.next(context).await?
+            {
+                if !has_expired(&one) {
+                    // The key is compared, written, and may lose a time to live.
+                    bytes += 3 * one.key.len() + size(&one.after) + size(&one.before) / REPLACED_PER_WRITTEN;
+                    part.push(one);
+                }
+            }
+            if part.is_empty() {
+                return Ok(());
+            }
+            self.write(&part).await.map_err(|error| {
+                let what = format!("cannot revert bucket `{}`", self.bucket.name());
+                Failure::of_call(what, &error, |code| context.suggest_for(code))
+            })?;
+        }
+    }
+
+    /// Writes differences at once. If a key has changed, finds it by halving them.
+    async fn write(&mut self, all: &[Difference]) -> Result<(), Error> {
+        let mut parts = vec![all];
+        while let Some(part) = parts.pop() {
+            if self.bucket.txn(self.txn(part)).await?.succeeded {
+                part.iter().for_each(|difference| self.written.add(difference));
+            } else if let [changed] = part {
+                self.conflicts.get_or_insert((changed.key.clone(), 0)).1 += 1;
+            } else {
+                parts.extend(part.rchunks(part.len().div_ceil(2)));
+            }
+        }
+        Ok(())
+    }
+
+    fn txn(&self, differences: &[Difference]) -> Txn {
+        let (mut txn, mut batch) = (Txn::new(), Batch::new());
+        for Difference { key, before, after } in differences {
+            txn = txn.when(key.clone(), Condition::version_is(before.as_ref().map_or(0, |entry| entry.version)));
+            batch = match after.clone() {
+                None => batch.delete(key.clone()),
+                Some(Entry { key, value, ttl_ms: Some(ms), .. }) => {
+                    batch.put_with_ttl(key, value, Duration::from_millis(ms))
+                }
+                Some(Entry { key, value, .. }) if self.has_default_ttl => {
+                    batch.put(key.clone(), value).expire(key, None)
+                }
+                Some(Entry { key, value, .. }) => batch.put(key, value),
+            };
+        }
+        txn.then(batch)
+    }
+}
