@@ -23,15 +23,14 @@ STEADY_MINUTES = 10
 
 class HistoryBenchmark(Benchmark):
     def beside(self) -> None:
-        with self.clusters() as (peer, drey):
+        # In one cluster, the buckets would share its cache and its compactions.
+        with self.clusters() as (peer, plain), self.running("drey", 3) as drey:
             self.drey(drey, "create past --history 1h")
             self.fill(drey, WITH_HISTORY)
-            # A first overwrite must read its key from the disk.
-            self.fill(drey, WITH_HISTORY)
-            for name, other, kind in ((peer.name, peer, "puts"), ("plain", drey, "puts"), ("plain", drey, "gets")):
+            for name, other, kind in ((peer.name, peer, "puts"), ("plain", plain, "puts"), ("plain", plain, "gets")):
                 if kind == "gets":
-                    for words in (COMMON, WITH_HISTORY):
-                        self.load(drey, f"{words} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
+                    for system, words in ((plain, COMMON), (drey, WITH_HISTORY)):
+                        self.load(system, f"{words} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
                 table("operations a second", name, "with history")
                 for row in (f"{kind}, 64 clients", f"{kind}, 1,000 clients"):
                     first = partial(self.figure, other, f"{COMMON} {ROWS[row]}")

@@ -63,12 +63,18 @@ impl ValueCache {
         }
     }
 
-    /// Forgets the value of a key that `batch` changes. No view of that batch may exist yet.
-    pub fn remove(&self, key: &[u8], batch: u64) {
+    /// Notes that `batch` changes a key. No view of that batch may exist yet. A cached key stays
+    /// cached unless it is deleted, because the next write may have to read it.
+    pub fn change(&self, key: &[u8], value: Option<&Bytes>, batch: u64) {
         let (mut part, stripe) = self.part_and_stripe(key);
         part.changed[stripe] = batch;
-        if !part.values.is_empty() {
+        if part.values.is_empty() {
+            return;
+        }
+        if value.is_none() {
             part.values.remove(key);
+        } else if part.values.contains_key(key) {
+            part.values.insert(Key::from_slice(key), Cached { value: value.cloned(), since: batch });
         }
     }
 
@@ -98,7 +104,9 @@ mod tests {
         let cache = ValueCache::new(BYTES_MAX);
         let keys = || (0..1_000_usize).map(usize::to_be_bytes);
         keys().for_each(|key| cache.insert(&key, Some(vec![0; 1 << 10].into()), 0));
-        cache.insert(b"too large", Some(vec![0; 2 * BYTES_MAX].into()), 0);
+        keys().for_each(|key| cache.change(&key, Some(&vec![0; 2 << 10].into()), 0));
+        cache.insert(b"too large", None, 0);
+        cache.change(b"too large", Some(&vec![0; 2 * BYTES_MAX].into()), 0);
         assert_eq!(cache.get(b"too large", 0), None);
         let bytes: usize = keys().filter_map(|key| cache.get(&key, 0)?).map(|value| value.len()).sum();
         assert!((BYTES_MAX / 2..BYTES_MAX).contains(&bytes), "{bytes} bytes");
@@ -108,11 +116,12 @@ mod tests {
     fn a_reader_of_an_old_state_neither_adds_nor_gets_another_value() {
         let cache = ValueCache::new(1 << 20);
         cache.insert(b"k", Some("old".into()), 4);
-        cache.remove(b"k", 5);
+        cache.change(b"k", Some(&"new".into()), 5);
         cache.insert(b"k", Some("old".into()), 4);
-        assert_eq!(cache.get(b"k", 5), None);
-        cache.insert(b"k", Some("new".into()), 7);
         assert_eq!(cache.get(b"k", 4), None);
         assert_eq!(cache.get(b"k", 5), Some(Some("new".into())));
+        cache.change(b"k", None, 6);
+        cache.insert(b"k", Some("new".into()), 5);
+        assert_eq!(cache.get(b"k", 6), None);
     }
 }

@@ -304,7 +304,7 @@ impl Store for LsmStore {
         self.learned.gaps.note(&writes, self.batch);
         for (key, change) in writes.changes {
             self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
-            self.learned.values.remove(&key, self.batch);
+            self.learned.values.change(&key, change.as_ref(), self.batch);
             self.buffer.insert(&key, change);
             self.buffer_since.get_or_insert_with(Instant::now);
         }
