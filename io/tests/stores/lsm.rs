@@ -30,11 +30,11 @@ fn keeps_the_contract_while_it_flushes_and_compacts() {
 fn a_value_is_in_memory_after_it_was_written_or_read() {
     let directory = TempDir::new().unwrap();
     let mut store = Lsm::open(directory.path()).unwrap();
-    for value in ["old", "new"] {
+    for (value, was_read) in [("old", false), ("new", true)] {
         store.write(one("k", value)).unwrap();
         assert_eq!(store.get_from_memory(b"k"), Some(Some(value.into())));
         store.persist().unwrap();
-        assert_eq!(store.get_from_memory(b"k"), None);
+        assert_eq!(store.get_from_memory(b"k"), was_read.then(|| Some(value.into())));
         assert_eq!(store.get(b"k").unwrap(), Some(value.into()));
         assert_eq!(store.get_from_memory(b"k"), Some(Some(value.into())));
     }
