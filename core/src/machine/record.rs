@@ -244,7 +244,7 @@ impl From<StoredRecord> for ValueRecord {
     }
 }
 
-/// What a bucket with history knows about a key besides its value.
+/// The metadata of a key in a bucket with history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lineage {
     /// The version of the put that created the key.

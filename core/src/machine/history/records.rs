@@ -28,7 +28,7 @@ const KIND_BITS: u8 = 3;
 const HAS_REPLACED: u8 = 4;
 const BEGINS_VERSION: u8 = 8;
 
-/// What a change did.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Put = 0,
