@@ -70,7 +70,8 @@ class EtcdBenchmark(Benchmark):
             with self.running(name, 1) as system:
                 (node,) = system.nodes
                 if name == "etcd":
-                    node.command += ["--quota-backend-bytes", str(4 * size)]
+                    # By default, it would keep the whole log in memory.
+                    node.command += ["--quota-backend-bytes", str(4 * size), "--snapshot-count", "1000"]
                     self.restart(system)
                 self.rate(system, f"fill --key-count {size // OBJECT_BYTES} --value-size {OBJECT_BYTES} --clients 4")
                 sizes = (node.disk_bytes(), node.resident_bytes(), node.field("status", "RssAnon:") << 10)

@@ -1,6 +1,8 @@
-//! Sends what kube-apiserver sends, through etcd's API. Like it, a client uses all nodes in turn.
+//! Sends what kube-apiserver sends, through etcd's API. Like its calls, these go to all nodes in turn.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -31,7 +33,7 @@ const LEASE_S: i64 = 10;
 /// The number of keep-alives that are sent together.
 const KEEP_ALIVES: usize = 100;
 
-/// What the clients do.
+/// The kind of load.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Shape {
     /// Put each key once
@@ -72,7 +74,8 @@ struct Client {
     args: KubernetesArgs,
     links: Vec<Link>,
     number: usize,
-    calls: usize,
+    /// Those of all clients, as in gRPC's balancer. With a count for each, they would move from node to node as a herd.
+    calls: Arc<AtomicUsize>,
     rng: SmallRng,
 }
 
@@ -85,7 +88,7 @@ pub fn kubernetes(args: KubernetesArgs) -> Result<f64, Error> {
             links.push(Link::connect(endpoint, &Access::default()).await?);
         }
         let (shape, began) = (args.shape, Instant::now());
-        let mut client = Client { args, links, number: 0, calls: 0, rng: SmallRng::seed_from_u64(0) };
+        let mut client = Client { args, links, number: 0, calls: Arc::default(), rng: SmallRng::seed_from_u64(0) };
         match shape {
             Shape::Fill => Ok((client.together(Client::fill).await?, began)),
             Shape::Updates => client.watched_updates().await,
@@ -111,9 +114,8 @@ async fn next<A: Message + Default>(messages: &mut Messages) -> io::Result<A> {
 }
 
 impl Client {
-    fn link(&mut self) -> &Link {
-        self.calls += 1;
-        &self.links[self.calls % self.links.len()]
+    fn link(&self) -> &Link {
+        &self.links[self.calls.fetch_add(1, Ordering::Relaxed) % self.links.len()]
     }
 
     async fn call<A: Message + Default>(&mut self, method: &'static str, request: &impl Message) -> io::Result<A> {
@@ -131,8 +133,7 @@ impl Client {
     where
         F: Future<Output = io::Result<usize>> + Send + 'static,
     {
-        let client =
-            |number| Client { number, calls: number, rng: SmallRng::seed_from_u64(number as u64), ..self.clone() };
+        let client = |number| Client { number, rng: SmallRng::seed_from_u64(number as u64), ..self.clone() };
         (0..self.args.clients.into()).map(client).map(run).collect::<JoinSet<_>>().join_all().await.into_iter().sum()
     }
 
