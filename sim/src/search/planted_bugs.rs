@@ -62,15 +62,15 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),
     bug(Mutation::ViewOnlyWithReplies, "a read uses no view below its index", 0),
     bug(Mutation::ReceiptsNotKept, "no increment is done twice", 119),
-    bug(Mutation::FenceIgnored, "no increment is lost", 3),
+    bug(Mutation::FenceIgnored, "no increment is lost", 7),
     bug(Mutation::DoubtNotSettled, "a node finds out what became of its calls", 0),
     bug(Mutation::ProgressOneEarly, "progress never precedes its changes", 13),
     bug(Mutation::CompactedVersionRemoved, "a history keeps what is neither old nor compacted", 13),
     bug(Mutation::HistoryOnlyFromMemory, "a watch of a history has no silent gap", 13),
-    bug(Mutation::PastHasLaterKeys, "a past state is an older one with the changes since", 37),
-    bug(Mutation::RenewalIgnored, "a lease lasts as long as its last renewal says", 1),
-    bug(Mutation::LeaseLeavesKey, "a lease ends with all its keys, in one version", 1),
-    bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 1),
+    bug(Mutation::PastHasLaterKeys, "a past state is an older one with the changes since", 45),
+    bug(Mutation::RenewalIgnored, "a lease lasts as long as its last renewal says", 3),
+    bug(Mutation::LeaseLeavesKey, "a lease ends with all its keys, in one version", 20),
+    bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 3),
 ];
 
 #[cfg(test)]
