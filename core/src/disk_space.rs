@@ -252,6 +252,7 @@ fn adds_data(command: &Command) -> bool {
     };
     let adds = |ops: &[BatchOp]| !ops.iter().all(adds_none);
     match &command.write {
+        write if write.is_of_collections() => write.adds_elements(),
         write if write.imports() => matches!(
             write.extended(),
             Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Import {

@@ -79,6 +79,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the error for a collection in a bucket with history.
+    pub(crate) fn no_collections(bucket: &crate::name::BucketName) -> Error {
+        Error::invalid(format!(
+            "bucket {:?} has history, so it cannot have collections: use another one",
+            bucket.as_str()
+        ))
+    }
+
     /// The name of the error for programs. It never changes.
     pub fn code(&self) -> &'static str {
         match self {

@@ -18,7 +18,8 @@
 //! 4. [`log`] and [`wire`] have the formats of the log and of the messages between nodes.
 //!    [`system`] has the cluster's members.
 //! 5. [`recovery`] repairs what Raft cannot, and [`archive`] is the format of backups.
-//! 6. [`executor`] runs scripts and other programs that read, compute and write.
+//! 6. [`executor`] runs scripts and other programs that read, compute and write. Only they change a
+//!    [`collection`].
 //!
 //! # What the caller must do
 //!
@@ -47,6 +48,7 @@
 
 pub mod archive;
 mod clock_report;
+pub mod collection;
 pub mod config;
 mod disk_space;
 pub mod error;

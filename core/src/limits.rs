@@ -74,7 +74,7 @@ pub const VIEW_IDLE_MS_MAX: u64 = 30_000;
 pub const VIEW_IDLE_MS_MIN: u64 = 1_000;
 /// The maximum number of unanswered requests of a shard, without those that wait for a change.
 pub const REQUESTS_PENDING_MAX: usize = 16_384;
-/// The largest program of a task, and its largest reply, in bytes.
+/// The largest program of a task, in bytes.
 pub const TASK_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of the keys and values that a task reads.
 pub const TASK_READ_BYTES_MAX: usize = 64 << 20;
@@ -180,3 +180,27 @@ pub const SCRUB_PART_BYTES_MAX: u64 = 16 << 20;
 /// The data stays in the store, where saving it is one atomic batch with any engine, and needs no
 /// second file format.
 pub const DIVERGENT_DATA_BYTES_MAX: u64 = 1 << 30;
+
+/// The maximum size of a field of a hash, or a member of a set. A sorted set writes each member twice.
+pub const MEMBER_BYTES_MAX: usize = 1_000_000;
+
+/// The maximum number of fields in an entry of a stream.
+pub const STREAM_FIELDS_MAX: usize = 30_000;
+
+/// The maximum length of a bitmap, as in Redis.
+pub const BITMAP_BYTES_MAX: usize = 512 << 20;
+
+/// The maximum number of elements that a command returns, combines, or removes one by one.
+pub const ELEMENTS_PER_COMMAND_MAX: u64 = 250_000;
+
+/// The maximum size of the pages of collections that a task reads.
+pub const TASK_PAGE_BYTES_MAX: usize = 128 << 20;
+
+/// The maximum size of the reply to a task, such as a whole collection. It fits into a frame.
+pub const TASK_REPLY_BYTES_MAX: usize = 15 << 20;
+
+/// The maximum number of comparisons and changes of a task that uses collections.
+pub const EDITS_MAX: usize = 1 << 16;
+
+/// The most blocked clients that an executor wakes, each once for each of its keys. Others poll.
+pub const WAITERS_MAX: usize = 1 << 16;

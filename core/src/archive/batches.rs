@@ -1,9 +1,10 @@
 //! Turns the entries of an archive into writes.
 
+use crate::collection::Part;
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
 use crate::name::Key;
-use crate::operation::{BatchOp, Entry};
+use crate::operation::{BatchOp, Entry, ExtendedWrite, Write};
 use crate::types::Version;
 
 /// The maximum size of the keys and values in a batch.
@@ -81,4 +82,24 @@ pub fn expiring_batches(entries: &[Entry], elapsed_ms: u64) -> Result<Vec<Restor
     let ops = expired.map(|entry| Key::new(entry.key.clone()).map(|key| BatchOp::Delete { key }));
     let ops = ops.collect::<Result<Vec<BatchOp>, Error>>()?;
     Ok(ops.chunks(BATCH_BYTES_MAX / KEY_BYTES_MAX).map(|ops| RestoringBatch { ops: ops.to_vec(), keys: 0 }).collect())
+}
+
+/// Returns the writes that load parts of collections, in order: see [`ExtendedWrite::Load`].
+///
+/// # Errors
+/// If a time to live is not possible.
+pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<Write>, Error> {
+    let (mut batches, mut bytes) = (Vec::<Vec<Part>>::new(), 0);
+    for part in parts {
+        let size = part.size();
+        bytes += size;
+        match batches.last_mut().filter(|_| bytes <= BATCH_BYTES_MAX) {
+            Some(batch) => batch.push(part),
+            None => {
+                batches.push(vec![part]);
+                bytes = size;
+            }
+        }
+    }
+    batches.into_iter().map(|parts| ExtendedWrite::Load { parts, is_restore }.into_write()).collect()
 }

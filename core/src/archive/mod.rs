@@ -15,6 +15,7 @@
 //!   3  entries        read_ms u64 | entries
 //!   4  end of bucket  keys u64 | bytes of keys and values u64
 //!   5  end            buckets u64
+//!   6  collections    read_ms u64 | a list of `collection::Part`, as `operation::codec` describes
 //!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
@@ -25,7 +26,7 @@
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
 //! The order is: source, then for each bucket `bucket`, any number of `history` and then of
-//! `entries`, `end of bucket`, and finally `end`.
+//! `entries` and `collections`, `end of bucket`, and finally `end`.
 //!
 //! The checksum is the XXH3 (64 bits) of the previous block's checksum, the
 //! first eight bytes of the block, and the payload. The first block continues the XXH3 of the
@@ -47,7 +48,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 use crate::name::BucketName;
 use crate::types::Version;
 
-pub use batches::{RestoringBatch, expiring_batches, last_possible_version, restoring_batches};
+pub use batches::{RestoringBatch, expiring_batches, last_possible_version, loading_writes, restoring_batches};
 pub use reader::{Part, Reader, Record};
 pub use unfinished_buckets::{is_unfinished, unfinished_names};
 pub use writer::Writer;
@@ -70,6 +71,7 @@ const BUCKET: u8 = 2;
 const ENTRIES: u8 = 3;
 const END_OF_BUCKET: u8 = 4;
 const END: u8 = 5;
+const COLLECTIONS: u8 = 6;
 /// Kinds from here on can be skipped.
 const OPTIONAL: u8 = 128;
 /// Versions without history skip it, and restore the current keys.
@@ -111,6 +113,15 @@ pub struct Count {
     pub keys: u64,
     /// The size of keys and values.
     pub bytes: u64,
+}
+
+impl Count {
+    fn add_parts(&mut self, parts: &[crate::collection::Part]) {
+        for part in parts.iter().filter(|part| part.position == 0) {
+            self.keys += 1;
+            self.bytes = self.bytes.saturating_add(part.summary.bytes).saturating_add(part.key.as_bytes().len() as u64);
+        }
+    }
 }
 
 /// Why an archive cannot be read.

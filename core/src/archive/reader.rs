@@ -5,14 +5,16 @@ use std::io::{self, ErrorKind, Read};
 use bytes::Bytes;
 
 use super::{
-    ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES,
-    HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source, UNCOMPRESSED, VERSION,
-    checksum, header,
+    ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
+    HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source,
+    UNCOMPRESSED, VERSION, checksum, header,
 };
+use crate::collection;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::machine::{Cursor, DecodeError, known_flags};
 use crate::name::BucketName;
 use crate::operation::Entry;
+use crate::operation::codec::Codec;
 use crate::types::Version;
 
 /// A part of an archive.
@@ -39,6 +41,13 @@ pub enum Part {
     Record(Record),
     /// A part of the bucket's history, for [`ExtendedWrite::Replay`](crate::operation::ExtendedWrite::Replay).
     History(Bytes),
+    /// Parts of the bucket's collections.
+    Collections {
+        /// When they were read, in milliseconds since 1970.
+        read_ms: u64,
+        /// The parts, for [`ExtendedWrite::Load`](crate::operation::ExtendedWrite::Load).
+        parts: Vec<collection::Part>,
+    },
 }
 
 /// An archive that is being read.
@@ -119,12 +128,17 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
-    /// Like [`Reader::next`], but does not skip histories.
+    /// Like [`Reader::next`], but does not skip histories and collections.
     pub fn next_part(&mut self) -> Result<Option<Part>, ArchiveError> {
         while !self.has_ended {
             let Block { at, kind, payload } = self.block()?;
             if kind == HISTORY && self.bucket.is_some() {
                 return Ok(Some(Part::History(payload)));
+            }
+            if let (COLLECTIONS, Some(count)) = (kind, &mut self.bucket) {
+                let (read_ms, parts) = collections(payload).map_err(|error| damaged(at, error))?;
+                count.add_parts(&parts);
+                return Ok(Some(Part::Collections { read_ms, parts }));
             }
             if let Some(record) = self.record(at, kind, payload)? {
                 return Ok(Some(Part::Record(record)));
@@ -144,7 +158,7 @@ impl<R: Read> Reader<R> {
             (ENTRIES, Some(count)) => {
                 let (read_ms, entries) = entries(payload).map_err(damaged)?;
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum();
-                let (keys, bytes) = (count.keys + entries.len() as u64, count.bytes + bytes as u64);
+                let (keys, bytes) = (count.keys + entries.len() as u64, count.bytes.saturating_add(bytes as u64));
                 self.bucket = Some(Count { keys, bytes });
                 Ok(Some(Record::Entries { read_ms, entries }))
             }
@@ -168,7 +182,7 @@ impl<R: Read> Reader<R> {
                 Ok(None)
             }
             (OPTIONAL.., _) => Ok(None),
-            (SOURCE..=END, _) => Err(damaged(DecodeError("a block is out of place"))),
+            (SOURCE..=COLLECTIONS, _) => Err(damaged(DecodeError("a block is out of place"))),
             _ => Err(ArchiveError::Newer(format!("it has blocks of the unknown kind {kind}"))),
         }
     }
@@ -277,4 +291,9 @@ fn entries(payload: Bytes) -> Result<(u64, Vec<Entry>), DecodeError> {
         entries.push(Entry { key, value, version, ttl_ms });
     }
     Ok((read_ms, entries))
+}
+
+fn collections(payload: Bytes) -> Result<(u64, Vec<collection::Part>), DecodeError> {
+    let mut payload = Cursor::new(payload);
+    Ok((payload.u64()?, Codec::from_bytes(payload.into_rest())?))
 }

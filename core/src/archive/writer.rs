@@ -3,10 +3,11 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES, HAS_TTL, HISTORY,
-    LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
+    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES,
+    HAS_TTL, HISTORY, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
 use crate::operation::Entry;
+use crate::operation::codec::Codec;
 
 /// An archive that is being written. Each method returns the next bytes of the archive.
 #[derive(Debug)]
@@ -50,6 +51,18 @@ impl Writer {
         if let Some(part) = entries.first().and_then(Entry::history_part) {
             return self.block(HISTORY, part);
         }
+        let parts: Vec<_> = entries.iter().filter_map(Entry::collection_part).collect();
+        if parts.is_empty() {
+            return self.plain_entries(read_ms, entries);
+        }
+        let plain: Vec<_> = entries.iter().filter(|entry| !entry.carries_elements()).cloned().collect();
+        let mut payload = read_ms.to_le_bytes().to_vec();
+        parts.put(&mut payload);
+        self.bucket.add_parts(&parts);
+        [self.plain_entries(read_ms, &plain), self.block(COLLECTIONS, &payload)].concat().into()
+    }
+
+    fn plain_entries(&mut self, read_ms: u64, entries: &[Entry]) -> Bytes {
         let size = |entry: &Entry| entry.key.len() + entry.value.len();
         let bytes: usize = entries.iter().map(size).sum();
         self.bucket.keys += entries.len() as u64;

@@ -6,14 +6,16 @@
 //! 1  its reply: any bytes
 //! 2  its error: as `machine::reply` has it
 //! 3  it cannot run there: nothing
+//! 4  the task of a waiter: since us u64 | number u64 | as 0
 //! ```
 
 use bytes::{BufMut, Bytes};
 
-use super::{Outcome, Task};
-use crate::limits::TASK_BYTES_MAX;
+use super::{Outcome, Task, Waiter};
+use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::receipts::{put_id, take_id};
 use crate::machine::{Cursor, DecodeError, reply, take_bucket};
+use crate::operation::codec::{Codec, codec};
 use crate::operation::{Owner, WriteId};
 use crate::types::{GroupId, NodeId};
 
@@ -21,6 +23,7 @@ const TASK: u8 = 0;
 const REPLY: u8 = 1;
 const ERROR: u8 = 2;
 const UNSUPPORTED: u8 = 3;
+const TASK_OF_WAITER: u8 = 4;
 
 /// A task on its way to the leader, or its outcome on the way back.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,10 +42,19 @@ pub(crate) enum Content {
     Outcome(Outcome),
 }
 
+codec! { struct Waiter { since_us, number } }
+
 impl Message {
     /// Returns the group whose shard must get the message.
     pub fn group(&self) -> GroupId {
         self.group
+    }
+
+    pub(crate) fn reply_bytes(&self) -> usize {
+        match &self.content {
+            Content::Outcome(Outcome::Replied(reply) | Outcome::Stopped(reply)) => reply.len(),
+            _ => 0,
+        }
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -50,7 +62,8 @@ impl Message {
         out.put_u64_le(self.attempt);
         match &self.content {
             Content::Task { task, id, deadline_in_ms } => {
-                out.put_u8(TASK);
+                out.put_u8(task.waiter.map_or(TASK, |_| TASK_OF_WAITER));
+                task.waiter.iter().for_each(|waiter| waiter.put(out));
                 put_id(*id, out);
                 out.put_u64_le(*deadline_in_ms);
                 out.put_u64_le(task.owner.0);
@@ -74,12 +87,18 @@ impl Message {
         let mut input = Cursor::new(bytes);
         let (origin, attempt) = (NodeId(input.u64()?), input.u64()?);
         let content = match input.u8()? {
-            TASK => {
+            kind @ (TASK | TASK_OF_WAITER) => {
+                let waiter = (kind == TASK_OF_WAITER).then(|| Waiter::take(&mut input, 0)).transpose()?;
                 let (id, deadline_in_ms, owner) = (take_id(&mut input)?, input.u64()?, Owner(input.u64()?));
-                let task = Task::new(take_bucket(&mut input)?, owner, bounded_rest(input)?);
+                let task = Task {
+                    bucket: take_bucket(&mut input)?,
+                    owner,
+                    program: bounded_rest(input, TASK_BYTES_MAX)?,
+                    waiter,
+                };
                 Content::Task { task, id, deadline_in_ms }
             }
-            REPLY => Content::Outcome(Outcome::Replied(bounded_rest(input)?)),
+            REPLY => Content::Outcome(Outcome::Replied(bounded_rest(input, TASK_REPLY_BYTES_MAX)?)),
             ERROR => {
                 let error = reply::decode(input.into_rest())?.err();
                 Content::Outcome(Outcome::Failed(error.ok_or(DecodeError("an error that is none"))?))
@@ -91,6 +110,6 @@ impl Message {
     }
 }
 
-fn bounded_rest(input: Cursor) -> Result<Bytes, DecodeError> {
-    Some(input.into_rest()).filter(|rest| rest.len() <= TASK_BYTES_MAX).ok_or(DecodeError("a task that is too large"))
+fn bounded_rest(input: Cursor, bytes_max: usize) -> Result<Bytes, DecodeError> {
+    Some(input.into_rest()).filter(|rest| rest.len() <= bytes_max).ok_or(DecodeError("a task that is too large"))
 }

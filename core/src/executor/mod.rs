@@ -8,20 +8,24 @@
 //! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::of_task`];
 //! 2. carries [notices](crate::wire::Notice) between the nodes;
 //! 3. runs each round on any thread, with an [`Interpreter`], and passes the result to
-//!    [`Inbox::round_finished`](crate::Inbox::round_finished).
+//!    [`Inbox::round_finished`](crate::Inbox::round_finished);
+//! 4. tells the [woken](FinishedRound::woken) clients, on any node, to send their tasks again.
 
 pub(crate) mod message;
 pub mod overlay;
 pub(crate) mod round;
 mod source;
 mod turns;
+pub(crate) mod waiters;
 
 use bytes::Bytes;
 
 pub use message::Message;
 pub use overlay::Overlay;
 pub use round::{FinishedRound, Round};
+pub use source::ViewPages;
 pub use turns::Turns;
+pub use waiters::Waiter;
 
 use crate::error::Error;
 use crate::name::BucketName;
@@ -38,12 +42,14 @@ pub struct Task {
     pub owner: Owner,
     /// Only the [`Interpreter`] knows the meaning of these bytes.
     pub program: Bytes,
+    /// Its place among blocked clients, if it may wait for elements.
+    pub waiter: Option<Waiter>,
 }
 
 impl Task {
     /// Creates a task.
     pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
-        Task { bucket, owner, program }
+        Task { bucket, owner, program, waiter: None }
     }
 }
 

@@ -3,19 +3,25 @@
 use std::sync::Arc;
 
 use super::source::Source;
+use super::waiters::{Waiter, Waiters};
 use super::{Interpreter, Outcome, Overlay, Task, Turns};
+use crate::collection::Edits;
+use crate::collection::write::{Expected, Step};
 use crate::error::Error;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, FORMER_VALUE_BYTES_MAX, TASK_BYTES_MAX, TASK_READ_BYTES_MAX};
-use crate::machine::op_bytes;
+use crate::limits::{
+    BATCH_BYTES_MAX, BATCH_OPS_MAX, FORMER_VALUE_BYTES_MAX, TASK_READ_BYTES_MAX, TASK_REPLY_BYTES_MAX,
+};
 use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt};
-use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Condition, Owner, WriteId};
+use crate::name::BucketName;
+use crate::operation::{Condition, ExtendedWrite, Owner, Write, WriteId};
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::{GroupId, NodeId, Term};
 
 /// The maximum number of tasks in a round.
 const TASKS_MAX: usize = 1_024;
+/// The most bytes that a step or a comparison has in the log, in addition to its size.
+const STEP_HEADER_BYTES: usize = 16;
 
 /// The most tasks that the next round may have. A fence does not stop the clock, and one key that
 /// expires before the commit fails the whole round. So where many keys expire, only small rounds win.
@@ -69,6 +75,7 @@ pub struct Round {
     pub(crate) clock_ms: u64,
     pub(crate) tasks: Turns<Queued>,
     pub(crate) size: RoundSize,
+    pub(crate) waiters: Waiters,
 }
 
 /// The result of a [`Round`].
@@ -80,18 +87,37 @@ pub struct FinishedRound {
     pub(crate) rest: Turns<Queued>,
     pub(crate) write: RoundWrite,
     pub(crate) failure: Option<StoreError>,
+    pub(crate) waiters: Waiters,
+    pub(crate) woken: Vec<Waiter>,
 }
 
 /// The write of a round, or one task's part of it.
 #[derive(Debug, Default)]
 pub(crate) struct RoundWrite {
-    pub compare: Vec<(Key, Condition)>,
-    /// Each task has its own operations, so that watchers see each change.
-    pub ops: Vec<BatchOp>,
+    /// Each task has its own steps, so that watchers see each change.
+    pub edits: Edits,
+    uses_collections: bool,
     pub receipts: Vec<Receipt>,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
     bytes: usize,
+}
+
+impl RoundWrite {
+    pub fn is_empty(&self) -> bool {
+        self.edits.steps.is_empty()
+    }
+
+    /// Returns the write, without its receipts. Without collections, it is one that older members read.
+    pub fn take_write(&mut self) -> Result<Write, Error> {
+        let edits = std::mem::take(&mut self.edits);
+        if self.uses_collections {
+            return ExtendedWrite::Edits(edits).into_write();
+        }
+        let compare = edits.compare.into_iter().map(|Expected { key, version }| (key, Condition::VersionIs(version)));
+        let success = edits.steps.into_iter().filter_map(|step| if let Step::Op(op) = step { Some(op) } else { None });
+        Ok(Write::Txn { compare: compare.collect(), success: success.collect(), failure: Vec::new() })
+    }
 }
 
 impl Round {
@@ -107,16 +133,22 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, clock_ms, tasks, size } = self;
-        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms));
-        let (ran, write, failure) = Default::default();
-        let mut round = FinishedRound { executor, ran, rest: tasks, write, failure };
+        let Round { executor, group, clock_ms, tasks, size, waiters } = self;
+        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms), waiters);
+        let (ran, write, failure, waiters, woken) = Default::default();
+        let mut round = FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken };
         round.failure = round.run_tasks(size, &mut overlay, interpreter).err();
+        (round.woken, round.waiters) = (overlay.take_woken(), overlay.waiters);
         round
     }
 }
 
 impl FinishedRound {
+    /// Returns the blocked clients that should send their tasks again. They can learn it before the commit.
+    pub fn woken(&self) -> &[Waiter] {
+        &self.woken
+    }
+
     fn run_tasks(
         &mut self,
         size: RoundSize,
@@ -130,6 +162,7 @@ impl FinishedRound {
                 self.rest.put_back(queued.task.owner, queued);
                 break;
             }
+            overlay.begin_task(&queued.task);
             let outcome = interpreter.run(&queued.task, overlay);
             let reads = overlay.take_reads();
             let outcome = reads.failure.transpose()?.map_or_else(|| within_limit(outcome), Outcome::Failed);
@@ -142,25 +175,29 @@ impl FinishedRound {
                 }
                 break;
             };
-            let (compare, ops) = overlay.end_task();
-            let compared_bytes: usize = compare.iter().map(|(key, _)| key.as_bytes().len()).sum();
-            let bytes = compared_bytes + ops.iter().map(op_bytes).sum::<usize>() + RECEIPT_HEADER_BYTES + reply.len();
+            let Edits { adds_data, compare, steps } = overlay.end_task();
+            let compared_bytes: usize = compare.iter().map(|Expected { key, .. }| key.as_bytes().len()).sum();
+            let bytes =
+                compared_bytes + steps.iter().map(Step::size).sum::<usize>() + RECEIPT_HEADER_BYTES + reply.len();
             let write = &mut self.write;
-            let count = write.compare.len() + write.ops.len() + compare.len() + ops.len();
+            let count = write.edits.compare.len() + write.edits.steps.len() + compare.len() + steps.len();
             let fits = count <= BATCH_OPS_MAX && write.bytes + bytes <= BATCH_BYTES_MAX;
             if !fits && !is_first {
                 self.rest.put_back(queued.task.owner, queued);
                 break;
             }
             // A task without effects can run again.
-            if let Some(id) = queued.id.filter(|_| !ops.is_empty()) {
+            if let Some(id) = queued.id.filter(|_| !steps.is_empty()) {
+                let has_room = fits || bytes + STEP_HEADER_BYTES * count <= BATCH_BYTES_MAX;
                 write.receipts.push(Receipt {
                     id,
-                    reply: (fits && reply.len() <= FORMER_VALUE_BYTES_MAX).then(|| reply.clone()),
+                    reply: (has_room && reply.len() <= FORMER_VALUE_BYTES_MAX).then(|| reply.clone()),
                 });
             }
-            write.compare.extend(compare);
-            write.ops.extend(ops);
+            write.edits.compare.extend(compare);
+            write.edits.steps.extend(steps);
+            write.edits.adds_data |= adds_data;
+            write.uses_collections |= overlay.uses_collections;
             write.has_scanned |= reads.has_scanned;
             write.bytes += bytes;
             read_bytes += reads.bytes;
@@ -176,8 +213,8 @@ impl FinishedRound {
 
 fn within_limit(outcome: Outcome) -> Outcome {
     match outcome {
-        Outcome::Replied(reply) | Outcome::Stopped(reply) if reply.len() > TASK_BYTES_MAX => {
-            let why = format!("the reply has {} bytes; the maximum is {TASK_BYTES_MAX}", reply.len());
+        Outcome::Replied(reply) | Outcome::Stopped(reply) if reply.len() > TASK_REPLY_BYTES_MAX => {
+            let why = format!("the reply has {} bytes; the maximum is {TASK_REPLY_BYTES_MAX}", reply.len());
             Outcome::Failed(Error::invalid(why))
         }
         outcome => outcome,

@@ -2,13 +2,19 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
 
 use super::overlay::Unread;
+use crate::collection::Pages;
+use crate::collection::head::Head;
 use crate::error::Error;
-use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_READ_BYTES_MAX};
-use crate::machine::ScanEnd;
+use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_BYTES_MAX, TASK_READ_BYTES_MAX};
+use crate::machine::keys::DataPrefix;
+use crate::machine::{Failure, ScanEnd, StoredPages};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::{Entry, Reply};
+use crate::operation::Entry;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::GroupId;
@@ -20,10 +26,35 @@ const ENTRY_OVERHEAD_BYTES: usize = 200;
 pub(super) struct Source {
     view: Arc<StateView>,
     group: GroupId,
-    bucket: BucketName,
+    pub bucket: BucketName,
     clock_ms: u64,
     /// The reads of the current task.
     pub reads: Reads,
+    page_bytes: Arc<AtomicUsize>,
+}
+
+/// The pages of a bucket in the view of a round.
+#[derive(Clone)]
+pub struct ViewPages {
+    view: Arc<StateView>,
+    heap: DataPrefix,
+    /// How much the current task has read.
+    bytes: Arc<AtomicUsize>,
+}
+
+impl Pages for ViewPages {
+    fn read(&self, id: u64) -> Result<Bytes, Failure> {
+        if self.bytes.load(Relaxed) > TASK_PAGE_BYTES_MAX {
+            let max = TASK_PAGE_BYTES_MAX >> 20;
+            return Err(Error::invalid(format!(
+                "more than {max} MiB of elements were read: use HSCAN or a smaller range"
+            ))
+            .into());
+        }
+        let page = StoredPages { reader: &*self.view.store, heap: self.heap }.read(id)?;
+        self.bytes.fetch_add(page.len() + ENTRY_OVERHEAD_BYTES, Relaxed);
+        Ok(page)
+    }
 }
 
 /// The reads of a task.
@@ -37,19 +68,40 @@ pub(super) struct Reads {
 
 impl Source {
     pub fn new(view: Arc<StateView>, group: GroupId, bucket: BucketName, clock_ms: u64) -> Source {
-        Source { view, group, bucket, clock_ms, reads: Reads::default() }
+        Source { view, group, bucket, clock_ms, reads: Reads::default(), page_bytes: Arc::default() }
+    }
+
+    pub fn take_reads(&mut self) -> Reads {
+        self.reads.bytes += self.page_bytes.swap(0, Relaxed);
+        std::mem::take(&mut self.reads)
+    }
+
+    pub fn pages(&self) -> Result<ViewPages, Error> {
+        let catalog = self.view.catalog(self.group).map_err(|error| Error::NotReady(error.to_string()))?;
+        if catalog.has_history(&self.bucket) {
+            return Err(Error::no_collections(&self.bucket));
+        }
+        Ok(ViewPages {
+            view: Arc::clone(&self.view),
+            heap: catalog.heap_of(&self.bucket)?,
+            bytes: Arc::clone(&self.page_bytes),
+        })
     }
 
     pub fn default_ttl_ms(&self) -> Option<u64> {
         self.view.catalog(self.group).ok()?.bucket(&self.bucket).ok()?.default_ttl_ms
     }
 
-    pub fn get(&mut self, key: &Key) -> Result<Option<Entry>, Unread> {
-        let catalog = self.view.catalog(self.group);
-        let found = catalog.and_then(|catalog| catalog.get(&*self.view.store, &self.bucket, key, self.clock_ms));
-        let Reply::Entry(entry) = self.reads.check(found)? else { unreachable!("a get returns an entry") };
-        self.reads.count(key.as_bytes().len() + entry.as_ref().map_or(0, |entry| entry.value.len()))?;
-        Ok(entry)
+    /// Returns the entry of a key, and the head of its collection.
+    pub fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<Head>)>, Unread> {
+        let Source { view, bucket, reads, .. } = self;
+        let key = key.as_bytes();
+        let catalog = reads.check(view.catalog(self.group).map(Ok))?;
+        let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key)))?;
+        reads.count(key.len() + record.as_ref().map_or(0, |record| record.value.len()))?;
+        let Some(record) = record else { return Ok(None) };
+        let head = reads.check(record.head(key).map(Ok))?;
+        Ok(Some((record.entry(key, self.clock_ms.max(catalog.clock_ms)), head)))
     }
 
     /// Returns the first `limit` entries of a range. 0 means all.

@@ -66,6 +66,15 @@ impl<T> Turns<T> {
         self.0.extend(last.filter(|(_, items)| !items.is_empty()));
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().flat_map(|(_, items)| items)
+    }
+
+    /// Sorts the items of each owner. Equal ones keep their order.
+    pub(crate) fn sort_by_key<K: Ord>(&mut self, key: impl Fn(&T) -> K) {
+        self.0.iter_mut().for_each(|(_, items)| items.make_contiguous().sort_by_cached_key(&key));
+    }
+
     pub(crate) fn retain(&mut self, keep: impl Fn(&T) -> bool) {
         self.0.iter_mut().for_each(|(_, items)| items.retain(&keep));
         self.0.retain(|(_, items)| !items.is_empty());

@@ -6,7 +6,8 @@
 //!
 //! Every change of a key goes through [`Applier::change`], whether a command or the clock causes
 //! it. Only a bucket that is dropped or emptied loses all its keys at once
-//! ([`Applier::leave_to_purge`]).
+//! ([`Applier::leave_to_purge`]). The edits of a collection call its two halves: each edit is a change
+//! for watchers, but the head is stored once.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
@@ -15,6 +16,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
+use crate::machine::collections::Heap;
 use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Recorder, Savepoint, State};
 use crate::machine::keys::DataPrefix;
@@ -27,7 +29,8 @@ use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
 use crate::types::{LogIndex, Term, Version};
 
 /// Why a write is not applied, or a read is not answered.
-pub(crate) enum Failure {
+#[derive(Debug)]
+pub enum Failure {
     /// The write is refused. The error is its reply, the same on every replica.
     Refused(Error),
     /// The store failed: the shard must stop.
@@ -88,6 +91,8 @@ struct Undo {
     /// The length of [`Applier::changes`].
     changes: usize,
     history: Option<Savepoint>,
+    /// The heap of the bucket, with its data version.
+    heap: (Version, Option<Heap>),
 }
 
 /// The effect of a write on a key.
@@ -107,7 +112,7 @@ impl NewValue<'_> {
     pub(super) fn recent_kind(self, key: Bytes) -> RecentKind {
         match self {
             NewValue::Put(record) | NewValue::Leased(record, _) => {
-                RecentKind::Put { key, value: record.value.clone(), expiry_ms: record.expiry_ms }
+                RecentKind::Put { key, value: record.shown(), expiry_ms: record.expiry_ms }
             }
             NewValue::Delete => RecentKind::Delete(key),
             NewValue::Expire => RecentKind::Expire(key),
@@ -208,6 +213,15 @@ impl<'a> Applier<'a> {
         Ok(StoredValue { record: record.filter(|record| record.lives_at(target.hidden_ms)), expiry_ms })
     }
 
+    /// Reads a user's key for an operation that a collection does not have.
+    pub(super) fn existing_plain(&self, target: &TargetBucket, key: &Key) -> Result<StoredValue, Failure> {
+        let existing = self.existing(target, key)?;
+        if let Some(record) = existing.record.as_ref().filter(|record| record.is_head) {
+            self.entry_of(key, record.clone()).check_plain()?;
+        }
+        Ok(existing)
+    }
+
     /// Returns a value as the reply to a write has it, the same on every replica.
     pub(super) fn entry_of(&self, key: &Key, record: ValueRecord) -> Entry {
         record.entry(key.as_bytes(), self.machine.meta.stamp.clock_ms)
@@ -251,13 +265,29 @@ impl<'a> Applier<'a> {
             self.record_change(target, &store_key, new, version)?
         } else {
             self.note_change(target, &store_key, new, version)?;
-            self.machine.meta.version = version;
             Lineage::first(version)
         };
         let new = match new {
             NewValue::Put(record) | NewValue::Leased(record, _) => Some(record),
             NewValue::Delete | NewValue::Expire => None,
         };
+        // A head comes here only for another time to live.
+        if new.is_none_or(|record| !record.is_head) {
+            self.release(target, &store_key)?;
+        }
+        self.store_value(target, store_key, old_expiry_ms, new, lineage);
+        Ok(())
+    }
+
+    /// Stores the value of a key, and its entry in the expiry index.
+    pub(super) fn store_value(
+        &mut self,
+        target: &TargetBucket,
+        store_key: Bytes,
+        old_expiry_ms: Option<u64>,
+        new: Option<&ValueRecord>,
+        lineage: Lineage,
+    ) {
         let new_expiry_ms = new.and_then(|record| record.expiry_ms);
         // A replayed value has no entry, so the write that replaces it cannot rely on one.
         if (old_expiry_ms != new_expiry_ms || target.has_history) && self.recorder.replayed_ms.is_none() {
@@ -271,19 +301,18 @@ impl<'a> Applier<'a> {
                 self.machine.due.add(target.data_version, expiry_ms);
             }
         }
-        let header = ValueHeader { version, expiry_ms: new_expiry_ms, lineage };
-        self.put_record(store_key, new.map(|record| header.encode(&record.value)));
-        Ok(())
+        self.put_record(store_key, new.map(|record| ValueHeader { lineage, ..record.header() }.encode(&record.value)));
     }
 
-    /// Keeps a change of a key for watchers. The store must still have the old value.
-    fn note_change(
+    /// Keeps a change of a key for watchers, and uses its version. The store must still have the old value.
+    pub(super) fn note_change(
         &mut self,
         target: &TargetBucket,
         store_key: &Bytes,
         new: NewValue<'_>,
         version: Version,
     ) -> Result<(), StoreError> {
+        self.machine.meta.version = version;
         let previous = match self.machine.recent_changes.takes_previous() {
             true => self.find_value(store_key)?.map(Box::new),
             false => None,
@@ -337,6 +366,7 @@ impl<'a> Applier<'a> {
         self.machine.dropped.insert(data_version);
         self.machine.due.forget(data_version);
         self.machine.sizes.forget(data_version);
+        self.machine.heaps.remove(&data_version);
     }
 
     /// Begins a command that may be refused after it has changed keys.
@@ -344,7 +374,8 @@ impl<'a> Applier<'a> {
     pub(super) fn begin(&mut self, target: &TargetBucket) {
         let history = self.savepoint(target.name);
         let (version, changes) = (self.machine.meta.version, self.changes.len());
-        self.undo = Some(Undo { version, writes: Vec::new(), with_value: BTreeSet::new(), changes, history });
+        let heap = (target.data_version, self.machine.heaps.get(&target.data_version).copied());
+        self.undo = Some(Undo { version, heap, writes: Vec::new(), with_value: BTreeSet::new(), changes, history });
     }
 
     /// Ends a command that is not refused.
@@ -357,6 +388,7 @@ impl<'a> Applier<'a> {
         let Some(undo) = self.undo.take() else { return };
         self.machine.meta.version = undo.version;
         self.changes.truncate(undo.changes);
+        self.machine.set_heap(undo.heap.0, undo.heap.1);
         if let Some(savepoint) = undo.history {
             self.return_to(savepoint);
         }

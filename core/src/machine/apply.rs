@@ -24,6 +24,8 @@ use crate::wire::format::FORMAT_OLDEST;
 
 /// How many bytes of replaced values count as one change of a write set.
 const REPLACED_BYTES_PER_CHANGE: usize = 512;
+/// For so many bytes of its commands, an entry removes one more page of garbage.
+const COMMAND_BYTES_PER_PAGE: usize = 128;
 
 /// The replies to each entry that wanted them: one for each of its commands.
 pub type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
@@ -145,6 +147,8 @@ impl Applier<'_> {
                 Err(error) => Err(unreadable(error)),
             });
         }
+        // Garbage goes faster than the commands can make pages.
+        self.remove_garbage(compacted + entry.commands.len() / COMMAND_BYTES_PER_PAGE)?;
         self.write_histories();
         self.compact_histories(compacted.max(2 * self.recorder.count))?;
         Ok(answers)

@@ -24,10 +24,12 @@ impl Machine {
 
     fn is_blind_put(&self, command: &Command) -> bool {
         // A time to live needs the old expiry, a bound the old size, and a history the old value.
+        // That may also be a collection.
         let bucket = self.buckets.get(&command.bucket);
         matches!(command.write, Write::Put { ttl_ms: None, condition: None, return_previous: false, .. })
             && command.write.carried().is_none()
             && !self.histories.contains_key(&command.bucket)
+            && bucket.is_some_and(|bucket| !self.heaps.contains_key(&bucket.data_version()))
             && bucket.is_some_and(|bucket| bucket.default_ttl_ms.is_none() && bucket.max_bytes.is_none())
             && (!command.id.is_some_and(|id| self.may_be_retry(id)) || is_on(Mutation::RetryCountsAsBlind))
     }

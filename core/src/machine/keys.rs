@@ -15,9 +15,11 @@
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
 //! 01 | group | generation | 't'                         the names of former keyspaces
+//! 01 | group | generation | 'x' | data version | …      the pages of collections, see `machine::collections`
 //! 02 | group                                            the amount of divergent data: see `storage_jobs::divergent_data`
 //! 02 | group | 'b' | bucket name                        a bucket with divergent data
 //! 02 | group | 'd' | created version | key              a divergent value record
+//! 02 | group | 'x' | created version | key | position   a part of a divergent collection
 //! number: length u8 | big-endian bytes without leading zeros
 //! ```
 //! Numbers in keys sort in their numeric order, and small numbers are short: the prefix of a key in
@@ -63,6 +65,8 @@ pub const KIND_MEMBERS: u8 = b'm';
 pub const KIND_DROPPED: u8 = b'p';
 /// The kind of the records of sessions and of their replies.
 pub const KIND_SESSION: u8 = b's';
+/// The kind of the pages of collections.
+pub const KIND_HEAP: u8 = b'x';
 
 /// The maximum length of the prefix that the store has in front of a user's key.
 pub const PREFIX_BYTES_MAX: usize = 1 + (1 + 4) + (1 + 4) + SUFFIX_PREFIX_BYTES_MAX;
@@ -258,6 +262,11 @@ impl Generation {
         DataPrefix(self.0.byte(KIND_DATA).number(data_version.0))
     }
 
+    /// Returns the prefix of the pages of the collections with this data version.
+    pub(crate) fn heap(&self, data_version: Version) -> DataPrefix {
+        DataPrefix(self.0.byte(KIND_HEAP).number(data_version.0))
+    }
+
     /// Returns the prefix of the expiry index of the keys with this data version.
     pub(crate) fn expiries(&self, data_version: Version) -> ExpiryPrefix {
         ExpiryPrefix(self.0.byte(KIND_EXPIRY).number(data_version.0))
@@ -302,6 +311,10 @@ impl DataPrefix {
 
     pub(super) fn as_slice(&self) -> &[u8] {
         self.0.as_slice()
+    }
+
+    pub(super) fn numbered(&self, kind: u8, number: u64) -> Bytes {
+        self.key(Prefix::new(kind).number(number).as_slice())
     }
 
     /// Returns the length of the prefix.

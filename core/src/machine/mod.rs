@@ -13,6 +13,7 @@
 //!   `Applier::change`.
 //! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
+//! - `collections` stores the pages of collections, and removes unused ones.
 //! - `history` keeps and reads the past of buckets.
 //! - `read` and `scan` answer reads.
 //! - `recent_changes` keeps the latest changes for watchers.
@@ -27,6 +28,7 @@
 mod applier;
 mod apply;
 mod blind_writes;
+mod collections;
 mod cursor;
 mod digest;
 pub mod entry;
@@ -63,7 +65,8 @@ pub use scan::{Scan, ScanEnd};
 pub use sizes::{BucketBound, BucketBounds};
 pub use state::Machine;
 
-pub(crate) use applier::Failure;
+pub use applier::Failure;
+pub(crate) use collections::{ElementScan, StoredPages, check_heap_record, visit_parts};
 pub(crate) use cursor::{Cursor, known_flags};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};

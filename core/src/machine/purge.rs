@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::machine::keys::{
-    self, Generation, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_LEASES, KIND_REPLACED, StoreRange,
+    self, Generation, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_HEAP, KIND_LEASES, KIND_REPLACED, StoreRange,
 };
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
@@ -45,7 +45,7 @@ impl Machine {
             && let Some((created, from)) = self.next_dropped()
         {
             let generation = self.generation();
-            for kind in [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES] {
+            for kind in [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES, KIND_HEAP] {
                 let (start, end) = generation.numbered_range(kind, created);
                 if let Some(next) = remove(reader, start.max(from.clone()), &end, limit, &mut writes)? {
                     self.purge.bucket = Some((created, next));
@@ -90,7 +90,7 @@ impl Machine {
             }
             start = after;
         }
-        Ok(stray)
+        Ok(stray.or(self.stray_page(reader)?))
     }
 
     /// Lets the next purge look for replaced generations.

@@ -30,7 +30,7 @@ pub(crate) struct Catalog {
     pub(crate) applied: LogIndex,
     pub(super) term: Term,
     pub(super) version: Version,
-    pub(super) clock_ms: u64,
+    pub(crate) clock_ms: u64,
     pub(super) generation: Generation,
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
@@ -143,6 +143,21 @@ impl Catalog {
         Ok(self.generation.data(self.bucket(name)?.data_version()))
     }
 
+    pub(crate) fn heap_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {
+        Ok(self.generation.heap(self.bucket(name)?.data_version()))
+    }
+
+    /// Reads the record of a key, unless it has expired.
+    pub(crate) fn find_record(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        key: &[u8],
+    ) -> Result<Option<ValueRecord>, Failure> {
+        let record = read_record(reader, &self.data_of(name)?.key(key))?;
+        Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
+    }
+
     /// Describes a bucket and counts its keys, up to one `share`th of the limits.
     fn describe_and_count(
         &self,
@@ -171,7 +186,7 @@ impl Catalog {
             (read_keys, read_bytes) = (read_keys + 1, read_bytes + bytes);
             if header.lives_at(hidden_ms) {
                 info.keys_estimate += 1;
-                info.bytes_estimate += bytes;
+                info.bytes_estimate += (key.len() - data.len()) as u64 + header.size(value);
             }
             if read_keys >= keys_max || read_bytes >= bytes_max {
                 return ControlFlow::Break(());
@@ -192,15 +207,18 @@ impl Catalog {
         key: &Key,
         clock_ms: u64,
     ) -> Result<Option<Entry>, StoreError> {
-        let store_key = data.key(key.as_bytes());
-        let Some(bytes) = reader.get(&store_key)? else {
-            return Ok(None);
-        };
-        let record = ValueRecord::decode(bytes).map_err(|error| damaged(&store_key, error))?;
+        let Some(record) = read_record(reader, &data.key(key.as_bytes()))? else { return Ok(None) };
         let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.hidden_ms(bucket) };
         // The estimate is from the start of the read, and this state may be a later one.
         Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(self.clock_ms))))
     }
+}
+
+fn read_record(reader: &dyn Read, store_key: &[u8]) -> Result<Option<ValueRecord>, StoreError> {
+    reader
+        .get(store_key)?
+        .map(|bytes| ValueRecord::decode(bytes).map_err(|error| damaged(store_key, error)))
+        .transpose()
 }
 
 /// Reads several keys, within the limits of one reply.

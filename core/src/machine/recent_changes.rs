@@ -84,7 +84,7 @@ impl RecentChange {
         let previous = previous.map(|record| ValueRecord::clone(record).entry(&key, clock_ms));
         let kind = match &self.kind {
             RecentKind::Put { value, expiry_ms, .. } => {
-                let record = ValueRecord { version: self.version, expiry_ms: *expiry_ms, value: value.clone() };
+                let record = ValueRecord::plain(self.version, *expiry_ms, value.clone());
                 ChangeKind::Put(record.entry(&key, clock_ms))
             }
             RecentKind::Delete(_) => ChangeKind::Delete(key),

@@ -8,12 +8,14 @@
 //!          | [emptied version u64]
 //! value    flags u8 | version u64 | [expiry u64] | [created u64 | puts u64] | [lease u64] | value
 //! ```
-//! Only a bucket with history writes `created`, `puts` and `lease`. The storage engine adds checksums.
+//! Only a bucket with history writes `created`, `puts` and `lease`. With a flag, the value is the head
+//! of a [collection](crate::collection). The storage engine adds checksums.
 
 use std::ops::ControlFlow;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::collection::Summary;
 use crate::machine::cursor::{Cursor, DecodeError, TRUNCATED, known_flags};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
@@ -34,6 +36,7 @@ const WAS_EMPTIED: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1;
 const WAS_REPLACED: u8 = 1 << 1;
 const HAS_LEASE: u8 = 1 << 2;
+const IS_HEAD: u8 = 1 << 3;
 
 /// A group's position. It changes in the same write set as the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -189,13 +192,29 @@ pub(crate) struct ValueRecord {
     pub(crate) version: Version,
     pub(crate) expiry_ms: Option<u64>,
     pub(crate) value: Bytes,
+    /// Whether the value is the head of a collection.
+    pub(crate) is_head: bool,
 }
 
 impl ValueRecord {
+    pub(crate) fn plain(version: Version, expiry_ms: Option<u64>, value: Bytes) -> ValueRecord {
+        ValueRecord { version, expiry_ms, value, is_head: false }
+    }
+
+    /// See [`ValueHeader::size`].
+    pub(crate) fn size(&self) -> u64 {
+        self.header().size(&self.value)
+    }
+
+    /// Returns the value as a user sees it.
+    pub(super) fn shown(&self) -> Bytes {
+        self.header().shown(self.value.clone())
+    }
+
     /// Returns the bytes of a value in a bucket without history.
     #[cfg(test)]
     pub(crate) fn encode(version: Version, expiry_ms: Option<u64>, value: &[u8]) -> Bytes {
-        ValueHeader { version, expiry_ms, lineage: Lineage::first(version) }.encode(value)
+        ValueHeader { version, expiry_ms, lineage: Lineage::first(version), is_head: false }.encode(value)
     }
 
     /// See [`ValueHeader::lives_at`].
@@ -209,13 +228,18 @@ impl ValueRecord {
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Result<ValueRecord, DecodeError> {
-        let (ValueHeader { version, expiry_ms, .. }, value) = ValueHeader::decode(&bytes)?;
+        let (ValueHeader { version, expiry_ms, is_head, .. }, value) = ValueHeader::decode(&bytes)?;
         bytes.advance(bytes.len() - value.len());
-        Ok(ValueRecord { version, expiry_ms, value: bytes })
+        Ok(ValueRecord { version, expiry_ms, value: bytes, is_head })
     }
 
-    fn header(&self) -> ValueHeader {
-        ValueHeader { version: self.version, expiry_ms: self.expiry_ms, lineage: Lineage::first(self.version) }
+    pub(super) fn header(&self) -> ValueHeader {
+        ValueHeader {
+            version: self.version,
+            expiry_ms: self.expiry_ms,
+            lineage: Lineage::first(self.version),
+            is_head: self.is_head,
+        }
     }
 }
 
@@ -245,7 +269,7 @@ impl StoredRecord {
 
 impl From<StoredRecord> for ValueRecord {
     fn from(StoredRecord { header, value }: StoredRecord) -> ValueRecord {
-        ValueRecord { version: header.version, expiry_ms: header.expiry_ms, value }
+        ValueRecord { version: header.version, expiry_ms: header.expiry_ms, value, is_head: header.is_head }
     }
 }
 
@@ -278,11 +302,12 @@ pub(super) struct ValueHeader {
     pub(super) version: Version,
     pub(super) expiry_ms: Option<u64>,
     pub(super) lineage: Lineage,
+    pub(super) is_head: bool,
 }
 
 impl ValueHeader {
     pub(super) fn encode(self, value: &[u8]) -> Bytes {
-        let ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease } } = self;
+        let ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease }, is_head } = self;
         let was_replaced = (created, puts) != (version, 1);
         let optional = [
             expiry_ms.map(|expiry_ms| (HAS_EXPIRY, expiry_ms)),
@@ -292,7 +317,7 @@ impl ValueHeader {
         ];
         // With the exact capacity, a put costs one allocation.
         let mut out = Vec::with_capacity(1 + 8 + 8 * optional.iter().flatten().count() + value.len());
-        out.put_u8(0);
+        out.put_u8(if is_head { IS_HEAD } else { 0 });
         out.put_u64_le(version.0);
         for (flag, number) in optional.into_iter().flatten() {
             out[0] |= flag;
@@ -304,13 +329,22 @@ impl ValueHeader {
 
     /// Returns the header of a record, and its value.
     pub(super) fn decode(mut record: &[u8]) -> Result<(ValueHeader, &[u8]), DecodeError> {
-        let flags = known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY | WAS_REPLACED | HAS_LEASE)?;
+        let flags =
+            known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY | WAS_REPLACED | HAS_LEASE | IS_HEAD)?;
         let mut number = || record.try_get_u64_le().map_err(|_| TRUNCATED);
         let version = Version(number()?);
         let expiry_ms = if flags & HAS_EXPIRY == 0 { None } else { Some(number()?) };
         let (created, puts) = if flags & WAS_REPLACED == 0 { (version, 1) } else { (Version(number()?), number()?) };
         let lease = if flags & HAS_LEASE == 0 { 0 } else { number()? };
-        Ok((ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease } }, record))
+        Ok((
+            ValueHeader {
+                version,
+                expiry_ms,
+                lineage: Lineage { created, puts, lease },
+                is_head: flags & IS_HEAD != 0,
+            },
+            record,
+        ))
     }
 
     /// Returns whether the value exists at this time of the group's clock. All decisions about
@@ -322,7 +356,20 @@ impl ValueHeader {
     /// Returns the entry at this time of the group's clock. It has at least 1 ms left.
     pub(super) fn entry(self, key: Bytes, value: Bytes, clock_ms: u64) -> Entry {
         let ttl_ms = self.expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(clock_ms).max(1));
-        Entry { key, value, version: self.version, ttl_ms }
+        Entry { key, value: self.shown(value), version: self.version, ttl_ms }
+    }
+
+    fn shown(self, value: Bytes) -> Bytes {
+        self.summary(&value).map_or(value, |summary| summary.to_value())
+    }
+
+    /// Returns the size of a value, with the elements of its collection.
+    pub(super) fn size(self, value: &[u8]) -> u64 {
+        self.summary(value).map_or(value.len() as u64, |summary| summary.bytes)
+    }
+
+    fn summary(self, value: &[u8]) -> Option<Summary> {
+        self.is_head.then(|| Summary::of_head(value))?
     }
 }
 

@@ -153,7 +153,8 @@ impl Scan {
                     return ControlFlow::Break(());
                 }
             };
-            let (key, value) = (&store_key[self.prefix_len..], if self.keys_only { &[] } else { value });
+            let (key, value) =
+                (&store_key[self.prefix_len..], if self.keys_only && !header.is_head { &[] } else { value });
             let (lives, size) = (header.lives_at(self.clock_ms), store_key.len() + record.len());
             let bytes = page.bytes.len() + key.len() + value.len();
             let full = lives && (page.entries.len() >= entries_max || bytes > SCAN_PAGE_BYTES_MAX);

@@ -67,8 +67,10 @@ impl Machine {
             let size = |version| self.sizes.by_bucket.get(&version).map_or(0, |size| size.bytes);
             let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
             let is_full = size(bucket.data_version()).max(past / HISTORY_PER_BOUND) >= max_bytes;
-            // A restore passes through all past states, and writes each current key once more.
-            let is_full = is_full && !(history.is_some() && is_unfinished(name));
+            // A restore passes through all past states, and writes each current key once more. The
+            // last parts of a collection may add nothing to its size.
+            let may_exceed = history.is_some() || self.heaps.contains_key(&bucket.data_version());
+            let is_full = is_full && !(may_exceed && is_unfinished(name));
             Some((name.clone(), BucketBound { max_bytes, is_full }))
         };
         self.buckets.iter().filter_map(bound).collect()
@@ -179,5 +181,5 @@ impl Sizes {
 /// Returns the size of a user's key and its value.
 fn entry_bytes(data: &DataPrefix, key: &[u8], value: Bytes) -> Result<u64, StoreError> {
     let record = ValueRecord::decode(value).map_err(|error| damaged(key, error))?;
-    Ok((key.len() - data.len() + record.value.len()) as u64)
+    Ok((key.len() - data.len()) as u64 + record.size())
 }

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Error;
+use crate::machine::collections::Heap;
 use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Histories, History};
 use crate::machine::idempotency::IdempotencyKeys;
 use crate::machine::keys::{
-    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HISTORY,
-    KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
+    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP,
+    KIND_HISTORY, KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -52,6 +53,8 @@ pub struct Machine {
     pub(super) members: Option<Arc<Members>>,
     pub(super) due: NextExpiries,
     pub(super) sizes: Sizes,
+    /// By data version.
+    pub(super) heaps: BTreeMap<Version, Heap>,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
@@ -101,6 +104,7 @@ impl Machine {
             members: None,
             due: NextExpiries::default(),
             sizes: Sizes::default(),
+            heaps: BTreeMap::new(),
             recent_changes: RecentChanges::default(),
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
@@ -182,6 +186,7 @@ impl Machine {
         (self.sessions, self.idempotency) = sessions::load(reader, self.generation())?;
         let created = self.buckets.values().map(|bucket| bucket.data_version());
         self.due = NextExpiries::load(reader, self.generation(), created)?;
+        self.load_heaps(reader)?;
         self.load_members(reader)
     }
 
@@ -257,10 +262,11 @@ impl Machine {
         self.meta.stamp.clock_ms
     }
 
-    /// Returns the clock, and when the next entry of the expiry index, lease or compaction is due.
+    /// Returns the clock, and when the next entry of the expiry index, lease, compaction or garbage is due.
     pub fn clock(&self) -> AppliedClock {
         let of_histories = self.histories.values().flat_map(|history| [history.due_ms(), history.leases_due_ms()]);
-        let next_due_ms = of_histories.flatten().chain(self.due.first_ms()).min();
+        let of_garbage = self.heaps.values().any(|heap| heap.garbage > 0).then_some(0);
+        let next_due_ms = of_histories.flatten().chain(of_garbage).chain(self.due.first_ms()).min();
         AppliedClock { stamp: self.meta.stamp, next_due_ms, version: self.meta.version }
     }
 
@@ -305,6 +311,7 @@ impl Machine {
             ranges.extend([KIND_CHANGES, KIND_REPLACED].map(|kind| generation.numbered_range(kind, history.id)));
             ranges.extend(history.keyspace.0.map(|_| generation.numbered_range(KIND_LEASES, history.id)));
         }
+        ranges.extend(self.heaps.keys().map(|data_version| generation.numbered_range(KIND_HEAP, *data_version)));
         // Even an empty range would change where a scrub ends its parts, unlike older versions.
         ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
@@ -355,6 +362,7 @@ impl Machine {
         self.sizes = Sizes::default();
         self.histories = Arc::default();
         self.watched_histories.clear();
+        self.heaps.clear();
         self.key_counts = KeyCounts::default();
         self.former_names = None;
         self.purge = PurgePosition::at_start();

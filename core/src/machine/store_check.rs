@@ -18,6 +18,7 @@ impl Machine {
             ("the histories", self.histories == stored.histories),
             ("the former keyspaces", self.former_names == stored.former_names),
             ("the dropped buckets", self.dropped == stored.dropped),
+            ("the heaps", self.heaps == stored.heaps),
             ("the sessions", self.sessions == stored.sessions),
             ("the idempotency keys", self.idempotency == stored.idempotency),
             // The founding members are only in memory until they change.

@@ -51,7 +51,10 @@ macro_rules! codec {
                 $($crate::operation::codec::Codec::put(&self.$field, out);)*
             }
 
-            fn take(input: &mut $crate::machine::Cursor, depth: usize) -> Result<Self, $crate::machine::DecodeError> {
+            fn take(
+                input: &mut $crate::machine::Cursor,
+                depth: usize,
+            ) -> std::result::Result<Self, $crate::machine::DecodeError> {
                 Ok($name { $($field: $crate::operation::codec::Codec::take(input, depth)?),* })
             }
         }
@@ -68,7 +71,10 @@ macro_rules! codec {
                 }
             }
 
-            fn take(input: &mut $crate::machine::Cursor, _depth: usize) -> Result<Self, $crate::machine::DecodeError> {
+            fn take(
+                input: &mut $crate::machine::Cursor,
+                _depth: usize,
+            ) -> std::result::Result<Self, $crate::machine::DecodeError> {
                 match input.u8()? {
                     $($tag => {
                         $($(let $field = $crate::operation::codec::Codec::take(input, _depth)?;)*)?
@@ -102,6 +108,7 @@ simple! {
     bool: |value, out| out.put_u8((*value).into()), |input| input.bool();
     u32: |value, out| out.put_u32_le(*value), |input| input.u32();
     u64: |value, out| out.put_u64_le(*value), |input| input.u64();
+    i64: |value, out| out.put_i64_le(*value), |input| input.u64().map(u64::cast_signed);
     usize: |value, out| out.put_u64_le(*value as u64), |input| input.u64().map(|number| number as usize);
     Version: |value, out| out.put_u64_le(value.0), |input| input.u64().map(Version);
     Term: |value, out| out.put_u64_le(value.0), |input| input.u64().map(Term);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::codec::{Codec, codec};
 use super::keyspace::{self, Header, KeyspaceRead, KeyspaceWrite, Outcome};
 use super::{BatchOp, Branch, ChangesRead, Entry, HistoryInfo, KeyHistory, Moment, ReadOp, Reply, Transaction, Write};
+use crate::collection::{Edits, Part};
 use crate::error::Error;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::types::Version;
@@ -55,6 +56,15 @@ pub enum ExtendedWrite {
     Transaction(Transaction),
     /// A write of a keyspace. Returns [`ExtendedReply::Keyspace`].
     Keyspace(KeyspaceWrite),
+    /// The write of a round that uses collections. Returns [`Reply::Txn`] without results.
+    Edits(Edits),
+    /// Builds collections from their parts, in order. Can be repeated. Returns [`Reply::Batch`] without results.
+    Load {
+        /// The parts.
+        parts: Vec<Part>,
+        /// Otherwise, a first part replaces the value of its key, and the bucket's default time to live applies.
+        is_restore: bool,
+    },
 }
 
 /// Further kinds of reads.
@@ -96,7 +106,7 @@ pub enum ExtendedRead {
         buckets: Vec<BucketName>,
     },
     /// Scans a whole bucket from one view. If it has history, the first pages have the parts of
-    /// that: see [`Entry::history_part`].
+    /// that: see [`Entry::history_part`]. Otherwise it is like [`ExtendedRead::Elements`].
     Export,
     /// Reads changes from the store. Only for the shard itself.
     #[non_exhaustive]
@@ -106,6 +116,13 @@ pub enum ExtendedRead {
     },
     /// A read of a keyspace. Returns [`ExtendedReply::Keyspace`].
     Keyspace(KeyspaceRead),
+    /// Like [`ReadOp::Scan`], with the parts of each collection in its place: see [`Entry::collection_part`].
+    Elements {
+        /// The keys to return.
+        range: KeyRange,
+        /// The number of elements to skip in the first collection.
+        position: u64,
+    },
 }
 
 /// The replies to extended operations.
@@ -153,6 +170,8 @@ const COMPACT: u8 = 2;
 const REPLAY: u8 = 3;
 const TRANSACTION: u8 = 4;
 const KEYSPACE_WRITE: u8 = 5;
+const EDITS: u8 = 6;
+const LOAD: u8 = 7;
 const KEYSPACE_READ: u8 = 6;
 
 codec! {
@@ -163,6 +182,8 @@ codec! {
         REPLAY: Replay { part, steps, is_copy },
         TRANSACTION: Transaction(transaction),
         KEYSPACE_WRITE: Keyspace(write),
+        EDITS: Edits(edits),
+        LOAD: Load { parts, is_restore },
     }
 }
 codec! {
@@ -174,6 +195,7 @@ codec! {
         4: Export,
         5: Changes { read },
         KEYSPACE_READ: Keyspace(read),
+        7: Elements { range, position },
     }
 }
 codec! {
@@ -234,12 +256,23 @@ impl Write {
         matches!(self.tags(), [KEYSPACE_WRITE, ..])
     }
 
+    pub(crate) fn is_of_collections(&self) -> bool {
+        matches!(self.tags(), [EDITS | LOAD, ..])
+    }
+
+    pub(crate) fn adds_elements(&self) -> bool {
+        matches!(self.tags(), [EDITS, 1, ..] | [LOAD, ..])
+    }
+
     pub(crate) fn imports(&self) -> bool {
         matches!(self.tags(), [KEYSPACE_WRITE, keyspace::IMPORT, ..])
     }
 
     /// Returns the operations on keys that the carried write may apply.
     pub(crate) fn extended_ops(&self) -> Vec<BatchOp> {
+        if self.is_of_collections() {
+            return Vec::new();
+        }
         match self.extended() {
             Some(Ok(
                 ExtendedWrite::Transaction(transaction)
@@ -261,7 +294,8 @@ impl Write {
             [SET_HISTORY, ..] => "set_history",
             [COMPACT, ..] | [KEYSPACE_WRITE, keyspace::COMPACT, ..] => "compact",
             [REPLAY, ..] | [KEYSPACE_WRITE, keyspace::IMPORT, ..] => "replay",
-            [TRANSACTION, ..] | [KEYSPACE_WRITE, keyspace::TRANSACTION, ..] => "txn",
+            [TRANSACTION | EDITS, ..] | [KEYSPACE_WRITE, keyspace::TRANSACTION, ..] => "txn",
+            [LOAD, ..] => "batch",
             // The writes of leases change when keys expire.
             _ => "expire",
         })
@@ -307,7 +341,7 @@ impl Entry {
 
     /// Returns the part of a history that this entry of an [`ExtendedRead::Export`] carries.
     pub fn history_part(&self) -> Option<&Bytes> {
-        self.key.is_empty().then_some(&self.value)
+        (self.key.is_empty() && !self.carries_elements()).then_some(&self.value)
     }
 }
 

@@ -139,7 +139,7 @@ pub enum Reply {
 pub struct Entry {
     /// The key.
     pub key: Bytes,
-    /// The value. Empty if only keys were requested.
+    /// The value. Empty if only keys were requested. It may stand for a [collection](Entry::collection).
     pub value: Bytes,
     /// The version of the write that set it.
     pub version: Version,

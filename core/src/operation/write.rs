@@ -322,6 +322,12 @@ impl Display for Command {
                     write!(f, "keep the history of {bucket} for {} ms", keep_ms.unwrap_or_default())
                 }
                 Some(Ok(ExtendedWrite::Compact { to })) => write!(f, "compact {bucket} to {to:?}"),
+                Some(Ok(ExtendedWrite::Edits(edits))) => {
+                    write!(f, "{} changes of keys and collections in {bucket}", edits.steps.len())
+                }
+                Some(Ok(ExtendedWrite::Load { parts, .. })) => {
+                    write!(f, "load {} parts of collections into {bucket}", parts.len())
+                }
                 Some(Ok(ExtendedWrite::Replay { part, .. })) => {
                     write!(f, "restore part {part} of the history of {bucket}")
                 }

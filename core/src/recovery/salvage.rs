@@ -9,10 +9,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::collection::Part;
 use crate::log::GroupLog;
 use crate::machine::entry::EntryCommands;
-use crate::machine::{Export, Failure, Machine, ScanEnd, ValueRecord};
-use crate::name::{BucketName, KeyRange};
+use crate::machine::{Export, Failure, Machine, ScanEnd, StoredPages, ValueRecord, visit_parts};
+use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
 use crate::raft::Configuration;
 use crate::storage_jobs::Committed;
@@ -105,16 +106,19 @@ pub(crate) fn apply_up_to<S: Store>(
 }
 
 /// Reads everything in a bucket that is readable, in any order. None: there is no such bucket.
+/// The [parts](Entry::collection_part) of a collection come in order.
 pub fn salvage(
     reader: &dyn Read,
     machine: &Machine,
     name: &BucketName,
     visit: &mut dyn FnMut(Entry),
 ) -> Option<Salvaged> {
-    let data = machine.generation().data(machine.buckets().get(name)?.data_version());
+    let data_version = machine.buckets().get(name)?.data_version();
+    let data = machine.generation().data(data_version);
+    let pages = StoredPages { reader, heap: machine.generation().heap(data_version) };
     let (start, end) = data.range(&KeyRange::default());
     let mut reading =
-        Reading { reader, machine, prefix: data.len(), visit, salvaged: Salvaged::default(), ends: Vec::new() };
+        Reading { pages, machine, prefix: data.len(), visit, salvaged: Salvaged::default(), ends: Vec::new() };
     let mut lost = Vec::new();
     let mut gaps = VecDeque::new();
     if let Some(from) = reading.read(&start, &end) {
@@ -159,7 +163,7 @@ pub fn salvage_history(
 }
 
 struct Reading<'a> {
-    reader: &'a dyn Read,
+    pages: StoredPages<'a>,
     machine: &'a Machine,
     /// The length of the prefix before the user's keys.
     prefix: usize,
@@ -174,18 +178,16 @@ impl Reading<'_> {
     /// which the unreadable part begins.
     fn read(&mut self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
         let (mut first, mut last, mut unreadable) = (None, None, None);
-        let scanned = self.reader.scan(start, end, false, &mut |key, value| {
+        let scanned = self.pages.reader.scan(start, end, false, &mut |key, value| {
             let Ok(record) = ValueRecord::decode(value) else {
                 unreadable = Some(key);
                 return ControlFlow::Break(());
             };
-            first.get_or_insert_with(|| key.clone());
-            if record.lives_at(self.machine.clock_ms()) {
-                let entry = record.entry(&key.slice(self.prefix..), self.machine.clock_ms());
-                self.salvaged.keys += 1;
-                self.salvaged.bytes += (entry.key.len() + entry.value.len()) as u64;
-                (self.visit)(entry);
+            if record.lives_at(self.machine.clock_ms()) && self.take(&key, &record).is_err() {
+                unreadable = Some(key);
+                return ControlFlow::Break(());
             }
+            first.get_or_insert_with(|| key.clone());
             last = Some(key);
             ControlFlow::Continue(())
         });
@@ -194,6 +196,24 @@ impl Reading<'_> {
             (Ok(()), None) => None,
             _ => Some(last.map_or(start.to_vec(), |last| [&last[..], &[0]].concat())),
         }
+    }
+
+    fn take(&mut self, store_key: &Bytes, record: &ValueRecord) -> Result<(), Failure> {
+        let entry = record.clone().entry(&store_key.slice(self.prefix..), self.machine.clock_ms());
+        let bytes = entry.key.len() as u64 + record.size();
+        if record.is_head {
+            // A collection with a hole counts as lost.
+            let key = Key::new(entry.key)?;
+            visit_parts(self.pages, &key, record, drop)?;
+            visit_parts(self.pages, &key, record, |part| {
+                (self.visit)(Part { ttl_ms: entry.ttl_ms, ..part }.to_entry())
+            })?;
+        } else {
+            (self.visit)(entry);
+        }
+        self.salvaged.keys += 1;
+        self.salvaged.bytes += bytes;
+        Ok(())
     }
 
     fn end(mut self, mut lost: Vec<(Vec<u8>, Vec<u8>)>) -> Salvaged {

@@ -21,7 +21,7 @@ use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Pending, Progress, Stage};
 use crate::storage_jobs::StorageJob;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
-use crate::wire::format::{FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
+use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
 use crate::wire::{Body, Envelope, can_carry};
 
 impl ReadOp {
@@ -108,7 +108,11 @@ impl Shard {
                 let why = format!("group {group}: node {} is behind: ask another node", self.config.node);
                 self.answers.push((Waiter::Local(read.id), Err(Error::NotReady(why))));
             } else if let Some(leader) = leader {
-                let needed = read.op.keyspace_tag().map_or(FORMAT_WITH_HISTORY, |_| FORMAT_WITH_KEYSPACES);
+                let needed = match read.op.extended() {
+                    Some(Ok(ExtendedRead::Elements { .. })) => FORMAT_WITH_COLLECTIONS,
+                    Some(Ok(ExtendedRead::Keyspace(_))) => FORMAT_WITH_KEYSPACES,
+                    _ => FORMAT_WITH_HISTORY,
+                };
                 let is_older = self.formats.get(&leader).is_some_and(|format| *format < needed);
                 match read.op.carried().filter(|_| is_older).map(|(bucket, _)| without_history(bucket, &read.op)) {
                     Some(ControlFlow::Break(answer)) => self.answers.push((Waiter::Local(read.id), answer)),
@@ -238,11 +242,18 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
 
 /// Answers an extended read, or replaces it, for a leader whose version does not know it.
 fn without_history(bucket: &BucketName, read: &ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
+    let scan = |range| {
+        ControlFlow::Continue(ReadOp::Scan {
+            bucket: bucket.clone(),
+            range,
+            limit: 0,
+            reverse: false,
+            keys_only: false,
+        })
+    };
     match read.extended() {
-        Some(Ok(ExtendedRead::Export)) => {
-            let (bucket, range) = (bucket.clone(), KeyRange::default());
-            ControlFlow::Continue(ReadOp::Scan { bucket, range, limit: 0, reverse: false, keys_only: false })
-        }
+        Some(Ok(ExtendedRead::Export)) => scan(KeyRange::default()),
+        Some(Ok(ExtendedRead::Elements { range, .. })) => scan(range),
         Some(Ok(ExtendedRead::Histories { buckets })) => {
             ControlFlow::Break(Ok(Reply::carrying(&ExtendedReply::Histories(vec![None; buckets.len()]))))
         }

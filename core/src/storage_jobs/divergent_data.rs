@@ -18,12 +18,14 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
 
+use crate::collection::{Pages, Part};
 use crate::limits::{DIVERGENT_DATA_BYTES_MAX, EXPIRED_PER_STAMP};
 use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DATA, take_number};
-use crate::machine::{Bucket, Cursor, DecodeError, Machine, ValueRecord};
+use crate::machine::{Bucket, Cursor, DecodeError, Failure, Machine, StoredPages, ValueRecord, visit_parts};
 use crate::mutation::{Mutation, is_on};
-use crate::name::{BucketName, KeyRange};
+use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
+use crate::operation::codec::Codec;
 use crate::storage_jobs::staging::Staging;
 use crate::storage_jobs::{Committed, StorageDone, StorageWorker};
 use crate::store::{Read, Store, StoreError, WriteSet};
@@ -79,15 +81,30 @@ pub fn visit_divergent_data(
         let data = divergent.data(bucket.created_version);
         let (start, end) = data.range(&KeyRange::default());
         reader.scan(&start, &end, false, &mut |key, record| {
-            if let Ok(record) = ValueRecord::decode(record) {
+            if let Ok(record @ ValueRecord { is_head: false, .. }) = ValueRecord::decode(record) {
                 let version = record.version;
                 let (key, value) = (key.slice(data.len()..), record.value);
                 visit(&name, Entry { key, value, version, ttl_ms: None });
             }
             ControlFlow::Continue(())
         })?;
+        let (start, end) = divergent.heap(bucket.created_version).range(&KeyRange::default());
+        reader.scan(&start, &end, false, &mut |_, part| {
+            Part::from_bytes(part).into_iter().for_each(|part| visit(&name, part.to_entry()));
+            ControlFlow::Continue(())
+        })?;
     }
     Ok(())
+}
+
+/// The pages of a bucket, with writes that the store does not have.
+#[derive(Clone, Copy)]
+struct ChangedPages<'a>(StoredPages<'a>, &'a WriteSet);
+
+impl Pages for ChangedPages<'_> {
+    fn read(&self, id: u64) -> Result<Bytes, Failure> {
+        self.1.changes.get(&self.0.heap.page(id)).cloned().flatten().map_or_else(|| self.0.read(id), Ok)
+    }
 }
 
 /// A search for a group's divergent data, which takes several jobs.
@@ -113,7 +130,7 @@ impl DivergentDataSearch {
     /// search begins again.
     fn keep(
         &mut self,
-        store: &dyn Read,
+        pages: ChangedPages,
         divergent: Generation,
         name: &BucketName,
         bucket: &Bucket,
@@ -122,14 +139,15 @@ impl DivergentDataSearch {
     ) -> Result<(), StoreError> {
         let data = divergent.data(bucket.created_version);
         let mut key = key.to_vec();
-        while let Some(kept) = store.get(&data.key(&key))? {
+        while let Some(kept) = pages.0.reader.get(&data.key(&key))? {
             if kept == record {
                 return Ok(());
             }
             let version = ValueRecord::decode(record.clone()).map(|value| value.version).unwrap_or_default();
             key.extend(format!("@{version}").into_bytes());
         }
-        let bytes = (key.len() + record.len()) as u64;
+        let head = ValueRecord::decode(record.clone()).ok().filter(|record| record.is_head);
+        let bytes = (key.len() + record.len()) as u64 + head.as_ref().map_or(0, ValueRecord::size);
         if self.sum.bytes + bytes > DIVERGENT_DATA_BYTES_MAX || is_on(Mutation::NothingSetAside) {
             self.sum.left_out += 1;
             return Ok(());
@@ -137,6 +155,13 @@ impl DivergentDataSearch {
         (self.sum.keys, self.sum.bytes) = (self.sum.keys + 1, self.sum.bytes + bytes);
         out.changes.insert(divergent.bucket(name), Some(bucket.encode()));
         out.changes.insert(data.key(&key), Some(record));
+        if let (Some(head), Ok(key)) = (head, Key::new(key)) {
+            let keep = |part: Part| {
+                let place = [&key.to_bytes()[..], &part.position.to_be_bytes()].concat();
+                out.changes.insert(divergent.heap(bucket.created_version).key(&place), Some(part.to_bytes()));
+            };
+            self.sum.left_out += u64::from(visit_parts(pages, &key, &head, keep).is_err());
+        }
         Ok(())
     }
 }
@@ -204,7 +229,8 @@ impl<S: Store> StorageWorker<S> {
                 return ControlFlow::Break(());
             }
             scanned += key.len() + record.len();
-            if ValueRecord::decode(record.clone()).is_ok_and(|value| value.version > above) {
+            if let Some(value) = ValueRecord::decode(record.clone()).ok().filter(|value| value.version > above) {
+                scanned += if value.is_head { value.size() as usize } else { 0 };
                 found.push((key, record));
             }
             ControlFlow::Continue(())
@@ -214,7 +240,18 @@ impl<S: Store> StorageWorker<S> {
             let staged_key = self.staging.get(&group).and_then(|staging| staging.key_of(group, name, key));
             let staged = staged_key.map(|key| self.store.get(&key)).transpose()?.flatten();
             if staged.as_ref() != Some(&record) {
-                search.keep(&self.store, keys::divergent(group), name, bucket, (key, record), out)?;
+                let pages = StoredPages {
+                    reader: &self.store,
+                    heap: self.machine(group)?.generation().heap(bucket.data_version()),
+                };
+                search.keep(
+                    ChangedPages(pages, &WriteSet::default()),
+                    keys::divergent(group),
+                    name,
+                    bucket,
+                    (key, record),
+                    out,
+                )?;
             }
         }
         Ok(next)
@@ -241,7 +278,15 @@ impl<S: Store> StorageWorker<S> {
             let Some((data_version, key)) = take_number(&generation.suffix(key)[1..]) else { continue };
             let bucket = machine.buckets().iter().find(|(_, bucket)| bucket.data_version().0 == data_version);
             if let Some((name, bucket)) = bucket {
-                search.keep(&self.store, keys::divergent(group), name, bucket, (key, record.clone()), out)?;
+                let pages = StoredPages { reader: &self.store, heap: generation.heap(bucket.data_version()) };
+                search.keep(
+                    ChangedPages(pages, &writes),
+                    keys::divergent(group),
+                    name,
+                    bucket,
+                    (key, record.clone()),
+                    out,
+                )?;
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::machine::{Catalog, Export, Failure, PastScan};
+use crate::machine::{Catalog, ElementScan, Export, Failure, PastScan};
 use crate::name::KeyRange;
 use crate::operation::keyspace::{EVENTS, WAKE};
 use crate::operation::{ExtendedRead, Moment, ReadOp, Reply};
@@ -202,7 +202,14 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
             Position::Export(Arc::clone(view), Export::new(bucket.clone()).into())
         }
         (_, Some((bucket, ExtendedRead::Export))) => {
-            Position::Keys(Arc::clone(view), catalog.scan(bucket, &KeyRange::default(), 0, false, false)?)
+            Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, &KeyRange::default(), 0)?.into())
+        }
+        (_, Some((bucket, ExtendedRead::Elements { range, .. }))) if catalog.has_history(bucket) => {
+            Position::Past(PastScan::new(bucket, range, 0, false, false, Moment::Now).into())
+        }
+        (_, Some((bucket, ExtendedRead::Elements { range, position }))) => {
+            range.check()?;
+            Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, &range, position)?.into())
         }
         _ => return Ok(Outcome::Answer(answer(catalog, &*view.store, read, clock_ms)?)),
     };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
-use crate::machine::{Export, Failure, PastScan, Scan, ScanEnd};
+use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
 use crate::operation::{Page, Reply};
 use crate::storage_jobs::StateView;
 use crate::types::{GroupId, ViewId};
@@ -27,6 +27,7 @@ pub(super) struct Cursor {
 pub(super) enum Position {
     Keys(Arc<StateView>, Scan),
     Export(Arc<StateView>, Box<Export>),
+    Elements(Arc<StateView>, Box<ElementScan>),
     Past(Box<PastScan>),
 }
 
@@ -45,6 +46,9 @@ impl Cursor {
             Position::Export(view, export) => {
                 (export.page(view.catalog(group)?, &*view.store, clock_ms)?, export.version())
             }
+            Position::Elements(view, scan) => {
+                (scan.page(view.catalog(group)?, &*view.store, clock_ms)?, scan.version())
+            }
             Position::Past(scan) => (scan.page(latest.catalog(group)?, &*latest.store, clock_ms)?, scan.version()),
         };
         let page = Page { entries, version, next: None, more: end == ScanEnd::Limited };
@@ -53,7 +57,7 @@ impl Cursor {
 
     fn into_view(self) -> Option<Arc<StateView>> {
         match self.position {
-            Position::Keys(view, _) | Position::Export(view, _) => Some(view),
+            Position::Keys(view, _) | Position::Export(view, _) | Position::Elements(view, _) => Some(view),
             Position::Past(_) => None,
         }
     }

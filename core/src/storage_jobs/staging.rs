@@ -18,12 +18,12 @@ use bytes::{BufMut, Bytes};
 
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::keys::{
-    Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HISTORY, KIND_LEASES,
-    KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, take_number,
+    Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
+    KIND_LEASES, KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, take_number,
 };
 use crate::machine::{
     Bucket, Cursor, DecodeError, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record,
-    check_lease_record, check_replaced_record, keys,
+    check_heap_record, check_lease_record, check_replaced_record, keys,
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
@@ -218,6 +218,7 @@ impl Staging {
                 KIND_CHANGES => check_changes_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_REPLACED => check_replaced_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_LEASES => check_lease_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
+                KIND_HEAP => check_heap_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_FORMER_NAMES if key.len() == 1 => {}
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,
                 KIND_MEMBERS if group == SYSTEM_GROUP && key.len() == 1 => {
@@ -272,7 +273,9 @@ impl Staging {
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(DecodeError("a value's key has a bad length"));
         }
-        if ValueRecord::decode(value)?.version > self.meta.version {
+        let record = ValueRecord::decode(value)?;
+        record.head(key).map_err(|_| DecodeError("a bad head of a collection"))?;
+        if record.version > self.meta.version {
             return Err(DecodeError("a value's version is not possible"));
         }
         Ok(())

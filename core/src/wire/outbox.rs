@@ -5,7 +5,7 @@
 use super::format::FORMAT_WITH_TASKS;
 use super::read::READ_BYTES_MAX;
 use super::{Body, Envelope, Notice, body, frame};
-use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX, TASK_BYTES_MAX};
+use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 
 /// The maximum size of the waiting frames, in bytes.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
@@ -16,6 +16,8 @@ const FRAME_BYTES_FULL: usize = 4 << 20;
 // a forwarded request.
 const _: () = assert!(FRAME_BYTES_FULL + READ_BYTES_MAX + ENTRY_BYTES_MAX + REPLY_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_FULL + TASK_BYTES_MAX + (1 << 20) < FRAME_BYTES_MAX);
+// A larger reply begins a frame.
+const _: () = assert!(TASK_REPLY_BYTES_MAX + (1 << 20) <= FRAME_BYTES_MAX);
 
 /// Why an envelope cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,13 +94,14 @@ impl Outbox {
         Ok((self.sequence, &self.bytes[start..]))
     }
 
-    /// Adds a notice, whose content has at most [`TASK_BYTES_MAX`]. Notices leave half of the outbox
-    /// to the messages of Raft.
+    /// Adds a notice, whose content has at most [`TASK_BYTES_MAX`] unless it is the reply to a task.
+    /// Notices leave half of the outbox to the messages of Raft.
     pub fn push_notice(&mut self, notice: &Notice) -> Result<(), SendError> {
         if self.bytes.len() > self.bytes_max / 2 {
             return Err(SendError::Full);
         }
-        self.open_frame(FORMAT_WITH_TASKS, !self.has_notices)?;
+        let is_large = matches!(notice, Notice::Task(message) if message.reply_bytes() > TASK_BYTES_MAX);
+        self.open_frame(FORMAT_WITH_TASKS, !self.has_notices || is_large)?;
         self.has_notices = true;
         frame::encode_notice(notice, &mut self.bytes);
         Ok(())

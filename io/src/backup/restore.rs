@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::archive::{
-    ArchiveError, Part, Reader, Record, expiring_batches, is_unfinished, last_possible_version, restoring_batches,
-    unfinished_names,
+    ArchiveError, Part, Reader, Record, expiring_batches, is_unfinished, last_possible_version, loading_writes,
+    restoring_batches, unfinished_names,
 };
+use drey_core::collection;
 use drey_core::name::BucketName;
-use drey_core::operation::BucketInfo;
+use drey_core::operation::{BucketInfo, Command, Operation};
 use drey_core::wire::format::FORMAT_WITH_RENAMES;
 use drey_core::{Error, Version};
 use futures_lite::future::block_on;
@@ -168,16 +169,21 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
     let mut current = None;
     let mut reader = open(archive)?;
     let elapsed_ms = runtime::now().wall_ms.saturating_sub(reader.source().written_ms);
-    while let Some(record) = reader.next().map_err(unreadable)? {
-        match record {
-            Record::Bucket(bucket) => current = Some(bucket),
+    while let Some(part) = reader.next_part().map_err(unreadable)? {
+        match part {
+            Part::Record(Record::Bucket(bucket)) => current = Some(bucket),
             // The files of `drey recover` only know the versions of keys.
-            Record::Entries { entries, .. } => {
+            Part::Record(Record::Entries { entries, .. }) => {
                 if let Some(bucket) = &mut current {
                     bucket.version = entries.iter().map(|entry| entry.version).fold(bucket.version, Version::max);
                 }
             }
-            Record::EndOfBucket(count) => {
+            Part::Collections { parts, .. } => {
+                if let Some(bucket) = &mut current {
+                    bucket.version = parts.iter().map(|part| part.version).fold(bucket.version, Version::max);
+                }
+            }
+            Part::Record(Record::EndOfBucket(count)) => {
                 let Some(bucket) = current.take() else { continue };
                 // A bucket can slightly exceed its maximum size.
                 let max_bytes = bucket.max_bytes.map(|max_bytes| max_bytes.max(count.bytes));
@@ -185,6 +191,7 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
                 let last_version = last_possible_version(bucket.version, elapsed_ms);
                 found.insert(bucket.name.clone(), Target { name: bucket.name, options, last_version });
             }
+            _ => {}
         }
     }
     if chosen.is_empty() {
@@ -329,6 +336,9 @@ impl<'a> Restoration<'a> {
                         writes.wait(BATCHES_MAX - 1).await?;
                     }
                 }
+                (Part::Collections { read_ms, parts }, Some(target)) => {
+                    keys += load(node, &target.name, read_ms, parts).await?
+                }
                 _ => writes.wait(0).await?,
             }
         }
@@ -374,6 +384,27 @@ impl<'a> Restoration<'a> {
         }
         Error::Explained { error: Box::new(error.plain().clone()), why }
     }
+}
+
+/// Writes parts of collections, in order. Returns the number of complete ones.
+async fn load(
+    node: &NodeHandle,
+    bucket: &BucketName,
+    read_ms: u64,
+    mut parts: Vec<collection::Part>,
+) -> Result<u64, Error> {
+    let elapsed_ms = runtime::now().wall_ms.saturating_sub(read_ms);
+    let keys = parts.iter().filter(|part| !part.more && part.ttl_ms.is_none_or(|ttl_ms| ttl_ms > elapsed_ms)).count();
+    // Earlier parts may be written already, so an expired collection is completed, and then expires.
+    parts
+        .iter_mut()
+        .flat_map(|part| &mut part.ttl_ms)
+        .for_each(|ttl_ms| *ttl_ms = ttl_ms.saturating_sub(elapsed_ms).max(1));
+    for write in loading_writes(parts, true)? {
+        let load = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
+        repeat(PATIENCE, is_temporary, || node.perform(load.clone())).await?;
+    }
+    Ok(keys as u64)
 }
 
 /// Writes a batch. It can be repeated, because it only sets keys.

@@ -45,7 +45,7 @@ impl Bucket {
     pub async fn get(&self, key: impl IntoBytes, read: ReadMode) -> Result<Option<Entry>, Error> {
         let key = Key::new(key.into_bytes())?;
         match self.read(read, |bucket| ReadOp::Get { bucket, key }).await? {
-            Reply::Entry(entry) => Ok(entry),
+            Reply::Entry(entry) => entry.iter().try_for_each(Entry::check_plain).map(|()| entry),
             other => Err(unexpected(&other)),
         }
     }

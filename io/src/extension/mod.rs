@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task};
+use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
 use drey_core::limits::TASK_BYTES_MAX;
 use drey_core::operation::Owner;
 use drey_core::placement::{group_of, shard_of};
@@ -31,6 +31,11 @@ const ROUND_MAX: Duration = Duration::from_millis(10);
 pub trait Extension: Sync {
     /// Runs a task, on a thread for tasks: see [`Interpreter::run`].
     fn run(&self, task: &Task, view: &mut Overlay) -> Outcome;
+
+    /// Wakes the blocked clients of this node. Returns a question that wakes those of other members.
+    fn wake(&self, _woken: &[Waiter]) -> Option<Bytes> {
+        None
+    }
 
     /// Answers a question of [`NodeHandle::ask_members`]. This runs on a shard, so it must be quick.
     fn answer(&self, question: Bytes) -> Bytes;
@@ -105,8 +110,15 @@ impl ShardHandle {
         let (shared, owner) = (&self.node.shared, round.owner());
         let (extension, mailbox) =
             (shared.extension.get().copied(), self.node.mailboxes[self.shard.0 as usize].clone());
+        let questions = self.node.mailboxes[0].clone();
         let job = move || {
             let finished = round.run(latest.view(), &mut TimedInterpreter { extension, began: Instant::now() });
+            if !finished.woken().is_empty()
+                && let Some(question) = extension.and_then(|extension| extension.wake(finished.woken()))
+            {
+                // Clients that miss this ask again by themselves.
+                let _ = questions.send(Mail::Ask(Request::Ask(question, reply().0)));
+            }
             // A closed mailbox means that the node is stopping.
             let _ = mailbox.send_blocking(Mail::Round(Box::new(finished)));
         };

@@ -24,6 +24,7 @@ pub use histogram::{Counter, Durations, Histogram};
 pub(crate) use requests::Totals;
 pub use requests::{RequestCount, Requests, Started, name_of};
 pub(crate) use round_trips::RoundTrips;
+pub use usage::cpu_times;
 
 use self::usage::Usage;
 

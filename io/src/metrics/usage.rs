@@ -63,11 +63,10 @@ pub(crate) fn disk_bytes(directory: &Path) -> u64 {
 #[cfg(target_os = "linux")]
 fn process() -> Process {
     let field = stat_fields();
-    let ticks = field(UTIME) + field(STIME);
     Process {
         memory_bytes: field(RSS) * rustix::param::page_size() as u64,
         virtual_memory_bytes: field(VSIZE),
-        cpu_time: Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64),
+        cpu_time: cpu_times().into_iter().sum(),
     }
 }
 
@@ -83,10 +82,6 @@ pub(crate) fn process_started() -> Duration {
 }
 
 /// Numbers of fields in `/proc/self/stat`, as proc_pid_stat(5) counts them.
-#[cfg(target_os = "linux")]
-const UTIME: usize = 14;
-#[cfg(target_os = "linux")]
-const STIME: usize = 15;
 #[cfg(target_os = "linux")]
 const STARTTIME: usize = 22;
 #[cfg(target_os = "linux")]
@@ -106,22 +101,30 @@ fn stat_fields() -> impl Fn(usize) -> u64 {
 
 /// POSIX only reports the largest resident memory that the process ever had.
 #[cfg(not(target_os = "linux"))]
-#[allow(unsafe_code)]
 fn process() -> Process {
+    // Apple counts bytes, all others KiB.
+    let unit = if cfg!(target_vendor = "apple") { 1 } else { 1_024 };
+    Process {
+        memory_bytes: resource_usage().ru_maxrss as u64 * unit,
+        virtual_memory_bytes: 0,
+        cpu_time: cpu_times().into_iter().sum(),
+    }
+}
+
+/// Returns the CPU time of this process in its own code, and in the kernel.
+pub fn cpu_times() -> [Duration; 2] {
+    let usage = resource_usage();
+    [usage.ru_utime, usage.ru_stime].map(|time| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000))
+}
+
+/// All is zero if the call fails.
+#[allow(unsafe_code)]
+fn resource_usage() -> libc::rusage {
     // SAFETY: `rusage` is plain numbers.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is to a structure of the type that the call writes.
-    if unsafe { libc::getrusage(libc::RUSAGE_SELF, &mut usage) } != 0 {
-        return Process::default();
-    }
-    // Apple counts bytes, all others KiB.
-    let unit = if cfg!(target_vendor = "apple") { 1 } else { 1_024 };
-    let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
-    Process {
-        memory_bytes: usage.ru_maxrss as u64 * unit,
-        virtual_memory_bytes: 0,
-        cpu_time: time(usage.ru_utime) + time(usage.ru_stime),
-    }
+    unsafe { libc::getrusage(libc::RUSAGE_SELF, &mut usage) };
+    usage
 }
 
 /// Returns when the first node of this process started, as time since 1970.

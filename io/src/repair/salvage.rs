@@ -204,7 +204,7 @@ fn read_divergent(
 ) -> Option<String> {
     let read = visit_divergent_data(store, group, &mut |bucket, entry| {
         let sum = buckets.entry(bucket.clone()).or_default();
-        sum.keys += 1;
+        sum.keys += u64::from(entry.collection_part().is_none_or(|part| part.position == 0));
         sum.bytes += (entry.key.len() + entry.value.len()) as u64;
         visit(SalvagedEntry { bucket, entry, is_divergent: true });
     });

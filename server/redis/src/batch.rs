@@ -19,8 +19,8 @@ use drey_service::{Call, TIMEOUT_DEFAULT_MS, buckets, kv};
 use crate::commands::{Action, Command, Direct, Outcome, key};
 use crate::refusal::Refusal;
 use crate::subscriptions::publish::publish_of_script;
-use crate::task;
 use crate::value::{Protocol, Value};
+use crate::{clients, task};
 
 /// The maximum number of operations in a read or write that several commands share.
 const OPERATIONS_MAX: usize = 2_048;
@@ -102,11 +102,12 @@ pub(crate) async fn run_atomically(call: &Call, batch: Batch<'_>) -> Result<Opti
 
 async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
     let (Batch { bucket, invocations, .. }, watched) = (batch, batch.watched.unwrap_or_default());
-    let writes = invocations.iter().any(|invocation| invocation.command.is_write());
-    if !writes && watched.is_empty() {
-        return read(call, bucket, invocations).await.map(Some);
-    }
-    if let Some(planned) = plan(invocations, watched) {
+    let only_reads = invocations.iter().all(|invocation| matches!(invocation.command.action, Action::Read(_)));
+    if only_reads && watched.is_empty() {
+        if let Some(replies) = read(call, bucket, invocations).await? {
+            return Ok(Some(replies));
+        }
+    } else if let Some(planned) = plan(invocations, watched) {
         match write(call, batch, planned).await {
             Err(error) if matches!(error.plain(), Error::InvalidArgument(_)) => {}
             done => return done,
@@ -127,13 +128,13 @@ pub(crate) fn is_unwritten(bucket: &BucketName, error: &Error) -> bool {
     matches!(error.plain(), Error::BucketNotFound(_)) && is_numbered(bucket)
 }
 
-async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error> {
+pub(crate) async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error> {
     let options = buckets::BucketOptions { if_not_exists: true, ..buckets::BucketOptions::default() };
     buckets::create(call, bucket.as_bytes().clone(), None, options).await.map(drop)
 }
 
-/// Runs commands that only read.
-async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) -> Result<Vec<Value>, Error> {
+/// Runs commands that only read keys. None if they need the executor, because they have found a collection.
+async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) -> Result<Option<Vec<Value>>, Error> {
     let mut wanted = Vec::with_capacity(invocations.len());
     let mut look_up = |Invocation { command, arguments }: &Invocation<'_>| {
         let before = wanted.len();
@@ -151,7 +152,7 @@ async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) 
     let counts: Vec<Result<usize, Refusal>> = invocations.iter().map(&mut look_up).collect();
     let count = wanted.len();
     let found = match <[Key; 1]>::try_from(wanted) {
-        Ok([key]) => kv::get(call, ReadMode::Linearizable, bucket.clone(), key).await.map(|entry| vec![entry]),
+        Ok([key]) => kv::find(call, ReadMode::Linearizable, bucket.clone(), key).await.map(|entry| vec![entry]),
         Err(keys) if keys.is_empty() => Ok(Vec::new()),
         Err(keys) => {
             match (kv::get_many(call, ReadMode::Linearizable, bucket.clone(), keys.clone()).await, invocations) {
@@ -166,13 +167,19 @@ async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) 
         Err(error) if is_unwritten(bucket, &error) => vec![None; count],
         found => found?,
     };
+    if found.iter().flatten().any(|entry| entry.collection().is_some())
+        && invocations.iter().any(|one| one.command.reads_strings())
+    {
+        return Ok(None);
+    }
+    clients::count_lookups(count, found.iter().flatten().count());
     let mut rest = found.as_slice();
     let replies = invocations.iter().zip(counts).map(|(Invocation { command, arguments }, count)| {
         let (found, others) = rest.split_at(count?);
         rest = others;
         reply_to_read(command, arguments, found)
     });
-    Ok(replies.map(Value::from).collect())
+    Ok(Some(replies.map(Value::from).collect()))
 }
 
 /// Reads keys whose values are too large for one read. Returns the entries without their values.
@@ -216,7 +223,7 @@ fn plan(invocations: &[Invocation<'_>], watched: &[(Key, Version)]) -> Option<Pl
         let before = direct.success.len();
         let outcome = match &command.action {
             Action::Plan(plan) => plan(arguments, &mut direct),
-            Action::Update(_) | Action::Script => return None,
+            Action::Query(_) | Action::Update(_) | Action::Script => return None,
             _ => command
                 .keys(arguments)
                 .try_for_each(|name| {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -22,6 +23,8 @@ const NAME_BYTES_MAX: usize = 128;
 static CLIENTS: Mutex<BTreeMap<u64, Client>> = Mutex::new(BTreeMap::new());
 static CONNECTED: AtomicU64 = AtomicU64::new(0);
 static COMMANDS: AtomicU64 = AtomicU64::new(0);
+static HITS: AtomicU64 = AtomicU64::new(0);
+static MISSES: AtomicU64 = AtomicU64::new(0);
 
 /// The properties of a client.
 #[derive(Clone, Debug)]
@@ -36,6 +39,7 @@ pub(crate) struct Client {
     /// The number of subscribed patterns.
     pub patterns: usize,
     connected_ms: u64,
+    address: SocketAddr,
     owner: Owner,
 }
 
@@ -53,10 +57,25 @@ pub(crate) struct Counts {
     pub connected_now: usize,
     pub connected: u64,
     pub commands: u64,
+    /// The keys that reading commands have found, and those that they have not.
+    pub hits: u64,
+    pub misses: u64,
 }
 
 pub(crate) fn counts() -> Counts {
-    Counts { connected_now: clients().len(), connected: CONNECTED.load(Relaxed), commands: COMMANDS.load(Relaxed) }
+    Counts {
+        connected_now: clients().len(),
+        connected: CONNECTED.load(Relaxed),
+        commands: COMMANDS.load(Relaxed),
+        hits: HITS.load(Relaxed),
+        misses: MISSES.load(Relaxed),
+    }
+}
+
+pub(crate) fn count_lookups(all: usize, hits: usize) {
+    for (counter, count) in [(&HITS, hits), (&MISSES, all - hits)].into_iter().filter(|(_, count)| *count > 0) {
+        counter.fetch_add(count as u64, Relaxed);
+    }
 }
 
 pub(crate) fn count_commands(count: usize) {
@@ -76,7 +95,7 @@ fn clients() -> MutexGuard<'static, BTreeMap<u64, Client>> {
 }
 
 impl Registration {
-    pub(crate) fn new() -> Registration {
+    pub(crate) fn new(address: SocketAddr) -> Registration {
         let client = Client {
             name: String::new(),
             library: String::new(),
@@ -85,6 +104,7 @@ impl Registration {
             protocol: 2,
             channels: 0,
             patterns: 0,
+            address,
             connected_ms: runtime::now().mono_ms,
             owner: Owner::ANONYMOUS,
         };
@@ -175,10 +195,9 @@ impl Client {
     fn describe(&self, id: u64) -> String {
         let Client { name, library, library_version, bucket, protocol, channels, patterns, connected_ms, .. } = self;
         let age_s = (runtime::now().mono_ms - connected_ms) / 1_000;
-        let database = database_of(bucket);
-        // Redis uses the same text for an unknown address.
+        let (database, address) = (database_of(bucket), self.address);
         let mut line =
-            format!("id={id} addr=?:0 name={name} age={age_s} db={database} bucket={bucket} resp={protocol}");
+            format!("id={id} addr={address} name={name} age={age_s} db={database} bucket={bucket} resp={protocol}");
         // Writing to a string does not fail.
         let _ =
             write!(line, " sub={channels} psub={patterns} user=default lib-name={library} lib-ver={library_version}");

@@ -5,14 +5,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::BucketName;
 use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
 use prost::{Enumeration, Message};
 
 use crate::subscriptions::hub;
-use crate::{script, task};
+use crate::{blocking, script, task};
 
 /// Lets a node run the commands that its peers forward, and deliver their messages.
 pub fn extend(node: &NodeHandle) {
@@ -34,6 +34,8 @@ pub(crate) struct Question {
     /// The caller, unless it is an administrator.
     #[prost(fixed64, optional, tag = "4")]
     owner: Option<u64>,
+    #[prost(fixed64, repeated, tag = "5")]
+    waiters: Vec<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Enumeration)]
@@ -48,6 +50,8 @@ pub(crate) enum Topic {
     Patterns = 3,
     /// Stops slow scripts, and counts them.
     Kill = 4,
+    /// Wakes blocked clients.
+    Wake = 5,
 }
 
 #[derive(Message)]
@@ -63,6 +67,12 @@ impl Extension for Redis {
         let defect =
             |_| Outcome::Failed(Error::Refused("the commands met a defect in drey: see the leader's log".into()));
         catch_unwind(AssertUnwindSafe(|| task::interpret(task, view))).unwrap_or_else(defect)
+    }
+
+    fn wake(&self, woken: &[Waiter]) -> Option<Bytes> {
+        let waiters =
+            Some(blocking::wake(woken.iter().map(|waiter| waiter.number))).filter(|others| !others.is_empty())?;
+        Some(Question { topic: Topic::Wake.into(), waiters, ..Question::default() }.encode_to_vec().into())
     }
 
     fn answer(&self, question: Bytes) -> Bytes {
@@ -86,6 +96,7 @@ impl Question {
             }
             Topic::Channels => answer.names = hub::channels(&bucket, strings.first()),
             Topic::Patterns => answer.names = hub::patterns(&bucket),
+            Topic::Wake => drop(blocking::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),
         }
         answer
@@ -100,7 +111,8 @@ pub(crate) async fn ask_all(
     strings: Vec<Bytes>,
 ) -> Result<Answer, Error> {
     let owner = (!call.is_administrator()).then(|| call.owner().number());
-    let question = Question { topic: topic.into(), bucket: bucket.as_bytes().clone(), strings, owner };
+    let question =
+        Question { topic: topic.into(), bucket: bucket.as_bytes().clone(), strings, owner, waiters: Vec::new() };
     let mut all = question.answer();
     let Ok(node) = call.backend().node() else { return Ok(all) };
     for answer in node.ask_members(|| question.encode_to_vec().into()).await?.into_iter().flat_map(Answer::decode) {

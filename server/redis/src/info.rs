@@ -53,6 +53,7 @@ fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<S
         (keys > 0).then(|| (format!("db{database}"), format!("keys={keys},expires=0,avg_ttl=0")))
     });
     let (seconds, days) = (node.uptime_ms / 1_000, node.uptime_ms / 86_400_000);
+    let [user, system] = drey_io::metrics::cpu_times().map(|time| format!("{:.6}", time.as_secs_f64()));
     let memory_human = format!("{:.2}M", memory as f64 / f64::from(1 << 20));
     vec![
         section(
@@ -74,7 +75,11 @@ fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<S
         ),
         section(
             "Clients",
-            &[("connected_clients", &counts.connected_now), ("blocked_clients", &0), ("cluster_connections", &0)],
+            &[
+                ("connected_clients", &counts.connected_now),
+                ("blocked_clients", &crate::blocking::count()),
+                ("cluster_connections", &0),
+            ],
         ),
         section(
             "Memory",
@@ -92,9 +97,15 @@ fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<S
         ),
         section(
             "Stats",
-            &[("total_connections_received", &counts.connected), ("total_commands_processed", &counts.commands)],
+            &[
+                ("total_connections_received", &counts.connected),
+                ("total_commands_processed", &counts.commands),
+                ("keyspace_hits", &counts.hits),
+                ("keyspace_misses", &counts.misses),
+            ],
         ),
         section("Replication", &[("role", &"master"), ("connected_slaves", &0)]),
+        section("CPU", &[("used_cpu_sys", &system), ("used_cpu_user", &user)]),
         section("Cluster", &[("cluster_enabled", &0)]),
         ("Keyspace", keys.collect()),
     ]

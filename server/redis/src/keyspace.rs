@@ -13,7 +13,7 @@ use drey_service::{Call, Overlay, TimeSlice, buckets, kv};
 use futures_lite::StreamExt;
 
 use crate::batch::is_unwritten;
-use crate::commands::{Stop, integer, is};
+use crate::commands::{Stop, integer, is, type_of};
 use crate::cursors;
 use crate::refusal::Refusal;
 use crate::task::Context;
@@ -21,7 +21,7 @@ use crate::value::Value;
 use drey_core::system::Permission;
 
 /// The default number of keys that `SCAN` examines.
-const SCAN_COUNT_DEFAULT: u64 = 10;
+pub(crate) const SCAN_COUNT_DEFAULT: u64 = 10;
 
 /// The maximum length of a pattern. Each byte of the longest key can have a set or an escape.
 const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
@@ -30,36 +30,47 @@ const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
 struct Filter {
     /// The beginning of all matches, and their pattern.
     pattern: Option<(Bytes, Matcher)>,
-    /// Whether the requested type is `string`. There are no keys of other types.
-    has_type: bool,
+    /// The name of their type.
+    kind: Option<Bytes>,
+}
+
+pub(crate) fn checked_pattern(pattern: &Bytes) -> Result<Pattern, Refusal> {
+    match pattern.len() {
+        0..=PATTERN_BYTES_MAX => Ok(Pattern::new(pattern.clone())),
+        bytes => Err(Refusal::error(format_args!("the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"))),
+    }
+}
+
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Refusal> {
+    str::from_utf8(text).ok().and_then(|cursor| cursor.parse().ok()).ok_or(Refusal::new("ERR invalid cursor"))
+}
+
+pub(crate) fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
+    u64::try_from(integer(text)?).ok().filter(|count| *count > 0).ok_or(Refusal::SYNTAX)
 }
 
 impl Filter {
-    fn new(pattern: Option<&Bytes>, has_type: bool) -> Result<Filter, Refusal> {
-        if let Some(bytes) = pattern.map(Bytes::len).filter(|bytes| *bytes > PATTERN_BYTES_MAX) {
-            return Err(Refusal::error(format_args!(
-                "the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"
-            )));
-        }
-        let pattern = pattern.filter(|pattern| *pattern != "*").cloned().map(Pattern::new);
-        Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), has_type })
+    fn new(pattern: Option<&Bytes>, kind: Option<Bytes>) -> Result<Filter, Refusal> {
+        let pattern = pattern.filter(|pattern| *pattern != "*").map(checked_pattern).transpose()?;
+        Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), kind })
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
-        self.has_type && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(key))
+    fn matches(&self, entry: &Entry) -> bool {
+        self.kind.as_ref().is_none_or(|kind| is(kind, type_of(entry)))
+            && self.pattern.as_ref().is_none_or(|(_, matcher)| matcher.matches(&entry.key))
     }
 
     /// Like [`Filter::select`], on a thread that has no other clients.
     fn select_at_once(&self, entries: Vec<Entry>) -> Vec<Value> {
-        entries.into_iter().map(|entry| entry.key).filter(|key| self.matches(key)).map(Value::Bytes).collect()
+        entries.into_iter().filter(|entry| self.matches(entry)).map(|entry| Value::Bytes(entry.key)).collect()
     }
 
     /// Returns the keys of a page that match.
     async fn select(&self, entries: Vec<Entry>) -> Vec<Value> {
         let (mut keys, mut slice) = (Vec::new(), TimeSlice::begin());
-        for Entry { key, .. } in entries {
-            if self.matches(&key) {
-                keys.push(Value::Bytes(key));
+        for entry in entries {
+            if self.matches(&entry) {
+                keys.push(Value::Bytes(entry.key));
             }
             slice.yield_if_used().await;
         }
@@ -90,23 +101,21 @@ struct Step {
 }
 
 fn parse_step(owner: Owner, bucket: &BucketName, arguments: &[Bytes]) -> Result<Step, Refusal> {
-    let cursor = std::str::from_utf8(&arguments[0]).ok().and_then(|cursor| cursor.parse::<u64>().ok());
-    let cursor = cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
-    let (mut pattern, mut has_type) = (None, true);
+    let (cursor, mut pattern, mut kind) = (parse_cursor(&arguments[0])?, None, None);
     let mut count = SCAN_COUNT_DEFAULT;
     let (options, []) = arguments[1..].as_chunks() else { return Err(Refusal::SYNTAX) };
     for [option, value] in options {
         if is(option, "MATCH") {
             pattern = Some(value);
         } else if is(option, "COUNT") {
-            count = u64::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or(Refusal::SYNTAX)?;
+            count = parse_count(value)?;
         } else if is(option, "TYPE") {
-            has_type = is(value, "string");
+            kind = Some(value.clone());
         } else {
             return Err(Refusal::SYNTAX);
         }
     }
-    let filter = Filter::new(pattern, has_type)?;
+    let filter = Filter::new(pattern, kind)?;
     let last_key = match cursor {
         0 => None,
         cursor => Some(cursors::last_key(owner, bucket, cursor).ok_or(Refusal::new(
@@ -131,7 +140,7 @@ pub(crate) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments:
 /// `KEYS` in a script.
 pub(crate) fn keys_in_view(context: &mut Context, view: &mut Overlay, pattern: &Bytes) -> Result<Value, Stop> {
     context.require(Permission::Read)?;
-    let filter = Filter::new(Some(pattern), true)?;
+    let filter = Filter::new(Some(pattern), None)?;
     Ok(Value::Array(filter.select_at_once(view.scan(&filter.range(None)?, usize::MAX, true)?)))
 }
 
@@ -157,7 +166,7 @@ pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Byt
     Ok(scanned(0, Vec::new()))
 }
 
-fn scanned(cursor: u64, keys: Vec<Value>) -> Value {
+pub(crate) fn scanned(cursor: u64, keys: Vec<Value>) -> Value {
     Value::Array(vec![Value::text(cursor.to_string()), Value::Array(keys)])
 }
 
@@ -169,7 +178,7 @@ fn or_empty(bucket: &BucketName, error: Error, empty: Value) -> Result<Value, Re
 
 /// `KEYS`.
 pub(crate) async fn keys(call: &Call, bucket: &BucketName, pattern: &Bytes) -> Result<Value, Refusal> {
-    let filter = Filter::new(Some(pattern), true)?;
+    let filter = Filter::new(Some(pattern), None)?;
     let options = Scan { range: filter.range(None)?, keys_only: true, ..Scan::default() };
     let limit = &call.client().limits().call_reply_bytes;
     let (mut found, mut bytes) = (Vec::new(), 0);

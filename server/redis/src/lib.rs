@@ -11,6 +11,7 @@
 //! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets, with [`cursors`] and
 //!   [`drey_service::pattern`] for `SCAN`;
 //! - [`task`] brings commands to their bucket's executor, where [`extension`] runs them;
+//! - [`blocking`] lets commands wait for elements;
 //! - [`script`] runs scripts, and [`shared_cache`] keeps them and the cursors for their owners;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
 //! - [`clients`] and [`info`] have the information for Redis tools.
@@ -19,9 +20,11 @@
 #![cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts use some functions"))]
 
 mod batch;
+mod blocking;
 mod clients;
 mod commands;
 mod cursors;
+mod doubles;
 mod extension;
 mod info;
 mod keyspace;
@@ -147,7 +150,7 @@ impl ParsedRequests {
 
 /// Runs the requests of the client, until it disconnects or must be disconnected.
 async fn serve_requests(call: &Call, connection: &Connection) -> io::Result<()> {
-    let mut session = Session::new();
+    let mut session = Session::new(call);
     let mut parser = Parser::new(call.client().limits().call_request_bytes.max() as usize);
     let mut memory = Memory::default();
     let mut pending = ParsedRequests::default();
@@ -229,9 +232,14 @@ async fn run(
         let call = call.new_part(TIMEOUT_DEFAULT_MS);
         // The memory of a large request stays reserved until the shards have processed it.
         call.begin(memory.take(), TIMEOUT_DEFAULT_MS, false);
-        let _guard = call.client().begin();
+        let guard = call.client().begin();
         let count = session.run(&call, rest, connection).await;
-        rest = &rest[count..];
+        // A client that waits has no call in progress.
+        drop(guard);
+        if count == 0 {
+            Box::pin(session.block(&call, rest[0], connection)).await;
+        }
+        rest = &rest[count.max(1)..];
         if session.has_ended {
             return false;
         }

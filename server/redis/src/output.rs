@@ -19,11 +19,15 @@ use crate::value::{Protocol, Value};
 
 /// Small replies are collected up to this size before they are queued together.
 const COLLECTED_BYTES_MAX: usize = 16 << 10;
+/// How much a blocked client may send before the end of its connection goes unnoticed.
+const AHEAD_BYTES_MAX: usize = 64 << 10;
 
 /// A client's connection: what it sends, and its replies. Reading and writing take turns on one
 /// task.
 pub(crate) struct Connection {
     stream: RefCell<Socket>,
+    /// What has arrived while a command was blocked.
+    ahead: RefCell<BytesMut>,
     /// Encoded replies that are not queued yet.
     collected: RefCell<BytesMut>,
     /// Replies in the queue for the transport.
@@ -40,6 +44,7 @@ impl Connection {
     pub(crate) fn new(stream: Socket, queue_bytes_max: usize) -> Connection {
         Connection {
             stream: RefCell::new(stream),
+            ahead: RefCell::default(),
             collected: RefCell::default(),
             queue: RefCell::default(),
             queue_bytes: Cell::new(0),
@@ -50,6 +55,25 @@ impl Connection {
 
     /// Receives data from the client. Returns 0 at the end of the stream.
     pub(crate) async fn read(&self, space: &mut [u8]) -> io::Result<usize> {
+        let ahead = self.ahead.borrow().len().min(space.len());
+        if ahead == 0 {
+            return self.receive(space).await;
+        }
+        self.ahead.borrow_mut().copy_to_slice(&mut space[..ahead]);
+        Ok(ahead)
+    }
+
+    /// Waits until the client has disconnected. What it sends meanwhile is kept.
+    pub(crate) async fn wait_for_end(&self) {
+        let mut space = [0; 512];
+        while self.ahead.borrow().len() < AHEAD_BYTES_MAX {
+            let Ok(received @ 1..) = self.receive(&mut space).await else { return };
+            self.ahead.borrow_mut().extend_from_slice(&space[..received]);
+        }
+        std::future::pending().await
+    }
+
+    async fn receive(&self, space: &mut [u8]) -> io::Result<usize> {
         poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, space)).await
     }
 

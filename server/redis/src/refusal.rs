@@ -10,6 +10,14 @@ use drey_core::printable::printable;
 /// The maximum length of an unknown command in an error message, as in Redis.
 const REPEATED_CHARS_MAX: usize = 128;
 
+/// What Redis has and drey lacks, with the beginnings of its commands.
+const MISSING_FAMILIES: [(&str, &str); 4] = [
+    ("geospatial indexes", "GEO"),
+    ("HyperLogLog", "PF"),
+    ("functions: use EVAL", "FUNCTION FCALL"),
+    ("modules", "MODULE JSON. FT. TS. BF. CF. CMS. TOPK. TDIGEST. GRAPH."),
+];
+
 /// An error as clients see it: a code in capital letters, then a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal(Cow<'static, str>);
@@ -19,6 +27,8 @@ impl Refusal {
     pub(crate) const NOT_AN_INTEGER: Refusal = Refusal::new("ERR value is not an integer or out of range");
     pub(crate) const NOT_A_FLOAT: Refusal = Refusal::new("ERR value is not a valid float");
     pub(crate) const OVERFLOW: Refusal = Refusal::new("ERR increment or decrement would overflow");
+    pub(crate) const WRONG_TYPE: Refusal =
+        Refusal::new("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
 
     /// Creates an error from a text with its code in front.
@@ -46,6 +56,11 @@ impl Refusal {
     }
 
     pub(crate) fn unknown_command(name: &[u8], arguments: &[bytes::Bytes]) -> Refusal {
+        let starts_with =
+            |start: &str| name.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()));
+        if let Some((family, _)) = MISSING_FAMILIES.iter().find(|(_, starts)| starts.split(' ').any(starts_with)) {
+            return Refusal::error(format_args!("unknown command '{}': drey does not support {family}", repeat(name)));
+        }
         let mut beginning = String::new();
         for argument in arguments {
             if beginning.len() >= REPEATED_CHARS_MAX {

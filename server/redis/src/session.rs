@@ -21,7 +21,7 @@ use crate::refusal::{Refusal, repeat};
 use crate::subscriptions::{self, Subscriptions, publish};
 use crate::transaction::{Transaction, Watched};
 use crate::value::{Protocol, Value};
-use crate::{info, keyspace, script};
+use crate::{blocking, info, keyspace, script};
 
 /// The number of buckets that have a number, as the databases of Redis.
 pub(crate) const DATABASES: u8 = 16;
@@ -43,7 +43,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new() -> Session {
+    pub(crate) fn new(call: &Call) -> Session {
         Session {
             protocol: Protocol::default(),
             has_ended: false,
@@ -51,12 +51,13 @@ impl Session {
             transaction: None,
             watched: Watched::default(),
             subscriptions: None,
-            registration: Registration::new(),
+            registration: Registration::new(call.caller().address()),
         }
     }
 
     /// Runs the first of these requests, together with the following ones that can share its
-    /// operations. Sends their replies, and returns the number of these requests.
+    /// operations. Sends their replies, and returns the number of these requests. It is 0 if the first one
+    /// needs [`Session::block`].
     pub(crate) async fn run(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
         let needs_login =
             || !invocation(requests[0]).is_ok_and(|invocation| BEFORE_LOGIN.contains(&invocation.command.name));
@@ -77,6 +78,12 @@ impl Session {
             let mut weight = 0;
             for request in requests {
                 match invocation(request) {
+                    Ok(invocation) if invocation.command.may_block(invocation.arguments) => {
+                        if invocations.is_empty() {
+                            return 0;
+                        }
+                        break;
+                    }
                     Ok(invocation) if !matches!(invocation.command.action, Action::Session) => {
                         weight += invocation.weight();
                         invocations.push(invocation);
@@ -131,6 +138,13 @@ impl Session {
         self.registration.set_owner(call.owner());
         connection.reply(call, self.protocol, [&reply.into()]);
         1
+    }
+
+    /// Runs a request that may wait for elements.
+    pub(crate) async fn block(&mut self, call: &Call, request: &[Bytes], connection: &Connection) {
+        let Ok(invocation) = invocation(request) else { return };
+        let batch = Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &[invocation], watched: None };
+        self.has_ended = !blocking::run(call, batch, connection).await;
     }
 
     /// Receives data from the client. Until some arrives, sends notifications. Returns 0 when the
@@ -366,9 +380,9 @@ impl Session {
         if !batch::is_numbered(&bucket) {
             let any = Key::new("any")?;
             let is_missing = |error: &Error| matches!(error.plain(), Error::BucketNotFound(_));
-            let local = kv::get(call, ReadMode::Local, bucket.clone(), any.clone()).await;
+            let local = kv::find(call, ReadMode::Local, bucket.clone(), any.clone()).await;
             if local.as_ref().is_err_and(is_missing)
-                && let Err(error) = kv::get(call, ReadMode::Linearizable, bucket.clone(), any).await
+                && let Err(error) = kv::find(call, ReadMode::Linearizable, bucket.clone(), any).await
                 && is_missing(&error)
             {
                 return Err(error.into());

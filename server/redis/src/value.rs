@@ -37,6 +37,10 @@ pub(crate) enum Value {
     Push(Vec<Value>),
     /// Names and values. In RESP2, they alternate in an array.
     Map(Vec<(Value, Value)>),
+    /// Members and their scores or values. In RESP2, they alternate. In RESP3, each pair is an array.
+    Pairs(Vec<(Value, Value)>),
+    /// Streams and their entries. In RESP2, each pair is an array. In RESP3, they are a map.
+    Streams(Vec<(Value, Value)>),
     /// An error.
     Error(Refusal),
     /// In RESP2, it is 1 or 0.
@@ -59,6 +63,9 @@ impl Value {
     /// The usual reply to a command without a result.
     pub(crate) const OK: Value = Value::Simple("OK");
 
+    /// About the bytes that the protocol adds to a short value.
+    pub(crate) const FRAME_BYTES: usize = 8;
+
     /// Returns the value of a key, or null.
     pub(crate) fn of_bytes(bytes: Option<Bytes>) -> Value {
         bytes.map_or(Value::Null, Value::Bytes)
@@ -76,16 +83,38 @@ impl Value {
 
     /// Returns about how much memory the reply takes once it is encoded, or before that.
     pub(crate) fn bytes(&self) -> usize {
+        self.size(size_of::<Value>())
+    }
+
+    /// Returns the size of its content, with `overhead` for each value.
+    pub(crate) fn size(&self, overhead: usize) -> usize {
         let content = match self {
             Value::Simple(_) | Value::Integer(_) | Value::Null | Value::NullArray | Value::Boolean(_) => 0,
             Value::Publishing(publishing) => publishing.0.len(),
             Value::Bytes(bytes) | Value::Verbatim(_, bytes) | Value::Encoded(bytes) => bytes.len(),
             Value::Status(text) | Value::Text(text) | Value::Double(text) | Value::BigNumber(text) => text.len(),
-            Value::Array(values) | Value::Push(values) | Value::Set(values) => values.iter().map(Value::bytes).sum(),
-            Value::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Value::Array(values) | Value::Push(values) | Value::Set(values) => {
+                values.iter().map(|value| value.size(overhead)).sum()
+            }
+            Value::Map(pairs) | Value::Pairs(pairs) | Value::Streams(pairs) => {
+                pairs.iter().map(|(name, value)| name.size(overhead) + value.size(overhead)).sum()
+            }
             Value::Error(refusal) => refusal.bytes(),
         };
-        size_of::<Value>() + content
+        overhead + content
+    }
+
+    pub(crate) fn flat(pairs: Vec<(Value, Value)>) -> Vec<Value> {
+        pairs.into_iter().flat_map(<[Value; 2]>::from).collect()
+    }
+
+    pub(crate) fn nested(pairs: Vec<(Value, Value)>) -> Vec<Value> {
+        pairs.into_iter().map(|(name, value)| Value::Array(vec![name, value])).collect()
+    }
+
+    /// Returns whether each of its pairs is an array.
+    pub(crate) fn nests_pairs(&self, protocol: Protocol) -> bool {
+        matches!((self, protocol), (Value::Pairs(_), Protocol::Resp3) | (Value::Streams(_), Protocol::Resp2))
     }
 
     /// Appends the encoded reply.
@@ -120,12 +149,17 @@ impl Value {
                 number_line(kind, values.len() as i64, out);
                 values.iter().for_each(|value| value.encode(protocol, out));
             }
-            Value::Map(pairs) => {
+            Value::Map(pairs) | Value::Pairs(pairs) | Value::Streams(pairs) => {
+                let is_nested = self.nests_pairs(protocol);
                 match protocol {
+                    _ if is_nested => number_line(b'*', pairs.len() as i64, out),
                     Protocol::Resp2 => number_line(b'*', 2 * pairs.len() as i64, out),
                     Protocol::Resp3 => number_line(b'%', pairs.len() as i64, out),
                 }
                 for (name, value) in pairs {
+                    if is_nested {
+                        number_line(b'*', 2, out);
+                    }
                     name.encode(protocol, out);
                     value.encode(protocol, out);
                 }

@@ -262,7 +262,7 @@ impl Caller {
     }
 
     /// Returns the address of the caller.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.0.address
     }
 

@@ -9,8 +9,19 @@ use drey_io::runtime;
 
 use crate::{Backend, Call, Overlay, unexpected};
 
-/// Reads one key.
+/// Reads the value of one key. Fails if it has a collection.
 pub async fn get<B: Backend>(
+    call: &Call<B>,
+    mode: ReadMode,
+    bucket: BucketName,
+    key: Key,
+) -> Result<Option<Entry>, Error> {
+    let entry = find(call, mode, bucket, key).await?;
+    entry.iter().try_for_each(Entry::check_plain).map(|()| entry)
+}
+
+/// Reads one key, which may have a [collection](Entry::collection).
+pub async fn find<B: Backend>(
     call: &Call<B>,
     mode: ReadMode,
     bucket: BucketName,

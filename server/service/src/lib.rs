@@ -12,6 +12,7 @@
 //! - [`buckets`] creates, drops and lists buckets, and [`history`] reads their past. Programs with
 //!   an embedded node use the same code;
 //! - [`keyspace`] has the calls of etcd's clients, and [`rpc`] brings them from gRPC and REST;
+//! - [`collections`] has hashes, lists, sets, sorted sets, streams and bitmaps;
 //! - [`tasks`] read, compute and then write, at their bucket's executor;
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
 //! - [`time_slice`] and [`large_json`] let long work take turns with other clients;
@@ -29,6 +30,7 @@ pub mod backups;
 pub mod budgets;
 mod call;
 mod caller;
+pub mod collections;
 mod connection;
 pub mod identities;
 pub mod json;

@@ -69,16 +69,32 @@ pub async fn scan_at<B: Backend>(
     at: Option<Moment>,
 ) -> Result<Pages<B>, Error> {
     let Scan { mode, range, limit, reverse, keys_only } = scan;
-    let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
-    // Wait before there is a view, because the view would take the place of another client's.
-    let permit = call.client().begin_scan(&mut left_ms).await?;
     let group = group_of(&bucket, call.groups());
-    let call = call.new_part(left_ms);
-    let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
     let first = match at {
         Some(at) => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket),
         None => ReadOp::Scan { bucket, range, limit, reverse, keys_only },
     };
+    start(call, group, mode, first).await
+}
+
+/// Like [`scan`], with the parts of collections: see [`ExtendedRead::Elements`].
+pub async fn scan_elements<B: Backend>(
+    call: &Call<B>,
+    bucket: BucketName,
+    mode: ReadMode,
+    range: KeyRange,
+    position: u64,
+) -> Result<Pages<B>, Error> {
+    start(call, group_of(&bucket, call.groups()), mode, ExtendedRead::Elements { range, position }.of(bucket)).await
+}
+
+async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages<B>, Error> {
+    let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
+    // Wait before there is a view, because the view would take the place of another client's.
+    let permit = call.client().begin_scan(&mut left_ms).await?;
+
+    let call = call.new_part(left_ms);
+    let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
     pages.fetch(mode, first);
     Ok(pages)
 }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::Task;
+use drey_core::executor::{Task, Waiter};
+use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, Write};
 use drey_core::system::Permission;
@@ -15,7 +16,13 @@ use crate::{Backend, Call, audit};
 impl<B: Backend> Call<B> {
     /// Runs a program of the node's extension, which must check the caller's permission to write.
     /// Metrics and the list of calls show it as a transaction on `first_key`.
-    pub async fn execute(&self, bucket: &BucketName, first_key: Option<Key>, program: Bytes) -> Result<Bytes, Error> {
+    pub async fn execute(
+        &self,
+        bucket: &BucketName,
+        first_key: Option<Key>,
+        program: Bytes,
+        waiter: Option<Waiter>,
+    ) -> Result<Bytes, Error> {
         self.require(Permission::Read, bucket, "txn")?;
         let (started, noted) = {
             let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
@@ -27,7 +34,9 @@ impl<B: Backend> Call<B> {
             Box::pin(self.catch_up()).await?;
         }
         self.has_changed.set(true);
-        let reply = self.backend().execute(Task::new(bucket.clone(), self.owner(), program), self.left_ms()).await;
+        let mut task = Task::new(bucket.clone(), self.owner(), program);
+        task.waiter = waiter;
+        let reply = self.backend().execute(task, self.left_ms()).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         if let Some(noted) = noted {
             noted.ended(took, reply.as_ref().err());
@@ -45,6 +54,25 @@ impl<B: Backend> Call<B> {
             Box::pin(self.reserve_reply(bytes, &mut self.left_ms())).await?;
         }
         Ok(self.client().limits().call_reply_bytes.max().min(bytes as u64))
+    }
+
+    /// Like [`Call::reserve_task_reply`], for a task that uses collections. Its reply may be several times
+    /// as large as that of another call.
+    pub async fn reserve_collection_reply(&self, needed: usize) -> Result<u64, Error> {
+        let limit = &self.client().limits().call_reply_bytes;
+        let max = limit.max() * TASK_REPLY_BYTES_MAX as u64 / REPLY_BYTES_MAX as u64;
+        if needed as u64 <= limit.max() {
+            return self.reserve_task_reply(needed).await;
+        }
+        if needed as u64 > max {
+            limit.refuse();
+            return Err(Error::invalid(format!(
+                "the reply has {needed} bytes; the maximum is {max}: use HSCAN, SSCAN, ZSCAN or a smaller range"
+            )));
+        }
+        self.reply.take();
+        self.reply.set(Some(Box::pin(self.client().reserve_assembled(max as usize, &mut self.left_ms())).await?));
+        Ok(max)
     }
 
     /// Fails if the caller lacks a permission for a bucket.

@@ -86,7 +86,9 @@ impl Catalog {
                 });
             }
             ExtendedRead::Keyspace(read) => return self.read_keyspace(reader, name, read, clock_ms),
-            ExtendedRead::ScanAt { .. } | ExtendedRead::Export => unreachable!("scans have cursors"),
+            ExtendedRead::ScanAt { .. } | ExtendedRead::Export | ExtendedRead::Elements { .. } => {
+                unreachable!("scans have cursors")
+            }
         };
         Ok(Reply::carrying(&reply))
     }

@@ -123,7 +123,12 @@ impl Applier<'_> {
         name: &BucketName,
         KeyValue { entry, created, puts, lease }: KeyValue,
     ) -> Result<(), Error> {
-        let header = ValueHeader { version: entry.version, expiry_ms: None, lineage: Lineage { created, puts, lease } };
+        let header = ValueHeader {
+            version: entry.version,
+            expiry_ms: None,
+            lineage: Lineage { created, puts, lease },
+            is_head: false,
+        };
         self.put_record(self.target(name)?.data.key(&entry.key), Some(header.encode(&entry.value)));
         self.move_between_leases(name, &entry.key, 0, lease);
         Ok(())
@@ -141,7 +146,7 @@ impl Applier<'_> {
         if self.recorder.is_full() {
             return Err(Error::Overloaded("the step replaces too many large values: repeat it".to_owned()).into());
         }
-        let record = value.map(|value| ValueRecord { version, expiry_ms: None, value });
+        let record = value.map(|value| ValueRecord::plain(version, None, value));
         ensure(record.is_some() || self.existing(&target, &key)?.record.is_some(), "a deleted key was not copied")?;
         let new = record.as_ref().map_or(NewValue::Delete, |record| NewValue::Leased(record, lease));
         self.change(&target, target.store_key(&key), None, new, version)?;

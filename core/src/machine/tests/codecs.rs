@@ -141,7 +141,7 @@ proptest! {
         version in any::<u64>(), expiry_ms in any::<Option<u64>>(), value in vec(any::<u8>(), 0..50)
     ) {
         let bytes = ValueRecord::encode(Version(version), expiry_ms, &value);
-        let record = ValueRecord { version: Version(version), expiry_ms, value: value.into() };
+        let record = ValueRecord::plain(Version(version), expiry_ms, value.into());
         prop_assert_eq!(ValueRecord::decode(bytes), Ok(record));
     }
 }

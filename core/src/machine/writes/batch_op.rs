@@ -148,7 +148,7 @@ pub(super) fn came_with_ranges(op: &BatchOp) -> bool {
 }
 
 /// A list of operations that is being applied.
-pub(super) struct RunningBatch<'a> {
+pub(in crate::machine) struct RunningBatch<'a> {
     target: &'a TargetBucket<'a>,
     /// The version of all changes.
     pub(super) version: Version,
@@ -170,12 +170,12 @@ impl RunningBatch<'_> {
 }
 
 impl Applier<'_> {
-    pub(super) fn start_batch<'a>(&self, target: &'a TargetBucket<'a>) -> RunningBatch<'a> {
+    pub(in crate::machine) fn start_batch<'a>(&self, target: &'a TargetBucket<'a>) -> RunningBatch<'a> {
         let version = self.version_of(target).next();
         RunningBatch { target, version, reply_bytes: 0, recorded_bytes: self.recorder.bytes }
     }
 
-    pub(super) fn apply_op(&mut self, batch: &mut RunningBatch, op: &BatchOp) -> Result<OpResult, Failure> {
+    pub(in crate::machine) fn apply_op(&mut self, batch: &mut RunningBatch, op: &BatchOp) -> Result<OpResult, Failure> {
         self.recorder.check_growth(batch.recorded_bytes)?;
         match op {
             BatchOp::Put { key, value, ttl_ms } => {
@@ -194,7 +194,7 @@ impl Applier<'_> {
                 Ok(affected(u64::from(existing.record.is_some())))
             }
             BatchOp::Get { key } => {
-                let entry = self.existing(batch.target, key)?.record.map(|record| self.entry_of(key, record));
+                let entry = self.existing_plain(batch.target, key)?.record.map(|record| self.entry_of(key, record));
                 with_entry(batch, 0, entry)
             }
             BatchOp::Increment { key, by } => self.increment(batch, key, *by),
@@ -207,9 +207,19 @@ impl Applier<'_> {
             }
             BatchOp::Expire { key, ttl_ms } => {
                 let existing = self.existing(batch.target, key)?;
-                let Some(record) = &existing.record else { return Ok(affected(0)) };
-                let (expiry_ms, value) = (self.expiry_without_default_ms(*ttl_ms), record.value.clone());
-                self.set(batch, key, &existing, expiry_ms, value)?;
+                let Some(record) = existing.record else { return Ok(affected(0)) };
+                let record = ValueRecord {
+                    version: batch.version,
+                    expiry_ms: self.expiry_without_default_ms(*ttl_ms),
+                    ..record
+                };
+                self.change(
+                    batch.target,
+                    batch.target.store_key(key),
+                    existing.expiry_ms,
+                    NewValue::Put(&record),
+                    batch.version,
+                )?;
                 Ok(affected(1))
             }
             BatchOp::DeleteRange { range, return_keys } => self.delete_range_in_batch(batch, range, *return_keys),
@@ -217,7 +227,7 @@ impl Applier<'_> {
     }
 
     fn increment(&mut self, batch: &mut RunningBatch, key: &Key, by: i64) -> Result<OpResult, Failure> {
-        let existing = self.existing(batch.target, key)?;
+        let existing = self.existing_plain(batch.target, key)?;
         let sum =
             parse_number(existing.record.as_ref()).and_then(|number| number.checked_add(by).ok_or("is too large"));
         let sum = match sum {
@@ -231,7 +241,7 @@ impl Applier<'_> {
     }
 
     fn append(&mut self, batch: &mut RunningBatch, key: &Key, value: &Bytes) -> Result<OpResult, Failure> {
-        let existing = self.existing(batch.target, key)?;
+        let existing = self.existing_plain(batch.target, key)?;
         let present = existing.record.as_ref().map(|record| &record.value[..]).unwrap_or_default();
         if present.len() + value.len() > FORMER_VALUE_BYTES_MAX {
             return Err(cannot("append to", key, "would exceed the maximum size of a value").into());
@@ -275,7 +285,7 @@ impl Applier<'_> {
         expiry_ms: Option<u64>,
         value: Bytes,
     ) -> Result<ValueRecord, StoreError> {
-        let record = ValueRecord { version: batch.version, expiry_ms, value };
+        let record = ValueRecord::plain(batch.version, expiry_ms, value);
         let store_key = batch.target.store_key(key);
         self.change(batch.target, store_key, existing.expiry_ms, NewValue::Put(&record), batch.version)?;
         Ok(record)

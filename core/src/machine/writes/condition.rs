@@ -64,7 +64,7 @@ pub(super) fn holds(condition: Option<&Condition>, existing: Option<&ValueRecord
     match condition {
         None => true,
         Some(Condition::VersionIs(version)) => existing.map(|record| record.version).unwrap_or_default() == *version,
-        Some(Condition::ValueIs(value)) => existing.is_some_and(|record| record.value == *value),
+        Some(Condition::ValueIs(value)) => existing.is_some_and(|record| !record.is_head && record.value == *value),
         Some(Condition::Exists(exists)) => existing.is_some() == *exists,
     }
 }

@@ -4,11 +4,12 @@
 //! command  length u32 | the write, as `operation::codec` describes
 //! ```
 
+use crate::collection::write::Step;
 use crate::error::Error;
-use crate::limits::{ENTRY_BYTES_MAX, HISTORY_MS_MAX, HISTORY_MS_MIN};
+use crate::limits::{EDITS_MAX, ENTRY_BYTES_MAX, HISTORY_MS_MAX, HISTORY_MS_MIN};
 use crate::machine::applier::{Applier, Failure, Outcome};
 use crate::machine::history::{History, Past};
-use crate::machine::writes::{bucket, transaction};
+use crate::machine::writes::{batch_op, bucket, limits, transaction};
 use crate::name::BucketName;
 use crate::operation::{ExtendedReply, ExtendedWrite, Moment, Reply};
 
@@ -32,6 +33,14 @@ impl ExtendedWrite {
             ExtendedWrite::Compact { .. } | ExtendedWrite::Replay { .. } => Ok(()),
             ExtendedWrite::Transaction(transaction) => transaction::validate(transaction, false),
             ExtendedWrite::Keyspace(write) => write.validate(),
+            ExtendedWrite::Edits(edits) if edits.compare.len() + edits.steps.len() > EDITS_MAX => {
+                Err(Error::invalid(format!("the commands make more than {EDITS_MAX} reads and changes of keys")))
+            }
+            ExtendedWrite::Edits(edits) => edits.steps.iter().try_for_each(|step| match step {
+                Step::Op(op) => batch_op::validate(op),
+                Step::Edit { .. } | Step::Rename { .. } => Ok(()),
+            }),
+            ExtendedWrite::Load { parts, .. } => parts.iter().try_for_each(|part| limits::check_ttl(part.ttl_ms)),
         }
     }
 }
@@ -54,12 +63,18 @@ impl Applier<'_> {
                 Ok(Reply::carrying(&ExtendedReply::Transaction { version: self.machine.version_of(name), branch }))
             }
             ExtendedWrite::Keyspace(write) => self.write_keyspace(name, write),
+            ExtendedWrite::Edits(edits) => self.apply_edits(name, edits),
+            ExtendedWrite::Load { parts, is_restore } => self.load_parts(name, &parts, is_restore),
         }
     }
 
     fn set_history(&mut self, name: &BucketName, keep_ms: Option<u64>) -> Outcome {
         match (self.target(name)?.has_history, keep_ms) {
             (true, Some(keep_ms)) => self.history_mut(name).keep_ms = keep_ms,
+            (false, Some(_)) if self.machine.heaps.contains_key(&self.target(name)?.data_version) => {
+                let why = "the bucket has collections, or is still removing some, so it cannot have history";
+                return Err(Error::Refused(why.to_owned()).into());
+            }
             (false, Some(keep_ms)) => {
                 let id = self.take_version();
                 let history = History::new(name, id, keep_ms, self.machine.clock_ms());

@@ -48,8 +48,8 @@ use crate::operation::codec::Codec;
 use crate::operation::{BatchOp, Command, Reply, Write, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES, FORMAT_WITH_MOVES,
-    FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
+    FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES,
+    FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
 };
 pub(crate) use batch_op::size as op_bytes;
 
@@ -253,6 +253,7 @@ impl Command {
                 FORMAT_WITH_IDENTITIES
             }
             Write::System(SystemWrite::Move { .. }) => FORMAT_WITH_MOVES,
+            write if write.is_of_collections() => FORMAT_WITH_COLLECTIONS,
             write if write.needs_keyspaces() => FORMAT_WITH_KEYSPACES,
             write if write.carried().is_some() => FORMAT_WITH_HISTORY,
             _ if self.session_owner().or(self.id.and_then(WriteId::key_owner)).is_some() => FORMAT_WITH_OWNERS,

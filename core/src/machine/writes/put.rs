@@ -71,7 +71,7 @@ impl Applier<'_> {
         let applied = condition::holds(condition, existing.record.as_ref());
         let version = if applied {
             let version = self.version_of(&target).next();
-            let record = ValueRecord { version, expiry_ms, value: value.clone() };
+            let record = ValueRecord::plain(version, expiry_ms, value.clone());
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
             version
         } else {

@@ -71,7 +71,12 @@ impl Applier<'_> {
                 let is_first = last.version < history.first_change && (Version(1)..=last.version).contains(&version);
                 ensure(is_first, "a key is out of order")?;
                 check_value(&value)?;
-                let header = ValueHeader { version, expiry_ms: expiry_ms.map(|ms| self.clock_of_wall(ms)), lineage };
+                let header = ValueHeader {
+                    version,
+                    expiry_ms: expiry_ms.map(|ms| self.clock_of_wall(ms)),
+                    lineage,
+                    is_head: false,
+                };
                 self.put_record(target.store_key(&Key::new(key.clone())?), Some(header.encode(&value)));
                 self.move_between_leases(name, &key, 0, lineage.lease);
             }
@@ -79,7 +84,7 @@ impl Applier<'_> {
                 ensure(last < Position::end_of(version) && version < id, "a change is out of order")?;
                 check_value(&value)?;
                 self.recorder.replayed_ms = Some(self.clock_of_wall(time_ms).min(self.machine.clock_ms()));
-                let record = ValueRecord { version, expiry_ms: expiry_ms.map(|ms| self.clock_of_wall(ms)), value };
+                let record = ValueRecord::plain(version, expiry_ms.map(|ms| self.clock_of_wall(ms)), value);
                 let new = match kind {
                     Kind::Put => NewValue::Leased(&record, std::mem::take(lease)),
                     Kind::Delete => NewValue::Delete,
@@ -102,7 +107,8 @@ impl Applier<'_> {
     fn begin_replay(&mut self, name: &BucketName, beginning: Beginning) -> Result<(), Failure> {
         let Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } = beginning;
         let target = self.target(name)?;
-        ensure(!target.has_history && self.is_empty(target.data_version)?, "it needs a new bucket")?;
+        let is_plain = !target.has_history && !self.machine.heaps.contains_key(&target.data_version);
+        ensure(is_plain && self.is_empty(target.data_version)?, "it needs a new bucket")?;
         let versions = gaps.iter().map(|gap| gap.before).chain([first_change, named_since]);
         ensure(versions.max() <= Some(self.machine.version()), "its versions are too high")?;
         let is_possible =

@@ -22,7 +22,7 @@ use crate::output::Output;
 use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick, Version};
-use crate::wire::format::FORMAT_WITH_RENAMES;
+use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_RENAMES};
 
 /// A write without an effect. No call has its reply, which is [`Reply::Done`].
 const SETTLE: Write = Write::SkipVersions { last: Version(0) };
@@ -197,7 +197,9 @@ impl Shard {
                 self.write_for(now, Purpose::Attempt(attempt), deadline_ms, Command { id, ..command.clone() });
             }
             (Work::Task(task), Some((peer, id))) => {
-                let content = Content::Task { task: task.clone(), id, deadline_in_ms: until_ms - now.mono_ms };
+                let waiter = task.waiter.filter(|_| self.cluster_format() >= FORMAT_WITH_COLLECTIONS);
+                let content =
+                    Content::Task { task: Task { waiter, ..task.clone() }, id, deadline_in_ms: until_ms - now.mono_ms };
                 self.execution.messages.push((peer, Message { group, origin, attempt, content }));
                 return Ok(Some(Awaits::Peer { peer, term, until_ms }));
             }

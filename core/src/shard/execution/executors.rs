@@ -4,12 +4,14 @@
 //! leader holds the bucket's new writes until the round is proposed. They go first before the next
 //! round, so neither side starves.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use super::Purpose;
 use super::calls::{Requester, Work};
 use crate::error::Error;
 use crate::executor::round::{ExecutorName, Queued, RoundSize, RoundWrite};
+use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
@@ -22,7 +24,7 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::FORMAT_WITH_KEYSPACES;
+use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES};
 
 /// The longest time for which a fence holds writes.
 const FENCE_MS_MAX: u64 = 3_000;
@@ -35,6 +37,8 @@ const WRITING_ROUNDS_MIN: u32 = 4;
 /// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
 const ROUNDS_BEFORE_REST: u32 = 64;
 const REST_MS: u64 = 20;
+/// The longest time for which a round waits for woken clients. Most return during the commit.
+const WOKEN_MS_MAX: u64 = 10;
 
 const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
 
@@ -55,6 +59,11 @@ pub(super) struct Executor {
     writing_rounds: u32,
     rests_until_ms: u64,
     has_run_since_tick: bool,
+    /// The running round has them.
+    waiters: Waiters,
+    /// The clients that the last round has woken, and until when the next one waits for them.
+    woken: BTreeSet<BlockedClient>,
+    awaits_until_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -75,7 +84,23 @@ impl Executor {
         matches!(self.step, Step::Idle) && self.waiting.is_empty()
     }
 
+    /// Puts the tasks of woken clients first, in their order, as if the push itself had served them.
+    /// Returns until when to wait, if some are missing.
+    fn await_woken(&mut self, now_ms: u64) -> Option<u64> {
+        self.woken.first()?;
+        let place = |queued: &Queued| queued.task.waiter.filter(|waiter| self.woken.contains(waiter));
+        let until_ms = *self.awaits_until_ms.get_or_insert(now_ms + WOKEN_MS_MAX);
+        if now_ms < until_ms && self.waiting.iter().filter_map(place).count() < self.woken.len() {
+            return Some(until_ms);
+        }
+        self.waiting.sort_by_key(|queued| place(queued).ok_or(()));
+        (self.woken, self.awaits_until_ms) = Default::default();
+        None
+    }
+
     fn run_again(&mut self, ran: Ran, alone: bool) {
+        // The elements for which they were woken are not there yet.
+        self.woken.clear();
         for (queued, _) in ran.into_iter().rev() {
             self.waiting.put_back(queued.task.owner, Queued { is_alone: queued.is_alone || alone, ..queued });
         }
@@ -123,8 +148,8 @@ impl Shard {
     fn form_round(&mut self, now: Tick, name: ExecutorName, out: &mut Vec<Output>) {
         let (group, is_deposed) = (group_of(&name.bucket, self.config.groups), self.is_deposed(&name));
         let Some(executor) = self.execution.executors.get_mut(&name) else { return };
-        if now.mono_ms < executor.rests_until_ms {
-            let at_ms = executor.rests_until_ms;
+        let rests_until_ms = Some(executor.rests_until_ms).filter(|until_ms| now.mono_ms < *until_ms);
+        if let Some(at_ms) = rests_until_ms.or_else(|| executor.await_woken(now.mono_ms)) {
             return self.with_replica(now, group, out, |_, turn| turn.wake_at(at_ms));
         }
         let mut tasks = mem::take(&mut executor.waiting);
@@ -160,13 +185,15 @@ impl Shard {
                 continue;
             }
             let (tasks, clock_ms) = (mem::take(tasks), replica.clock_estimate_ms(now));
-            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks, size: executor.size });
+            executor.waiters.advance(now.mono_ms);
+            let (size, waiters) = (executor.size, mem::take(&mut executor.waiters));
+            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks, size, waiters });
             executor.step = Step::Running;
         }
     }
 
     pub(super) fn round_finished(&mut self, now: Tick, round: FinishedRound, out: &mut Vec<Output>) {
-        let FinishedRound { executor: name, mut ran, rest, write, .. } = round;
+        let FinishedRound { executor: name, mut ran, rest, write, waiters, woken, .. } = round;
         let last_owner = ran.last().map(|(queued, _)| queued.task.owner);
         let is_final = |outcome: &Outcome| matches!(outcome, Outcome::Stopped(_) | Outcome::Unsupported);
         let ended = ran.extract_if(.., |(_, outcome)| is_final(outcome)).collect();
@@ -174,14 +201,16 @@ impl Shard {
         let is_deposed = self.is_deposed(&name);
         let Some(executor) = self.execution.executors.get_mut(&name) else { return };
         executor.waiting.resume(rest, last_owner);
+        executor.waiters = waiters;
+        executor.woken.extend(woken);
         executor.step = Step::Idle;
         let had_fence = executor.fence_until_ms.take().is_some();
         // No comparison covers the reads of a task that has failed.
         let has_failed = ran.iter().any(|(_, outcome)| matches!(outcome, Outcome::Failed(_)));
-        if !executor.is_confirmed && (write.ops.is_empty() || has_failed) {
+        if !executor.is_confirmed && (write.is_empty() || has_failed) {
             executor.writing_rounds = 0;
             executor.run_again(ran, false);
-        } else if write.ops.is_empty() {
+        } else if write.is_empty() {
             executor.writing_rounds = 0;
             self.end_tasks(now, ran, out);
         } else if is_deposed || (write.has_scanned && !had_fence && name.term.is_some()) {
@@ -201,10 +230,10 @@ impl Shard {
         now: Tick,
         name: &ExecutorName,
         deadline_ms: u64,
-        RoundWrite { compare, ops, receipts, has_scanned, .. }: RoundWrite,
+        mut round: RoundWrite,
         out: &mut Vec<Output>,
     ) -> Result<(), Error> {
-        let write = Write::Txn { compare, success: ops, failure: Vec::new() };
+        let (write, RoundWrite { receipts, has_scanned, .. }) = (round.take_write()?, round);
         let command = Command { bucket: name.bucket.clone(), id: None, write };
         let group = command.group(self.config.groups);
         command.validate()?;
@@ -218,6 +247,9 @@ impl Shard {
             }
             self.execution.calls.push(Requester::Executor(name.clone()), group, deadline_ms, Work::Write(command));
             return Ok(());
+        }
+        if command.format() == FORMAT_WITH_COLLECTIONS && !self.is_readable_by_all(&command) {
+            return Err(Error::invalid("there are no collections until all members are upgraded"));
         }
         self.preflight(now, &command)?;
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
@@ -283,7 +315,8 @@ impl Shard {
         self.execution.executors.retain(|_, executor| {
             executor.waiting.retain(|queued| now.mono_ms < queued.deadline_ms);
             executor.fence_until_ms.take_if(|until_ms| now.mono_ms >= *until_ms);
-            mem::take(&mut executor.has_run_since_tick) || !executor.is_idle()
+            executor.waiters.advance(now.mono_ms);
+            mem::take(&mut executor.has_run_since_tick) || !executor.is_idle() || !executor.waiters.is_empty()
         });
     }
 

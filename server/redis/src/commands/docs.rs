@@ -42,7 +42,10 @@ impl Command {
             _ if super::strings::COMMANDS.iter().chain(super::numbers::COMMANDS).any(|it| it.name == self.name) => {
                 "string"
             }
-            _ => "generic",
+            _ => super::collections::GROUPS
+                .iter()
+                .find(|(_, commands)| commands.iter().any(|it| it.name == self.name))
+                .map_or("generic", |(group, _)| group),
         }
     }
 
@@ -51,11 +54,15 @@ impl Command {
         let (flags, category): (&[_], _) = match &self.action {
             Action::Plan(_) | Action::Update(_) => (&["write", "denyoom"], "@write"),
             Action::Script => (&["noscript", "movablekeys"], "@scripting"),
-            Action::Read(_) => (&["readonly"], "@read"),
+            Action::Read(_) | Action::Query(_) => (&["readonly"], "@read"),
             Action::Session => (&["loading", "stale"], "@connection"),
         };
         let (first, last, step) = match self.keys {
-            Keys::None | Keys::Counted => (0, 0, 0),
+            Keys::None | Keys::Counted(_) | Keys::Streams => (0, 0, 0),
+            Keys::FirstAndCounted => (1, 1, 1),
+            Keys::Second => (2, 2, 1),
+            Keys::AllButFirst => (2, -1, 1),
+            Keys::AllButLast => (1, -2, 1),
             Keys::First(count) => (1, count as i64, 1),
             Keys::All => (1, -1, 1),
             Keys::Alternate => (1, -1, 2),

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use drey_core::operation::{BatchOp, Entry};
 use drey_service::Overlay;
+use drey_service::collections::Kind;
 
 use super::options::is;
-use super::{Action, Command, Direct, Keys, Outcome, Stop, key};
+use super::{Action, Command, Direct, Keys, Outcome, Stop, collections, key};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -41,9 +42,9 @@ pub(super) static COMMANDS: &[Command] = &[
         "TYPE",
         "key",
         "1.0.0",
-        "Returns \"string\" if the key exists, and \"none\" if not.",
+        "Returns the type of a key: string, hash, list, set, zset, stream, or none.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(Value::Simple(if found[0].is_some() { "string" } else { "none" }))),
+        Action::Read(|_, found| Ok(Value::Simple(found[0].as_ref().map_or("none", type_of)))),
     ),
     Command::new(
         "RENAME",
@@ -71,6 +72,11 @@ pub(super) static COMMANDS: &[Command] = &[
     ),
 ];
 
+/// Returns Redis's name for the type of a key.
+pub(crate) fn type_of(entry: &Entry) -> &'static str {
+    entry.collection().filter(|summary| summary.kind != Kind::Bitmap).map_or("string", |summary| summary.kind.name())
+}
+
 fn count(_: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
     Ok(Value::Integer(found.iter().flatten().count() as i64))
 }
@@ -84,7 +90,7 @@ fn delete(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> 
 fn rename(arguments: &[Bytes], view: &mut Overlay) -> Result<(), Stop> {
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
     let Entry { value, ttl_ms, .. } = view.get(&from)?.cloned().ok_or(Refusal::NO_SUCH_KEY)?;
-    if from != to {
+    if from != to && !view.rename_collection(&from, &to)? {
         view.delete(&from)?;
         view.put(&to, value, ttl_ms);
     }
@@ -122,6 +128,10 @@ fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     if !replaces && view.get(&to)?.is_some() {
         return Ok(Value::Integer(0));
     }
-    view.put(&to, value, ttl_ms);
+    if !collections::copy(view, &from, &to)? {
+        view.put(&to, value, ttl_ms);
+    } else if ttl_ms.is_some() {
+        view.expire(&to, ttl_ms)?;
+    }
     Ok(Value::Integer(1))
 }

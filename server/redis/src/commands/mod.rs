@@ -2,12 +2,14 @@
 //!
 //! - [`strings`], [`numbers`], [`keys`] and [`expiry`] have the commands on keys: functions of the
 //!   entries of these keys, which never wait;
+//! - [`collections`] has those on hashes, lists, sets, sorted sets, streams and bits;
 //! - [`on_view`] runs planned commands in scripts;
 //! - [`options`] parses their common options;
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
 //!   [`session`](crate::session) runs;
 //! - [`docs`] and [`describe`] describe all commands for clients.
 
+pub(crate) mod collections;
 pub(crate) mod describe;
 pub(crate) mod docs;
 mod expiry;
@@ -24,11 +26,15 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
+use drey_core::store::StoreError;
 use drey_service::Overlay;
+use drey_service::collections::Failure;
 use drey_service::overlay::Unread;
 
 use crate::refusal::Refusal;
+use crate::task::Wait;
 use crate::value::Value;
+pub(crate) use keys::type_of;
 
 pub(crate) use options::{integer, is};
 
@@ -65,8 +71,15 @@ pub(crate) enum Keys {
     All,
     /// Every second one, starting with the first.
     Alternate,
-    /// Those after the second argument, which is their number.
-    Counted,
+    /// Those after the argument at this position, which is their number.
+    Counted(usize),
+    /// A destination, and then counted ones.
+    FirstAndCounted,
+    Second,
+    AllButFirst,
+    AllButLast,
+    /// The first half of those after `STREAMS`.
+    Streams,
 }
 
 /// Makes the reply to a command from its arguments and the entries of its keys.
@@ -83,6 +96,8 @@ type Plan = fn(&[Bytes], &mut Direct) -> Result<Outcome, Refusal>;
 pub(crate) enum Action {
     /// It reads its keys.
     Read(Reply),
+    /// It reads a view of the bucket.
+    Query(Update),
     /// It changes its keys with operations of core, so it needs no executor.
     Plan(Plan),
     /// It computes its changes on a view of the bucket.
@@ -100,6 +115,19 @@ pub(crate) enum Stop {
     Unread,
     /// It fails.
     Refused(Refusal),
+    /// It finds no element. Where it cannot wait, it has this reply.
+    Blocked(Box<(Wait, Value)>),
+    /// A collection cannot read its pages. The view must learn it.
+    Store(StoreError),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        match failure {
+            Failure::Refused(error) => error.into(),
+            Failure::Store(error) => Stop::Store(error),
+        }
+    }
 }
 
 impl From<Unread> for Stop {
@@ -187,6 +215,10 @@ impl Command {
         Command { name, syntax, summary, since, keys, action, required, takes_more }
     }
 
+    const fn with_keys(self, keys: Keys) -> Command {
+        Command { keys, ..self }
+    }
+
     /// Returns the command with this name, which is case-insensitive.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
         static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Command>> =
@@ -200,7 +232,8 @@ impl Command {
 
     /// Returns all commands.
     pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
-        [strings::COMMANDS, numbers::COMMANDS, keys::COMMANDS, expiry::COMMANDS, server::COMMANDS].into_iter().flatten()
+        let on_keys = [strings::COMMANDS, numbers::COMMANDS, keys::COMMANDS, expiry::COMMANDS].into_iter();
+        on_keys.chain(collections::GROUPS.iter().map(|(_, commands)| *commands)).chain([server::COMMANDS]).flatten()
     }
 
     /// Returns the name in the form that clients expect.
@@ -218,6 +251,19 @@ impl Command {
         !matches!(self.name, "EXISTS" | "TOUCH")
     }
 
+    /// Returns whether the command is an [`Action::Read`] that only strings have.
+    pub(crate) fn reads_strings(&self) -> bool {
+        matches!(self.name, "GET" | "MGET" | "STRLEN" | "GETRANGE" | "SUBSTR")
+    }
+
+    /// Returns whether the command may wait for elements.
+    pub(crate) fn may_block(&self, arguments: &[Bytes]) -> bool {
+        match self.name {
+            "BLPOP" | "BRPOP" | "BLMOVE" | "BRPOPLPUSH" | "BLMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP" => true,
+            _ => self.keys == Keys::Streams && arguments.iter().any(|argument| is(argument, "BLOCK")),
+        }
+    }
+
     /// Checks the number of arguments, without the name.
     pub(crate) fn check_arity(&self, arguments: &[Bytes]) -> Result<(), Refusal> {
         let has_enough = match self.takes_more {
@@ -230,24 +276,38 @@ impl Command {
 
     /// Returns the keys among the arguments.
     pub(crate) fn keys<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        let counted = |at: usize| (at + 1, integer(&arguments[at]).unwrap_or_default().max(0) as usize, 1);
         let (first, count, step) = match self.keys {
             Keys::None => (0, 0, 1),
             Keys::First(count) => (0, count, 1),
             Keys::All => (0, arguments.len(), 1),
             Keys::Alternate => (0, arguments.len(), 2),
-            Keys::Counted => (2, count_of_keys(arguments).unwrap_or_default(), 1),
+            Keys::Counted(at) => counted(at),
+            Keys::FirstAndCounted => counted(1),
+            Keys::Second => (1, 1, 1),
+            Keys::AllButFirst => (1, arguments.len(), 1),
+            Keys::AllButLast => (0, arguments.len() - 1, 1),
+            Keys::Streams => {
+                let first =
+                    arguments.iter().position(|argument| is(argument, "STREAMS")).map_or(arguments.len(), |at| at + 1);
+                (first, (arguments.len() - first) / 2, 1)
+            }
         };
-        arguments.iter().skip(first).take(count).step_by(step)
+        let destination = arguments.first().filter(|_| self.keys == Keys::FirstAndCounted);
+        destination.into_iter().chain(arguments.iter().skip(first).take(count).step_by(step))
     }
 
     /// Runs the command on a view of the bucket.
     pub(crate) fn run(&self, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         match &self.action {
             Action::Plan(plan) => on_view::run(*plan, arguments, view),
-            Action::Update(update) => update(arguments, view),
+            Action::Query(run) | Action::Update(run) => run(arguments, view),
             Action::Read(reply) => {
                 let found = self.keys(arguments).map(|name| Ok(view.get(&key(name)?)?.cloned()));
                 let found = found.collect::<Result<Vec<_>, Stop>>()?;
+                if self.reads_strings() && found.iter().flatten().any(|entry| entry.collection().is_some()) {
+                    return strings::read_texts(self.name, arguments, view);
+                }
                 Ok(reply(arguments, &found)?)
             }
             Action::Script | Action::Session => {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drey_core::operation::BatchOp;
 use drey_service::Overlay;
 
+use super::collections::text::Text;
 use super::options::integer;
 use super::{Action, Command, Direct, Keys, Outcome, Stop, key};
 use crate::refusal::Refusal;
@@ -68,15 +69,14 @@ fn increment_float(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Sto
         number.filter(|number| !number.is_nan()).ok_or(Refusal::NOT_A_FLOAT)
     };
     let key = key(&arguments[0])?;
-    let by = float(&arguments[1])?;
-    let before = view.get(&key)?.map_or(Ok(0.0), |entry| float(&entry.value))?;
-    let sum = before + by;
-    if !sum.is_finite() {
-        return Err(Refusal::new("ERR increment would produce NaN or Infinity").into());
-    }
-    let text = Bytes::from(decimal(sum));
+    let before = Text::get(view, &arguments[0])?.map_or(Ok(0.0), |value| float(&value))?;
+    let text = sum_text(before + float(&arguments[1])?)?;
     view.replace(&key, text.clone())?;
     Ok(Value::Bytes(text))
+}
+
+pub(super) fn sum_text(sum: f64) -> Result<Bytes, Refusal> {
+    sum.is_finite().then(|| decimal(sum).into()).ok_or(Refusal::new("ERR increment would produce NaN or Infinity"))
 }
 
 /// Formats a number without an exponent. Unless it is an exact integer, it has at most 15

@@ -2,10 +2,11 @@
 //! its store. So such a command needs no second implementation for scripts.
 
 use bytes::Bytes;
-use drey_core::operation::{BatchOp, Condition, OpResult};
+use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_service::Overlay;
 
-use super::options::{self, integer};
+use super::collections::text::Text;
+use super::options::integer;
 use super::{Direct, Outcome, Plan, Stop, key};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -27,6 +28,13 @@ pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result
         };
     }
     let operations = if succeeded { direct.success } else { direct.failure };
+    // A bitmap can be too long to be read for its length.
+    if let [BatchOp::Append { key, value }, _] = &operations[..] {
+        let mut text = Text::open(view, key.as_bytes())?;
+        let len = text.len()?;
+        text.write(len, value)?;
+        return text.save(view, "append").map(|()| Value::Integer((len + value.len()) as i64));
+    }
     let results: Vec<_> = operations.into_iter().map(|operation| apply(operation, view)).collect::<Result<_, _>>()?;
     Ok(outcome.reply(succeeded, &results))
 }
@@ -34,21 +42,20 @@ pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result
 fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
     let mut result = OpResult { affected: 1, ..OpResult::default() };
     match operation {
-        BatchOp::Get { key } => (result.affected, result.entry) = (0, view.get(&key)?.cloned()),
+        BatchOp::Get { key } => {
+            let found = Text::get(view, key.as_bytes())?.zip(view.get(&key)?.cloned());
+            (result.affected, result.entry) = (0, found.map(|(value, entry)| Entry { value, ..entry }));
+        }
         BatchOp::Put { key, value, ttl_ms } => view.put(&key, value, ttl_ms),
         BatchOp::Replace { key, value } => view.replace(&key, value)?,
         BatchOp::Delete { key } => result.affected = view.delete(&key)?.into(),
         BatchOp::Expire { key, ttl_ms } => result.affected = view.expire(&key, ttl_ms)?.into(),
         BatchOp::Increment { key, by } => {
-            let before = view.get(&key)?.map_or(Ok(0), |entry| integer(&entry.value))?;
+            let before = Text::get(view, key.as_bytes())?.map_or(Ok(0), |value| integer(&value))?;
             view.replace(&key, before.checked_add(by).ok_or(Refusal::OVERFLOW)?.to_string().into())?;
             result.entry = view.get(&key)?.cloned();
         }
-        BatchOp::Append { key, value } => {
-            let joined = [view.get(&key)?.map_or(&[][..], |entry| &entry.value), &value].concat();
-            view.replace(&key, options::value(&joined.into())?)?;
-        }
-        BatchOp::DeleteRange { .. } => unreachable!("no command plans to delete a range"),
+        BatchOp::Append { .. } | BatchOp::DeleteRange { .. } => unreachable!("no other command plans these"),
     }
     Ok(result)
 }

@@ -8,7 +8,7 @@ const fn session(name: &'static str, syntax: &'static str, since: &'static str, 
 }
 
 const fn script(name: &'static str, syntax: &'static str, since: &'static str, summary: &'static str) -> Command {
-    Command::new(name, syntax, since, summary, Keys::Counted, Action::Script)
+    Command::new(name, syntax, since, summary, Keys::Counted(1), Action::Script)
 }
 
 /// The commands of this module.

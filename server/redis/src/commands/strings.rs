@@ -1,11 +1,12 @@
 //! Commands on values.
 
 use bytes::Bytes;
-use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::limits::TASK_REPLY_BYTES_MAX;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry};
 use drey_service::Overlay;
 
+use super::collections::text::{Text, span};
 use super::options::{Expiry, Unit, integer, is, value};
 use super::{Action, Command, Direct, Keys, Outcome, Stop, key};
 use crate::refusal::Refusal;
@@ -156,16 +157,35 @@ fn reply_of(found: &Option<Entry>) -> Value {
 fn getrange(arguments: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
     let (start, end) = (integer(&arguments[1])?, integer(&arguments[2])?);
     let value = bytes_of(&found[0]);
-    let length = value.len() as i64;
-    let position = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
-    // If both positions are before the value, both mean its start, as in Redis, unless they are in
-    // the wrong order.
-    let is_backwards = start < 0 && end < 0 && start > end;
-    let (start, end) = (position(start), position(end).min(length - 1));
-    if is_backwards || start > end {
-        return Ok(Value::Bytes(Bytes::new()));
+    let bytes = span(start, end, value.len() as u64);
+    Ok(Value::Bytes(value.slice(bytes.start as usize..bytes.end as usize)))
+}
+
+/// Runs a command that reads strings, if one of its keys has a bitmap or another collection.
+pub(super) fn read_texts(command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+    match (command, arguments) {
+        ("MGET", _) => {
+            let mut room = TASK_REPLY_BYTES_MAX;
+            let get = |name| {
+                let value = match Text::get(view, name) {
+                    Err(Stop::Refused(refusal)) if refusal == Refusal::WRONG_TYPE => None,
+                    value => value?,
+                };
+                room = room
+                    .checked_sub(value.as_ref().map_or(0, Bytes::len))
+                    .ok_or(Refusal::new("ERR the reply is too large: ask for fewer keys"))?;
+                Ok(Value::of_bytes(value))
+            };
+            arguments.iter().map(get).collect::<Result<_, _>>().map(Value::Array)
+        }
+        ("STRLEN", _) => Ok(Value::Integer(Text::open(view, &arguments[0])?.len()? as i64)),
+        (_, [name, start, end]) => {
+            let (start, end, text) = (integer(start)?, integer(end)?, Text::open(view, name)?);
+            let bytes = span(start, end, text.len()? as u64);
+            text.read(bytes.start as usize..bytes.end as usize).map(Value::Bytes)
+        }
+        _ => Text::get(view, &arguments[0]).map(Value::of_bytes),
     }
-    Ok(Value::Bytes(value.slice(start as usize..=end as usize)))
 }
 
 /// The options after key and value.
@@ -267,8 +287,8 @@ fn getex(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         }
         _ => return Err(Refusal::SYNTAX.into()),
     };
-    let found = view.get(&key)?.cloned();
-    if let Some(entry) = &found {
+    let value = Text::get(view, &arguments[0])?;
+    if let Some(entry) = view.get(&key)?.cloned() {
         match expiry {
             Some(Some(Expiry::In(ttl_ms))) => drop(view.expire(&key, Some(ttl_ms))?),
             Some(Some(Expiry::Past)) => drop(view.delete(&key)?),
@@ -276,7 +296,7 @@ fn getex(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
             Some(None) | None => {}
         }
     }
-    Ok(reply_of(&found))
+    Ok(Value::of_bytes(value))
 }
 
 fn pairs(arguments: &[Bytes]) -> impl Iterator<Item = Result<(Key, Bytes), Refusal>> {
@@ -305,22 +325,13 @@ fn append(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> 
 }
 
 fn setrange(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let (key, part) = (key(&arguments[0])?, &arguments[2]);
     let offset = usize::try_from(integer(&arguments[1])?).map_err(|_| Refusal::new("ERR offset is out of range"))?;
-    let before = bytes_of(&view.get(&key)?.cloned());
-    if part.is_empty() {
-        return Ok(Value::Integer(before.len() as i64));
+    let mut text = Text::open(view, &arguments[0])?;
+    if arguments[2].is_empty() {
+        return Ok(Value::Integer(text.len()? as i64));
     }
-    let end = offset.saturating_add(part.len());
-    if end > VALUE_BYTES_MAX {
-        let why =
-            format!("string exceeds maximum allowed size: it would have {end} bytes, and at most {VALUE_BYTES_MAX}");
-        return Err(Refusal::error(why).into());
-    }
-    let mut bytes = before.to_vec();
-    bytes.resize(bytes.len().max(end), 0);
-    bytes[offset..end].copy_from_slice(part);
-    let length = bytes.len() as i64;
-    view.replace(&key, bytes.into())?;
+    text.write(offset, &arguments[2])?;
+    let length = text.len()? as i64;
+    text.save(view, "setrange")?;
     Ok(Value::Integer(length))
 }

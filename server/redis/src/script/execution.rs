@@ -11,8 +11,8 @@ use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::MultiValue;
 
-use super::numbers::redis_text;
 use crate::commands::{Action, Command, Stop};
+use crate::doubles::redis_text;
 use crate::keyspace;
 use crate::refusal::Refusal;
 use crate::subscriptions::{hub, publish};
@@ -93,7 +93,8 @@ impl Execution {
             }
             Ok(reply) => reply,
             Err(Stop::Refused(refusal)) => Value::Error(refusal),
-            Err(Stop::Unread) => {
+            Err(Stop::Blocked(blocked)) => blocked.1,
+            Err(Stop::Unread | Stop::Store(_)) => {
                 self.stop("ERR the script cannot read its bucket");
                 Value::Null
             }
@@ -117,7 +118,9 @@ impl Execution {
             ("PUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
                 Err(Refusal::new("ERR Write commands are not allowed from read-only scripts.").into())
             }
-            (_, Action::Read(_) | Action::Plan(_) | Action::Update(_)) => context.run(command, arguments, view),
+            (_, Action::Read(_) | Action::Query(_) | Action::Plan(_) | Action::Update(_)) => {
+                context.run(command, arguments, view)
+            }
             ("PUBLISH", _) => {
                 context.require(Permission::Write)?;
                 publish::check_channel(&arguments[0])?;

@@ -1,4 +1,6 @@
-//! Numbers as text, in the forms of Lua 5.1 and of Redis.
+//! Numbers as text, in the form of Lua 5.1.
+
+use crate::doubles::{special, split};
 
 /// Formats a number as `%.14g` does.
 pub(super) fn lua_text(number: f64) -> String {
@@ -11,29 +13,6 @@ pub(super) fn lua_text(number: f64) -> String {
         return without_zeros(&format!("{number:.*}", (13 - exponent) as usize)).to_owned();
     }
     format!("{}e{exponent:+03}", without_zeros(digits))
-}
-
-/// Formats a number as Redis does in arguments and replies: with the fewest digits that are exact.
-pub(super) fn redis_text(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
-        return itoa::Buffer::new().format(number as i64).to_owned();
-    }
-    let shortest = format!("{number:e}");
-    let Some((digits, exponent)) = split(&shortest) else { return special(number) };
-    // The exponent of the last digit.
-    let last = exponent + 1 - digits.bytes().filter(u8::is_ascii_digit).count() as i32;
-    match (-6..8).contains(&last) || exponent.abs() < 4 {
-        true => number.to_string(),
-        false => format!("{digits}e{exponent:+}"),
-    }
-}
-
-fn split(scientific: &str) -> Option<(&str, i32)> {
-    scientific.split_once('e').and_then(|(digits, exponent)| Some((digits, exponent.parse().ok()?)))
-}
-
-fn special(number: f64) -> String {
-    format!("{}{}", if number.is_sign_negative() { "-" } else { "" }, if number.is_nan() { "nan" } else { "inf" })
 }
 
 fn without_zeros(decimal: &str) -> &str {
@@ -75,6 +54,7 @@ mod for_luau {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doubles::redis_text;
 
     #[test]
     fn each_form_has_its_digits_and_its_exponents() {

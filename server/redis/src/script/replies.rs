@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_core::limits::REPLY_BYTES_MAX;
 use mlua::{Lua, LuaString, Table};
 
-use super::numbers::redis_text;
+use crate::doubles::redis_text;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 
@@ -14,6 +14,15 @@ const TOO_LARGE: &str = "the script's reply is too large: it may have 3 MiB and 
 /// Converts the reply to a command that a script has called.
 pub(super) fn to_lua(lua: &Lua, reply: Value, protocol: Protocol) -> mlua::Result<mlua::Value> {
     let table = |name: &str, text: &str| lua.create_table_from([(name, text)]).map(mlua::Value::Table);
+    let wrapped = |name: &str, value: mlua::Value| lua.create_table_from([(name, value)]).map(mlua::Value::Table);
+    let keyed = |name: &str, pairs: Vec<(Value, Value)>| {
+        let table = lua.create_table()?;
+        pairs
+            .into_iter()
+            .try_for_each(|(key, value)| table.raw_set(to_lua(lua, key, protocol)?, to_lua(lua, value, protocol)?))?;
+        wrapped(name, mlua::Value::Table(table))
+    };
+    let (is_resp3, is_nested) = (protocol == Protocol::Resp3, reply.nests_pairs(protocol));
     match reply {
         // Lua 5.1 has no other numbers.
         Value::Integer(number) => Ok(mlua::Value::Number(number as f64)),
@@ -22,7 +31,17 @@ pub(super) fn to_lua(lua: &Lua, reply: Value, protocol: Protocol) -> mlua::Resul
         Value::Null | Value::NullArray => Ok(mlua::Value::Boolean(false)),
         Value::Simple(text) => table("ok", text),
         Value::Error(refusal) => table("err", &refusal.to_string()),
-        Value::Array(values) => {
+        Value::Boolean(truth) => Ok(mlua::Value::Boolean(truth)),
+        Value::Double(text) if is_resp3 => wrapped("double", mlua::Value::Number(text.parse().unwrap_or(f64::NAN))),
+        Value::Double(text) => lua.create_string(text).map(mlua::Value::String),
+        Value::Map(pairs) | Value::Streams(pairs) if is_resp3 => keyed("map", pairs),
+        Value::Set(members) if is_resp3 => {
+            keyed("set", members.into_iter().map(|member| (member, Value::Boolean(true))).collect())
+        }
+        Value::Map(pairs) | Value::Pairs(pairs) | Value::Streams(pairs) => {
+            to_lua(lua, Value::Array(if is_nested { Value::nested(pairs) } else { Value::flat(pairs) }), protocol)
+        }
+        Value::Array(values) | Value::Set(values) => {
             let table = lua.create_table_with_capacity(values.len(), 0)?;
             (1..).zip(values).try_for_each(|(at, value)| table.raw_seti(at, to_lua(lua, value, protocol)?))?;
             Ok(mlua::Value::Table(table))
@@ -45,7 +64,7 @@ struct Converter<'a> {
 
 impl Converter<'_> {
     fn value(&mut self, value: &mlua::Value, depth: usize) -> mlua::Result<Value> {
-        self.count(size_of::<Value>())?;
+        self.count(Value::FRAME_BYTES)?;
         Ok(match value {
             mlua::Value::String(string) => Value::Bytes(self.bytes(string)?),
             mlua::Value::Integer(number) => Value::Integer(*number),

@@ -11,6 +11,7 @@ use drey_service::Call;
 
 use super::changes::{EndlessChanges, Start, follow};
 use super::channels::{Kind, Source, Subscription, event_of};
+use crate::commands::collections::SILENT_EVENTS;
 use crate::value::Value;
 
 /// The watch of a bucket, for one or several subscriptions.
@@ -77,6 +78,9 @@ impl BucketWatch {
     pub(super) fn messages(&self, change: &Change) -> Vec<Value> {
         let (event, key) = event_of(change);
         let mut messages = Vec::new();
+        if SILENT_EVENTS.iter().any(|silent| event == *silent) {
+            return messages;
+        }
         for kind in Kind::ALL {
             // Nearly all subscriptions call the bucket by the same name.
             let mut last: Option<(&str, (Bytes, Bytes))> = None;
@@ -86,7 +90,7 @@ impl BucketWatch {
                 }
                 let (database, (channel, text)) = match last.take() {
                     Some(last) if last.0 == source.database => last,
-                    _ => (source.database.as_str(), kind.message(&source.database, event, &key)),
+                    _ => (source.database.as_str(), kind.message(&source.database, &event, &key)),
                 };
                 if subscription.matches(&channel) {
                     messages.push(subscription.message(&channel, &text));

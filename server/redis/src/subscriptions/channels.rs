@@ -50,18 +50,20 @@ impl Kind {
     }
 
     /// Returns the channel and the text of the message about an event.
-    pub(super) fn message(self, database: &str, event: &'static str, key: &Bytes) -> (Bytes, Bytes) {
+    pub(super) fn message(self, database: &str, event: &Bytes, key: &Bytes) -> (Bytes, Bytes) {
         let prefix = self.prefix(database);
-        let event = Bytes::from_static(event.as_bytes());
-        let (last, text) = if self == Kind::Keyspace { (key, &event) } else { (&event, key) };
+
+        let (last, text) = if self == Kind::Keyspace { (key, event) } else { (event, key) };
         ([prefix.as_bytes(), last].concat().into(), text.clone())
     }
 }
 
 /// Returns the event of a change as Redis names it, and its key. A change of all keys has an empty
 /// key.
-pub(super) fn event_of(change: &Change) -> (&'static str, Bytes) {
+pub(super) fn event_of(change: &Change) -> (Bytes, Bytes) {
+    let collection = if let ChangeKind::Put(new) = &change.kind { new.collection() } else { None };
     let event = match (&change.kind, &change.previous) {
+        (ChangeKind::Put(new), _) if collection.is_some() => new.ttl_ms.map_or("persist", |_| "expire"),
         (ChangeKind::Put(new), Some(old)) if new.value == old.value && new.ttl_ms != old.ttl_ms => match new.ttl_ms {
             Some(_) => "expire",
             None => "persist",
@@ -71,7 +73,8 @@ pub(super) fn event_of(change: &Change) -> (&'static str, Bytes) {
         (ChangeKind::Expire(_), _) => "expired",
         (ChangeKind::Clear | ChangeKind::Drop, _) => "flushdb",
     };
-    (event, change.key().cloned().unwrap_or_default())
+    let of_elements = collection.map(|summary| summary.event).filter(|event| !event.is_empty());
+    (of_elements.unwrap_or(event.into()), change.key().cloned().unwrap_or_default())
 }
 
 impl Subscription {

@@ -11,10 +11,12 @@ use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
+use drey_service::collections::Kind;
 use prost::Message;
 
-use super::program::{Line, Program, Reply, Report, Watch};
-use crate::commands::{Action, Command, Stop};
+use super::program::{Line, Program, Reply, Report, Wait, Watch};
+use crate::clients;
+use crate::commands::{Action, Command, Stop, key};
 use crate::refusal::Refusal;
 use crate::script::{self, Sources};
 use crate::value::{Protocol, Value};
@@ -59,7 +61,14 @@ impl Context {
     /// Runs a command on keys, if the client may.
     pub(crate) fn run(&mut self, command: &Command, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         self.require(if command.is_write() { Permission::Write } else { Permission::Read })?;
-        command.run(arguments, view)
+        let reply = command.run(arguments, view);
+        if !command.is_write()
+            && reply.is_ok()
+            && let Some(Ok(key)) = command.keys(arguments).next().map(key)
+        {
+            clients::count_lookups(1, view.get(&key)?.is_some().into());
+        }
+        reply.map_err(|stop| if let Stop::Store(error) = stop { view.fail(error).into() } else { stop })
     }
 }
 
@@ -130,17 +139,25 @@ fn run(
             }
             None => context.run(command, &line.arguments, view),
         };
+        if program.may_block
+            && let Some(report) = keep_waiting(program, command, &reply, view)
+        {
+            return Ok(report);
+        }
         let reply = match reply {
             Ok(value) => value,
             Err(Stop::Refused(refusal)) => Value::Error(refusal),
+            Err(Stop::Blocked(blocked)) => blocked.1,
             // The round knows why, and fails the task.
-            Err(Stop::Unread) => break,
+            Err(Stop::Unread | Stop::Store(_)) => break,
         };
         let published = mem::take(&mut context.published);
-        reply_bytes += (reply.bytes() + published.iter().map(Bytes::len).sum::<usize>()) as u64;
+        let uses_collections = view.uses_collections();
+        let bytes = if uses_collections { reply.size(Value::FRAME_BYTES) } else { reply.bytes() };
+        reply_bytes += (bytes + published.iter().map(Bytes::len).sum::<usize>()) as u64;
         if reply_bytes > program.reply_bytes_max {
             view.set_pending(Writes::default());
-            return Ok(Report { excess_reply_bytes: reply_bytes, ..Report::default() });
+            return Ok(Report { excess_reply_bytes: reply_bytes, uses_collections, ..Report::default() });
         }
         if view.pending_bytes() > PENDING_BYTES_MAX {
             return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
@@ -149,4 +166,31 @@ fn run(
         replies.push(Reply { encoded: encoded.split().freeze(), published });
     }
     Ok(Report { replies, was_denied: context.was_denied, ..Report::default() })
+}
+
+/// Returns the report of a blocking command that does not end with this reply.
+fn keep_waiting(
+    program: &Program,
+    command: &Command,
+    reply: &Result<Value, Stop>,
+    view: &mut Overlay,
+) -> Option<Report> {
+    let wait: &Wait = if let Err(Stop::Blocked(blocked)) = reply { &blocked.0 } else { program.waited.as_ref()? };
+    let (keys, kind) = (wait.keys.iter().flat_map(key).collect::<Vec<_>>(), Kind::named(&wait.kind)?);
+    let has_kind =
+        |key| view.get(key).ok().flatten().and_then(|entry| entry.collection()).is_some_and(|found| found.kind == kind);
+    let is_blocked = match reply {
+        // Another type at a key ends only the wait of a group.
+        Err(Stop::Refused(refusal)) => {
+            *refusal == Refusal::WRONG_TYPE && command.name != "XREADGROUP" && !keys.iter().any(has_kind)
+        }
+        reply => matches!(reply, Err(Stop::Blocked(_))),
+    };
+    if program.is_poll {
+        view.set_pending(Writes::default());
+    }
+    (is_blocked || program.is_poll).then(|| {
+        view.wait_for(&keys, kind);
+        Report { wait: is_blocked.then(|| wait.clone()), ..Report::default() }
+    })
 }

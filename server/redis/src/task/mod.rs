@@ -6,7 +6,7 @@ mod program;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::system::Permission;
 use drey_io::Extension;
 use drey_service::{Backend, Call};
@@ -19,43 +19,24 @@ use crate::refusal::Refusal;
 use crate::script;
 use crate::value::{Protocol, Value};
 pub(crate) use interpreter::{Context, interpret};
+pub(crate) use program::Wait;
 use program::{Line, Program, Reply, Report, Watch};
+
+/// The result of a blocking command's task.
+pub(crate) enum Attempt {
+    /// The reply. That of a poll has no meaning.
+    Done(Value),
+    Blocked(Wait),
+}
 
 /// Runs commands atomically: see [`crate::batch::run_atomically`].
 pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
-    let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
-    let watched = batch.watched.unwrap_or_default().iter();
-    let mut sources = Vec::new();
-    let mut program = Program {
-        lines: batch.invocations.iter().map(|invocation| line_of(call, invocation, &mut sources)).collect(),
-        watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
-        is_transaction: batch.watched.is_some(),
-        is_resp3: batch.protocol == Protocol::Resp3,
-        read_denial: denial(Permission::Read),
-        write_denial: denial(Permission::Write),
-        sources: Vec::new(),
-        reply_bytes_max: call.reserve_task_reply(0).await?,
-    };
+    let (mut program, sources) = prepare(call, batch).await?;
     let refusals = program.lines.iter().map(|line| line.refusal.clone().map(Refusal::of_text).map(Value::Error));
     if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
         return Ok(Some(refusals));
     }
-    let report = loop {
-        let report = send(call, batch, &program).await?;
-        if report.lacks_source && !sources.is_empty() {
-            sources.sort_unstable();
-            sources.dedup();
-            program.sources = std::mem::take(&mut sources);
-        } else if report.excess_reply_bytes > program.reply_bytes_max {
-            program.reply_bytes_max = call.reserve_task_reply(report.excess_reply_bytes as usize).await?;
-        } else {
-            break report;
-        }
-    };
-    if report.was_denied {
-        // The replies have the error already. This adds it to the audit log.
-        let _ = call.require(Permission::Write, batch.bucket, "txn");
-    }
+    let report = complete(call, batch, &mut program, sources, None).await?;
     if report.has_watched_changed {
         return Ok(None);
     }
@@ -66,6 +47,73 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     Ok(Some(
         report.replies.into_iter().map(|Reply { encoded, published }| Value::encoded(encoded, published)).collect(),
     ))
+}
+
+/// Runs a blocking command once.
+pub(crate) async fn attempt(
+    call: &Call,
+    batch: Batch<'_>,
+    waiter: Waiter,
+    waited: Option<Wait>,
+    is_poll: bool,
+) -> Result<Attempt, Error> {
+    let mut program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
+    let Report { wait, mut replies, .. } = complete(call, batch, &mut program, Vec::new(), Some(waiter)).await?;
+    match (wait, replies.pop()) {
+        (Some(wait), _) => Ok(Attempt::Blocked(wait)),
+        (None, Some(reply)) => Ok(Attempt::Done(Value::Encoded(reply.encoded))),
+        (None, None) if is_poll => Ok(Attempt::Done(Value::Null)),
+        (None, None) => Err(unreadable()),
+    }
+}
+
+/// Returns the program of a batch, and the sources of its scripts.
+async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>), Error> {
+    let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
+    let watched = batch.watched.unwrap_or_default().iter();
+    let mut sources = Vec::new();
+    let program = Program {
+        lines: batch.invocations.iter().map(|invocation| line_of(call, invocation, &mut sources)).collect(),
+        watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
+        is_transaction: batch.watched.is_some(),
+        is_resp3: batch.protocol == Protocol::Resp3,
+        read_denial: denial(Permission::Read),
+        write_denial: denial(Permission::Write),
+        reply_bytes_max: call.reserve_task_reply(0).await?,
+        ..Program::default()
+    };
+    Ok((program, sources))
+}
+
+/// Sends a program until its executor has its scripts, and its reply has room.
+async fn complete(
+    call: &Call,
+    batch: Batch<'_>,
+    program: &mut Program,
+    mut sources: Vec<Bytes>,
+    waiter: Option<Waiter>,
+) -> Result<Report, Error> {
+    let report = loop {
+        let report = send(call, batch, program, waiter).await?;
+        if report.lacks_source && !sources.is_empty() {
+            sources.sort_unstable();
+            sources.dedup();
+            program.sources = std::mem::take(&mut sources);
+        } else if report.excess_reply_bytes > program.reply_bytes_max {
+            let needed = report.excess_reply_bytes as usize;
+            program.reply_bytes_max = match report.uses_collections {
+                true => call.reserve_collection_reply(needed).await?,
+                false => call.reserve_task_reply(needed).await?,
+            };
+        } else {
+            break report;
+        }
+    };
+    if report.was_denied {
+        // The replies have the error already. This adds it to the audit log.
+        let _ = call.require(Permission::Write, batch.bucket, "txn");
+    }
+    Ok(report)
 }
 
 fn line_of(call: &Call, Invocation { command, arguments }: &Invocation<'_>, sources: &mut Vec<Bytes>) -> Line {
@@ -83,11 +131,11 @@ fn line_of(call: &Call, Invocation { command, arguments }: &Invocation<'_>, sour
     line
 }
 
-async fn send(call: &Call, batch: Batch<'_>, program: &Program) -> Result<Report, Error> {
+async fn send(call: &Call, batch: Batch<'_>, program: &Program, waiter: Option<Waiter>) -> Result<Report, Error> {
     let encoded = Bytes::from(program.encode_to_vec());
     let report = if program.read_denial.is_none() || !program.watched.is_empty() {
         let first_key = batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok());
-        call.execute(batch.bucket, first_key, encoded).await?
+        call.execute(batch.bucket, first_key, encoded, waiter).await?
     } else {
         // The client may run scripts without keys, but must not hold up this bucket.
         let task = Task::new(batch.bucket.clone(), call.owner(), encoded);

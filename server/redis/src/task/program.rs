@@ -1,6 +1,7 @@
 //! The messages between the node of a client and the executor, which may be of another version.
 
 use bytes::Bytes;
+use drey_service::collections::Kind;
 use prost::Message;
 
 /// Commands of one client.
@@ -25,6 +26,37 @@ pub(super) struct Program {
     pub sources: Vec<Bytes>,
     #[prost(uint64, tag = "8")]
     pub reply_bytes_max: u64,
+    /// Whether its only command may wait.
+    #[prost(bool, tag = "9")]
+    pub may_block: bool,
+    /// What an earlier attempt of that command has waited for.
+    #[prost(message, optional, tag = "10")]
+    pub waited: Option<Wait>,
+    /// Whether it only finds out if it still must wait.
+    #[prost(bool, tag = "11")]
+    pub is_poll: bool,
+}
+
+/// What a blocked command waits for.
+#[derive(Clone, Message)]
+pub(crate) struct Wait {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: Vec<Bytes>,
+    /// The name of the type that it needs there.
+    #[prost(string, tag = "2")]
+    pub kind: String,
+    /// 0: it waits for ever.
+    #[prost(uint64, tag = "3")]
+    pub timeout_ms: u64,
+    /// These replace as many of its own in later attempts.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub last_arguments: Vec<Bytes>,
+}
+
+impl Wait {
+    pub fn new(keys: &[Bytes], kind: Kind, timeout_ms: u64) -> Wait {
+        Wait { keys: keys.to_vec(), kind: kind.name().to_owned(), timeout_ms, last_arguments: Vec::new() }
+    }
 }
 
 /// A command.
@@ -61,6 +93,11 @@ pub(super) struct Report {
     /// Whether a command got a denial.
     #[prost(bool, tag = "5")]
     pub was_denied: bool,
+    #[prost(message, optional, tag = "6")]
+    pub wait: Option<Wait>,
+    /// Whether the excess is that of collections, whose replies may be larger.
+    #[prost(bool, tag = "7")]
+    pub uses_collections: bool,
 }
 
 #[derive(Message)]

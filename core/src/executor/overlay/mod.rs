@@ -4,15 +4,21 @@
 //! comparisons of one transaction, and the writes become its operations. So several commands, or a
 //! whole script, are atomic, although only one node runs them.
 
+mod collections;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::source::{Reads, Source};
+use super::waiters::{Waiter, Waiters};
 use crate::Version;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
+use crate::collection::Edits;
+use crate::collection::head::Head;
+use crate::collection::write::{Expected, Step};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::name::{Key, KeyRange};
-use crate::operation::{BatchOp, Condition, Entry};
+use crate::operation::{BatchOp, Condition, Entry, Owner};
 
 /// The version of a key that an earlier task of the round has written. Its real one is not known yet.
 const WRITTEN: Version = Version(u64::MAX);
@@ -26,6 +32,10 @@ pub struct Unread;
 pub struct Writes {
     by_key: BTreeMap<Key, Pending>,
     bytes: usize,
+    /// The length of [`Overlay::steps`].
+    steps: usize,
+    /// How many bytes the collections have gained.
+    growth: i64,
 }
 
 impl Writes {
@@ -52,6 +62,15 @@ pub struct Overlay {
     written: BTreeMap<Key, Option<Entry>>,
     /// The keys that the current task was the first to read.
     newly_read: Vec<Key>,
+    /// The collections among the keys that were read, or that earlier tasks have written.
+    heads: BTreeMap<Key, Head>,
+    /// The writes of the current task that come before those in [`Writes::by_key`].
+    steps: Vec<Step>,
+    pub(super) uses_collections: bool,
+    pub(super) waiters: Waiters,
+    /// Those of the current task.
+    owner: Option<Owner>,
+    waiter: Option<Waiter>,
 }
 
 /// A pending write of a key.
@@ -59,19 +78,20 @@ pub struct Overlay {
 struct Pending {
     /// `None` if the key was deleted.
     entry: Option<Entry>,
+    head: Option<Head>,
     value_changed: bool,
     ttl_changed: bool,
 }
 
 impl Pending {
     fn bytes(&self) -> usize {
-        self.entry.as_ref().map_or(0, |entry| entry.value.len())
+        self.entry.as_ref().filter(|_| self.head.is_none()).map_or(0, |entry| entry.value.len())
     }
 }
 
 impl Overlay {
-    pub(super) fn on(source: Source) -> Overlay {
-        Overlay { source: Some(source), ..Overlay::default() }
+    pub(super) fn on(source: Source, waiters: Waiters) -> Overlay {
+        Overlay { source: Some(source), waiters, ..Overlay::default() }
     }
 
     /// Returns the value and the time to live of a key, including the writes so far. The version is
@@ -85,7 +105,9 @@ impl Overlay {
             return Ok(entry.as_ref());
         }
         if let Some(source) = self.source.as_mut().filter(|_| !self.read.contains_key(key)) {
-            self.read.insert(key.clone(), source.get(key)?);
+            let (entry, head) = source.get(key)?.unzip();
+            self.read.insert(key.clone(), entry);
+            self.heads.extend(head.flatten().map(|head| (key.clone(), head)));
             self.newly_read.push(key.clone());
         }
         let Some(entry) = self.read.get(key) else {
@@ -120,7 +142,7 @@ impl Overlay {
     pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
         let ttl_ms = ttl_ms.or_else(|| self.default_ttl_ms());
         let entry = Entry { key: key.as_bytes().clone(), value, version: Version(0), ttl_ms };
-        self.pending.set(key, Pending { entry: Some(entry), value_changed: true, ttl_changed: true });
+        self.pending.set(key, Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true });
     }
 
     /// Sets a key. If it exists, it keeps its time to live.
@@ -131,7 +153,7 @@ impl Overlay {
         };
         let ttl_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.ttl_changed);
         let entry = Some(Entry { value, ..before });
-        self.pending.set(key, Pending { entry, value_changed: true, ttl_changed });
+        self.pending.set(key, Pending { entry, head: None, value_changed: true, ttl_changed });
         Ok(())
     }
 
@@ -140,7 +162,7 @@ impl Overlay {
         let Some(before) = self.get(key)?.cloned() else { return Ok(false) };
         let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
         let entry = Some(Entry { ttl_ms, ..before });
-        self.pending.set(key, Pending { entry, value_changed, ttl_changed: true });
+        self.pending.set(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
         Ok(true)
     }
 
@@ -148,7 +170,7 @@ impl Overlay {
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let existed = self.get(key)?.is_some();
         if existed {
-            self.pending.set(key, Pending { entry: None, value_changed: true, ttl_changed: true });
+            self.pending.set(key, Pending { entry: None, head: None, value_changed: true, ttl_changed: true });
         }
         Ok(existed)
     }
@@ -160,6 +182,7 @@ impl Overlay {
 
     /// Restores the writes of an earlier moment.
     pub fn set_pending(&mut self, pending: Writes) {
+        self.steps.truncate(pending.steps);
         self.pending = pending;
     }
 
@@ -170,7 +193,9 @@ impl Overlay {
 
     /// Returns whether there are more writes than one transaction may have.
     pub fn is_too_large(&self) -> bool {
-        self.pending.by_key.len() > BATCH_OPS_MAX || self.pending.bytes > BATCH_BYTES_MAX
+        self.pending.by_key.len().max(self.steps.len())
+            > (if self.uses_collections { EDITS_MAX } else { BATCH_OPS_MAX })
+            || self.pending.bytes > BATCH_BYTES_MAX
     }
 
     /// Starts again, with the entries that were read so far.
@@ -211,28 +236,28 @@ impl Overlay {
 
     /// Returns the writes, one for each key.
     pub fn operations(&self) -> Vec<BatchOp> {
-        let operation = |(key, pending): (&Key, &Pending)| {
-            let key = key.clone();
-            let Pending { entry, value_changed, ttl_changed } = pending;
-            Some(match entry {
-                // A key that was never in the bucket needs no deletion.
-                None if self.version(&key) == Some(Version(0)) => return None,
-                None => BatchOp::Delete { key },
-                Some(Entry { value, .. }) if !ttl_changed => BatchOp::Replace { key, value: value.clone() },
-                Some(Entry { ttl_ms, .. }) if !value_changed => BatchOp::Expire { key, ttl_ms: *ttl_ms },
-                Some(Entry { value, ttl_ms, .. }) => BatchOp::Put { key, value: value.clone(), ttl_ms: *ttl_ms },
-            })
+        self.pending.by_key.iter().flat_map(|(key, pending)| self.operations_on(key, pending)).collect()
+    }
+
+    fn operations_on(&self, key: &Key, pending: &Pending) -> impl Iterator<Item = BatchOp> + use<> {
+        let (key, Pending { entry, value_changed, ttl_changed, .. }) = (key.clone(), pending);
+        let operation = match entry {
+            _ if !value_changed && !ttl_changed => None,
+            // A key that was never in the bucket needs no deletion.
+            None if self.steps.is_empty() && self.version(&key) == Some(Version(0)) => None,
+            None => Some(BatchOp::Delete { key }),
+            Some(Entry { value, .. }) if !ttl_changed => Some(BatchOp::Replace { key, value: value.clone() }),
+            Some(Entry { ttl_ms, .. }) if !value_changed => Some(BatchOp::Expire { key, ttl_ms: *ttl_ms }),
+            Some(Entry { value, ttl_ms, .. }) => Some(BatchOp::Put { key, value: value.clone(), ttl_ms: *ttl_ms }),
         };
-        let mut operations: Vec<_> = self.pending.by_key.iter().filter_map(operation).collect();
-        if self.default_ttl_ms().is_some() {
-            // A put cannot say that its key lives for ever.
-            let persist = |operation: &BatchOp| match operation {
-                BatchOp::Put { key, ttl_ms: None, .. } => Some(BatchOp::Expire { key: key.clone(), ttl_ms: None }),
-                _ => None,
-            };
-            operations.extend(operations.iter().filter_map(persist).collect::<Vec<_>>());
-        }
-        operations
+        // A put cannot say that its key lives for ever.
+        let persist = match &operation {
+            Some(BatchOp::Put { key, ttl_ms: None, .. }) if self.default_ttl_ms().is_some() => {
+                Some(BatchOp::Expire { key: key.clone(), ttl_ms: None })
+            }
+            _ => None,
+        };
+        operation.into_iter().chain(persist)
     }
 
     fn default_ttl_ms(&self) -> Option<u64> {
@@ -240,7 +265,7 @@ impl Overlay {
     }
 
     pub(super) fn take_reads(&mut self) -> Reads {
-        self.source.as_mut().map(|source| std::mem::take(&mut source.reads)).unwrap_or_default()
+        self.source.as_mut().map(Source::take_reads).unwrap_or_default()
     }
 
     pub(super) fn is_untouched_by_task(&self) -> bool {
@@ -249,16 +274,24 @@ impl Overlay {
 
     /// Returns the comparisons and operations that a task adds to its round. Later tasks see its
     /// writes.
-    pub(super) fn end_task(&mut self) -> (Vec<(Key, Condition)>, Vec<BatchOp>) {
+    pub(super) fn end_task(&mut self) -> Edits {
         let comparison = |key: Key| {
             let version = self.read[&key].as_ref().map_or(Version(0), |entry| entry.version);
-            (key, Condition::VersionIs(version))
+            Expected { key, version }
         };
-        let (comparisons, operations) = (self.newly_read.drain(..).map(comparison).collect(), self.operations());
-        for (key, Pending { entry, .. }) in std::mem::take(&mut self.pending).by_key {
+        let (compare, operations) = (self.newly_read.drain(..).map(comparison).collect(), self.operations());
+        let (Writes { by_key, growth, .. }, mut steps) =
+            (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));
+        steps.extend(operations.into_iter().map(Step::Op));
+        for (key, Pending { entry, head, .. }) in by_key {
+            match head {
+                Some(head) => self.heads.insert(key.clone(), head),
+                None => self.heads.remove(&key),
+            };
             self.written.insert(key, entry.map(|entry| Entry { version: WRITTEN, ..entry }));
         }
-        (comparisons, operations)
+        let puts = steps.iter().any(|step| matches!(step, Step::Op(BatchOp::Put { .. } | BatchOp::Replace { .. })));
+        Edits { adds_data: growth > 0 || puts, compare, steps }
     }
 }
 

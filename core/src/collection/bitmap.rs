@@ -1,0 +1,66 @@
+//! Bitmaps: strings that are too long to be rewritten for each bit. The key of a chunk is its offset,
+//! big-endian. Missing bytes are zero, and the last chunk ends where the string ends.
+
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
+
+use super::{Cell, Collection, ELEMENTS, Pages, Result};
+use crate::error::Error;
+use crate::limits::BITMAP_BYTES_MAX;
+
+const CHUNK_BYTES: usize = 960;
+
+fn key_of(offset: usize) -> [u8; 4] {
+    (offset as u32).to_be_bytes()
+}
+
+pub(super) fn offset_of(chunk: &Cell) -> usize {
+    (&chunk.key[..]).try_get_u32().unwrap_or_default() as usize
+}
+
+impl<P: Pages> Collection<P> {
+    /// Returns the length of a bitmap in bytes.
+    pub fn byte_len(&self) -> Result<usize> {
+        let last = self.cells(self.len().saturating_sub(1)..self.len())?;
+        Ok(last.first().map_or(0, |chunk| offset_of(chunk) + chunk.value.len()))
+    }
+
+    /// Returns bytes of a bitmap. Those after its end are zero.
+    pub fn read_bytes(&self, range: Range<usize>) -> Result<Vec<u8>> {
+        let rank = |offset| self.rank_in(ELEMENTS, &key_of(offset));
+        let mut bytes = vec![0; range.len()];
+        for chunk in self.cells(rank(range.start - range.start % CHUNK_BYTES)?..rank(range.end)?)? {
+            let offset = offset_of(&chunk);
+            let (start, end) = (offset.max(range.start), (offset + chunk.value.len()).min(range.end));
+            if start < end {
+                bytes[start - range.start..end - range.start]
+                    .copy_from_slice(&chunk.value[start - offset..end - offset]);
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Overwrites bytes of a bitmap, which grows if it is shorter.
+    pub fn write_bytes(&mut self, mut offset: usize, mut rest: &[u8]) -> Result<()> {
+        if offset.saturating_add(rest.len()) > BITMAP_BYTES_MAX {
+            return Err(Error::invalid(format!(
+                "string exceeds maximum allowed size: a bitmap may have {BITMAP_BYTES_MAX} bytes"
+            ))
+            .into());
+        }
+        while !rest.is_empty() {
+            let (start, piece) = (offset % CHUNK_BYTES, rest.len().min(CHUNK_BYTES - offset % CHUNK_BYTES));
+            let (key, piece) = (key_of(offset - start), rest.split_off(..piece).unwrap_or_default());
+            offset += piece.len();
+            let mut chunk = self.get(&key)?.map(Vec::from).unwrap_or_default();
+            if chunk.is_empty() && !rest.is_empty() && piece == &[0; CHUNK_BYTES][..piece.len()] {
+                continue;
+            }
+            chunk.resize(chunk.len().max(start + piece.len()), 0);
+            chunk[start..start + piece.len()].copy_from_slice(piece);
+            self.set(Bytes::copy_from_slice(&key), chunk.into())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! The head of a collection: the value of its key in the store.
+//!
+//! ```text
+//! type u8 | elements u64 | bytes u64 | the root page of each table
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::page::{Page, Subtree};
+use super::{ELEMENTS, Kind, Summary};
+use crate::machine::{Cursor, DecodeError};
+use crate::operation::codec::Codec;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Head {
+    pub kind: Kind,
+    pub(super) tables: Vec<Arc<Page>>,
+}
+
+impl Kind {
+    fn tables(self) -> usize {
+        match self {
+            Kind::Hash | Kind::List | Kind::Set | Kind::Bitmap => 1,
+            Kind::SortedSet => 2,
+            Kind::Stream => 4,
+        }
+    }
+}
+
+impl Head {
+    pub fn new(kind: Kind) -> Head {
+        Head { kind, tables: (0..kind.tables()).map(|_| Arc::default()).collect() }
+    }
+
+    pub fn len(&self) -> u64 {
+        self.tables[ELEMENTS].totals().count
+    }
+
+    /// Returns whether its key exists. Only a stream outlives its last element.
+    pub fn exists(&self) -> bool {
+        self.kind == Kind::Stream || self.len() > 0
+    }
+
+    /// Returns its size without a stream's pending entries, which may grow while a full bucket drains.
+    pub fn user_bytes(&self) -> u64 {
+        self.tables.iter().take(super::stream::PENDING).map(|root| root.totals().bytes).sum()
+    }
+
+    pub fn summary(&self) -> Summary {
+        Summary::new(self.kind, self.len(), self.tables.iter().map(|root| root.totals().bytes).sum())
+    }
+
+    /// Returns all its stored pages.
+    pub fn subtrees(&self) -> Vec<Subtree> {
+        let mut subtrees = Vec::new();
+        self.tables.iter().for_each(|root| root.list_below(&mut subtrees));
+        subtrees
+    }
+
+    /// Passes on the changed pages, and returns the bytes of the head.
+    pub fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
+        let mut out = Vec::with_capacity(64 + self.tables.iter().map(|root| root.size()).sum::<usize>());
+        self.summary().put_fields(&mut out);
+        for root in &mut self.tables {
+            Arc::make_mut(root).store_below(last_id, store);
+            root.encode(&mut out);
+        }
+        out.into()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<Head, DecodeError> {
+        let mut input = Cursor::new(bytes);
+        let (kind, _, _) = (Kind::take(&mut input, 0)?, input.u64()?, input.u64()?);
+        let tables = (0..kind.tables()).map(|_| Page::decode(&mut input).map(Arc::new)).collect::<Result<_, _>>()?;
+        input.finish().map(|()| Head { kind, tables })
+    }
+}

@@ -1,0 +1,253 @@
+//! Collections: hashes, lists, sets, sorted sets, streams, and large bitmaps.
+//!
+//! A collection consists of one to four *tables* of [`Cell`]s. Each table is a B+tree that counts
+//! its cells, so a rank costs as much as a key, and no read walks over deleted elements. The roots
+//! are in the *head*, which is the value of the collection's key. A small collection has no other
+//! pages.
+//!
+//! A [task](crate::executor) changes a [`Collection`] in memory. The log gets its *edits*, on the
+//! condition that the head still has its version. Each replica repeats them with the same code.
+//!
+//! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms;
+//! - `sorted_set`, [`stream`] and `bitmap` give the tables their meaning. The other types have one
+//!   table: fields and values, members without values, or the values of a list without keys;
+//! - a [`Summary`] is what a plain read sees, and [`Part`]s are what exports have.
+
+mod bitmap;
+mod edit;
+pub(crate) mod head;
+pub(crate) mod page;
+mod part;
+mod sorted_set;
+pub mod stream;
+mod summary;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+mod tree;
+pub(crate) mod write;
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+
+use crate::error::Error;
+use crate::limits::{BATCH_BYTES_MAX, ELEMENTS_PER_COMMAND_MAX, MEMBER_BYTES_MAX, VALUE_BYTES_MAX};
+pub use crate::machine::Failure;
+use edit::Edit;
+use head::Head;
+pub use page::Cell;
+use page::Subtree;
+pub use part::{Element, Part};
+pub use sorted_set::Scored;
+pub use summary::{Kind, Summary};
+use tree::Target;
+pub use write::Edits;
+
+/// The table with the elements, in their order.
+const ELEMENTS: usize = 0;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+/// The stored pages of a bucket.
+pub trait Pages {
+    /// Reads a page, which must exist.
+    fn read(&self, id: u64) -> Result<Bytes>;
+}
+
+/// A collection, with the changes since it was opened. After an error, they must be dropped.
+#[derive(Clone, Debug)]
+pub struct Collection<P> {
+    pub(crate) head: Head,
+    pages: P,
+    /// None if it is new, or else [`Head::user_bytes`] before the changes.
+    pub(crate) bytes_before: Option<u64>,
+    pub(crate) edits: Vec<u8>,
+    pub(crate) edit_bytes_max: usize,
+    /// The stored pages that it no longer uses.
+    pub(crate) unused: Vec<Subtree>,
+}
+
+impl<P: Pages> Collection<P> {
+    pub(crate) fn open(head: Head, pages: P) -> Collection<P> {
+        Collection {
+            bytes_before: Some(head.user_bytes()),
+            head,
+            pages,
+            edits: Vec::new(),
+            edit_bytes_max: BATCH_BYTES_MAX,
+            unused: Vec::new(),
+        }
+    }
+
+    pub(crate) fn new(kind: Kind, pages: P) -> Collection<P> {
+        Collection { bytes_before: None, ..Collection::open(Head::new(kind), pages) }
+    }
+
+    /// Returns its type.
+    pub fn kind(&self) -> Kind {
+        self.head.kind
+    }
+
+    /// Returns the number of elements.
+    pub fn len(&self) -> u64 {
+        self.head.len()
+    }
+
+    /// Returns whether it has no elements.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns whether its key does not have it yet.
+    pub fn is_new(&self) -> bool {
+        self.bytes_before.is_none()
+    }
+
+    /// Returns the value of a field.
+    pub fn get(&self, field: &[u8]) -> Result<Option<Bytes>> {
+        self.get_in(ELEMENTS, field)
+    }
+
+    /// Sets a field. Returns whether it is new.
+    pub fn set(&mut self, field: Bytes, value: Bytes) -> Result<bool> {
+        check_size("field or member", &field, MEMBER_BYTES_MAX)?;
+        Ok(self.set_in(ELEMENTS, field, value)?.is_none())
+    }
+
+    /// Removes a field. Returns whether it existed.
+    pub fn remove(&mut self, field: &[u8]) -> Result<bool> {
+        Ok(self.remove_from(ELEMENTS, field)?.is_some())
+    }
+
+    /// Inserts a value into a list.
+    pub fn insert(&mut self, rank: u64, value: Bytes) -> Result<()> {
+        self.edit(ELEMENTS, Edit::Put(Target::Before(rank), Cell { key: Bytes::new(), value })).map(drop)
+    }
+
+    /// Replaces a value of a list.
+    pub fn replace(&mut self, rank: u64, value: Bytes) -> Result<()> {
+        self.edit(ELEMENTS, Edit::Put(Target::At(rank), Cell { key: Bytes::new(), value })).map(drop)
+    }
+
+    /// Removes elements. Except in a sorted set, their number does not matter.
+    pub fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<()> {
+        if self.kind() == Kind::SortedSet {
+            self.forget_scores(ranks.clone())?;
+        }
+        self.remove_ranks_from(ELEMENTS, ranks)
+    }
+
+    /// Returns elements, at most [`ELEMENTS_PER_COMMAND_MAX`].
+    pub fn cells(&self, ranks: Range<u64>) -> Result<Vec<Cell>> {
+        self.cells_of(ELEMENTS, ranks)
+    }
+
+    /// Visits elements with their ranks.
+    pub fn visit(
+        &self,
+        ranks: Range<u64>,
+        reverse: bool,
+        mut visit: impl FnMut(u64, &Cell) -> ControlFlow<()>,
+    ) -> Result<()> {
+        self.head.tables[ELEMENTS].visit(&self.pages, 0, &ranks, reverse, &mut visit).map(drop)
+    }
+
+    /// Returns at most `count` fields or members from this one on, in their order and with about
+    /// `bytes_max`. Also returns where to continue. For scores, see [`Collection::score`].
+    pub fn scan(&self, from: &[u8], count: u64, bytes_max: usize) -> Result<(Vec<Cell>, Option<Bytes>)> {
+        let table = if self.kind() == Kind::SortedSet { sorted_set::SCORES } else { ELEMENTS };
+        let (mut cells, mut bytes, mut next) = (Vec::<Cell>::new(), 0, None);
+        let mut collect = |_, cell: &Cell| {
+            if let Some(last) = cells.last().filter(|_| cells.len() as u64 >= count || bytes >= bytes_max) {
+                next = Some(tree::separator(&last.key, &cell.key));
+                return ControlFlow::Break(());
+            }
+            bytes += cell.size();
+            cells.push(cell.clone());
+            ControlFlow::Continue(())
+        };
+        let ranks = self.rank_in(table, from)?..u64::MAX;
+        self.head.tables[table].visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
+    }
+
+    /// Removes the elements of a list or a set with these ranks, which must differ.
+    pub fn remove_each(&mut self, ranks: Vec<u64>) -> Result<()> {
+        self.remove_each_from(ELEMENTS, ranks)
+    }
+
+    fn remove_each_from(&mut self, table: usize, mut ranks: Vec<u64>) -> Result<()> {
+        ranks.sort_unstable();
+        let runs = ranks.chunk_by(|one, next| one + 1 == *next);
+        runs.rev().try_for_each(|run| self.remove_ranks_from(table, run[0]..run[0] + run.len() as u64))
+    }
+
+    fn get_in(&self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.head.tables[table].find(&self.pages, key)?.1.cloned())
+    }
+
+    /// Returns the number of cells with lower keys.
+    fn rank_in(&self, table: usize, key: &[u8]) -> Result<u64> {
+        Ok(self.head.tables[table].find(&self.pages, key)?.0)
+    }
+
+    fn cells_of(&self, table: usize, ranks: Range<u64>) -> Result<Vec<Cell>> {
+        let root = &self.head.tables[table];
+        let count = ranks.end.min(root.totals().count).saturating_sub(ranks.start);
+        check_count(count)?;
+        let mut cells = Vec::with_capacity(count as usize);
+        let mut collect = |_, cell: &Cell| {
+            cells.push(cell.clone());
+            ControlFlow::Continue(())
+        };
+        root.visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| cells)
+    }
+
+    fn set_in(&mut self, table: usize, key: Bytes, value: Bytes) -> Result<Option<Bytes>> {
+        self.edit(table, Edit::Put(Target::Key, Cell { key, value }))
+    }
+
+    fn remove_from(&mut self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
+        let (rank, value) = self.head.tables[table].find(&self.pages, key)?;
+        let value = value.cloned();
+        self.remove_ranks_from(table, rank..rank + u64::from(value.is_some())).map(|()| value)
+    }
+
+    fn remove_ranks_from(&mut self, table: usize, ranks: Range<u64>) -> Result<()> {
+        if ranks.is_empty() { Ok(()) } else { self.edit(table, Edit::Remove(ranks)).map(drop) }
+    }
+
+    fn edit(&mut self, table: usize, edit: Edit) -> Result<Option<Bytes>> {
+        edit.encode(table, &mut self.edits);
+        if self.edits.len() > self.edit_bytes_max {
+            return Err(Error::invalid(format!(
+                "the command writes more than {BATCH_BYTES_MAX} bytes: use fewer elements, or a smaller range"
+            ))
+            .into());
+        }
+        self.head.apply(&self.pages, table, edit, &mut self.unused)
+    }
+}
+
+/// Fails if one command cannot use so many elements.
+pub fn check_count(count: u64) -> std::result::Result<(), Error> {
+    if count <= ELEMENTS_PER_COMMAND_MAX {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the command needs {count} elements; the maximum is {ELEMENTS_PER_COMMAND_MAX}: use HSCAN, SSCAN, ZSCAN or a \
+         smaller range"
+    )))
+}
+
+fn check_size(what: &str, bytes: &[u8], max: usize) -> Result<()> {
+    match bytes.len() {
+        len if len > max => Err(Error::invalid(format!("the {what} has {len} bytes; the maximum is {max}")).into()),
+        _ => Ok(()),
+    }
+}
+
+fn check_cell(Cell { key, value }: &Cell) -> Result<()> {
+    // A key can have a score or an id beside its member.
+    check_size("name", key, MEMBER_BYTES_MAX + 64).and(check_size("element", value, VALUE_BYTES_MAX))
+}

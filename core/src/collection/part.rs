@@ -1,0 +1,241 @@
+//! Collections outside of the store: in archives, exports and imports.
+
+use std::fmt::Display;
+use std::ops::ControlFlow;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use super::stream::{self, Consumer, Delivery, Group, Id, State, decoded};
+use super::{Cell, Collection, ELEMENTS, Failure, Kind, Pages, Result, Summary, bitmap, sorted_set};
+use crate::error::Error;
+use crate::machine::Cursor;
+use crate::name::Key;
+use crate::operation::Entry;
+use crate::operation::codec::{Codec, codec};
+use crate::types::Version;
+
+/// The beginning of an entry that carries a part. One of a history has a small count there.
+const CARRIED: [u8; 4] = [0xff; 4];
+
+/// An element as a row of strings. Numbers are decimal.
+///
+/// | type | strings |
+/// | --- | --- |
+/// | hash | field, value |
+/// | list, set | value |
+/// | zset | member, score |
+/// | bitmap | offset, bytes |
+/// | stream | id, field, value, … |
+/// | | `state`, last id, entries added, highest deleted id |
+/// | | `group`, name, last id, entries read |
+/// | | `consumer`, group, name, seen ms, active ms |
+/// | | `pending`, group, id, consumer, delivered ms, deliveries |
+pub type Element = Vec<Bytes>;
+
+/// Consecutive elements of a collection.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Part {
+    /// The key of the collection.
+    pub key: Key,
+    /// The whole collection. Loading needs only its type.
+    pub summary: Summary,
+    /// Its version. Loading ignores it.
+    pub version: Version,
+    /// Its remaining time to live.
+    pub ttl_ms: Option<u64>,
+    /// The number of elements in the parts before.
+    pub position: u64,
+    /// The elements.
+    pub elements: Vec<Element>,
+    /// Whether another part follows.
+    pub more: bool,
+}
+
+codec! { struct Part { key, summary, version, ttl_ms, position, elements, more } }
+
+impl Part {
+    /// Creates the only part of a collection.
+    pub fn new(key: Key, kind: Kind, elements: Vec<Element>) -> Part {
+        let summary = Summary::new(kind, elements.len() as u64, 0);
+        Part { key, summary, version: Version(0), ttl_ms: None, position: 0, elements, more: false }
+    }
+
+    /// Returns about its size in a write.
+    pub fn size(&self) -> usize {
+        64 + self.key.as_bytes().len() + self.elements.iter().map(|element| Part::size_of(element)).sum::<usize>()
+    }
+
+    /// Returns the size of an element in a write.
+    pub fn size_of(element: &[Bytes]) -> usize {
+        4 + element.iter().map(|string| 4 + string.len()).sum::<usize>()
+    }
+
+    /// Returns the position of the next part.
+    pub fn next(&self) -> Option<u64> {
+        self.more.then_some(self.position.saturating_add(self.elements.len() as u64))
+    }
+
+    /// Returns the collection as a plain read sees it.
+    pub fn summary_entry(&self) -> Entry {
+        Entry {
+            key: self.key.as_bytes().clone(),
+            value: self.summary.to_value(),
+            version: self.version,
+            ttl_ms: self.ttl_ms,
+        }
+    }
+
+    /// Returns an entry that carries this part.
+    pub fn to_entry(&self) -> Entry {
+        let mut value = CARRIED.to_vec();
+        self.put(&mut value);
+        Entry { key: Bytes::new(), value: value.into(), version: self.version, ttl_ms: None }
+    }
+}
+
+impl Entry {
+    /// Returns the part of a collection that this entry carries.
+    pub fn collection_part(&self) -> Option<Part> {
+        self.carries_elements().then(|| Part::from_bytes(self.value.slice(CARRIED.len()..)).ok())?
+    }
+
+    pub(crate) fn carries_elements(&self) -> bool {
+        self.key.is_empty() && self.value.starts_with(&CARRIED)
+    }
+}
+
+fn text(value: impl Display) -> Bytes {
+    value.to_string().into()
+}
+
+fn invalid(what: impl Display) -> Failure {
+    Error::invalid(format!("an element {what}")).into()
+}
+
+fn number<T: FromStr>(text: &[u8]) -> Result<T> {
+    str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or_else(|| invalid("has a bad number"))
+}
+
+fn id(text: &[u8]) -> Result<Id> {
+    Id::parse(text, 0).ok_or_else(|| invalid("has a bad id"))
+}
+
+fn element_of(kind: Kind, table: usize, cell: Cell) -> Element {
+    match kind {
+        Kind::Hash => vec![cell.key, cell.value],
+        Kind::List => vec![cell.value],
+        Kind::Set => vec![cell.key],
+        Kind::Bitmap => vec![text(bitmap::offset_of(&cell)), cell.value],
+        Kind::SortedSet => {
+            let (member, score) = sorted_set::scored(cell);
+            vec![member, text(format!("{score:?}").trim_end_matches(".0"))]
+        }
+        Kind::Stream => element_of_stream(table, cell),
+    }
+}
+
+fn element_of_stream(table: usize, Cell { key, value }: Cell) -> Element {
+    let (id, mut key) = (text(Id::at_end_of(&key)), Cursor::new(key));
+    let group = |key: &mut Cursor| <Bytes as Codec>::take(key, 0).unwrap_or_default();
+    match (table, (table == stream::RECORDS).then(|| key.u8())) {
+        (ELEMENTS, _) => [vec![id], decoded(value)].concat(),
+        (stream::PENDING, _) => {
+            let Delivery { consumer, time_ms, count } = decoded(value);
+            vec![text("pending"), group(&mut key), id, consumer, text(time_ms), text(count)]
+        }
+        (_, Some(Ok(stream::STATE))) => {
+            let State { last_id, added, deleted_id } = decoded(value);
+            vec![text("state"), text(last_id), text(added), text(deleted_id)]
+        }
+        (_, Some(Ok(stream::GROUP))) => {
+            let Group { last_id, read } = decoded(value);
+            vec![text("group"), key.into_rest(), text(last_id), text(read)]
+        }
+        _ => {
+            let Consumer { seen_ms, active_ms } = decoded(value);
+            vec![text("consumer"), group(&mut key), key.into_rest(), text(seen_ms), text(active_ms)]
+        }
+    }
+}
+
+impl<P: Pages> Collection<P> {
+    /// Returns the elements from a position on: at least one, and at most `bytes_max`. Also returns
+    /// whether more follow.
+    pub fn elements(&self, mut position: u64, bytes_max: usize) -> Result<(Vec<Element>, bool)> {
+        let last = if self.kind() == Kind::Stream { stream::PENDING } else { ELEMENTS };
+        let (mut elements, mut bytes) = (Vec::new(), 0);
+        for (table, root) in self.head.tables[..=last].iter().enumerate() {
+            let mut collect = |_, cell: &Cell| {
+                let element = element_of(self.kind(), table, cell.clone());
+                bytes += Part::size_of(&element);
+                if bytes > bytes_max && !elements.is_empty() {
+                    return ControlFlow::Break(());
+                }
+                elements.push(element);
+                ControlFlow::Continue(())
+            };
+            if root.visit(&self.pages, 0, &(position..u64::MAX), false, &mut collect)?.is_break() {
+                return Ok((elements, true));
+            }
+            position = position.saturating_sub(root.totals().count);
+        }
+        Ok((elements, false))
+    }
+
+    /// Adds the elements from a position on. This can be repeated.
+    pub fn load(&mut self, position: u64, elements: &[Element]) -> Result<()> {
+        for (position, element) in (position..u64::MAX).zip(elements) {
+            match (self.kind(), &element[..]) {
+                (Kind::Hash, [field, value]) => drop(self.set(field.clone(), value.clone())?),
+                (Kind::Set, [member]) => drop(self.set(member.clone(), Bytes::new())?),
+                (Kind::List, [_]) if position < self.len() => {}
+                (Kind::List, [value]) if position == self.len() => self.insert(position, value.clone())?,
+                (Kind::List, [_]) => {
+                    return Err(invalid(format_args!("of a list is missing before position {position}")));
+                }
+                (Kind::Bitmap, [offset, bytes]) => self.write_bytes(number(offset)?, bytes)?,
+                (Kind::SortedSet, [member, score]) => match number::<f64>(score)? {
+                    score if score.is_nan() => return Err(invalid("has a bad number")),
+                    score => self.set_score(member.clone(), score)?,
+                },
+                (Kind::Stream, [first, rest @ ..]) => self.load_into_stream(first, rest)?,
+                (kind, strings) => {
+                    return Err(invalid(format_args!("of a {} cannot have {} strings", kind.name(), strings.len())));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn load_into_stream(&mut self, first: &[u8], rest: &[Bytes]) -> Result<()> {
+        match (first, rest) {
+            (b"state", [last_id, added, deleted_id]) => {
+                let (last_id, added) = (id(last_id)?.max(self.state()?.last_id), self.len().max(number(added)?));
+                self.set_state(State { last_id, added, deleted_id: id(deleted_id)? })
+            }
+            (b"group", [name, last_id, read]) => {
+                self.set_group(name, Group { last_id: id(last_id)?, read: number(read)? })
+            }
+            (b"consumer", [group, name, seen, active]) if self.group(group)?.is_some() => {
+                self.set_consumer(group, name, Consumer { seen_ms: number(seen)?, active_ms: number(active)? })
+            }
+            (b"pending", [group, entry, consumer, time, count]) if self.group(group)?.is_some() => {
+                let delivery = Delivery { consumer: consumer.clone(), time_ms: number(time)?, count: number(count)? };
+                if self.consumer(group, consumer)?.is_none() {
+                    self.set_consumer(
+                        group,
+                        consumer,
+                        Consumer { seen_ms: delivery.time_ms, active_ms: delivery.time_ms },
+                    )?;
+                }
+                self.deliver(group, id(entry)?, &delivery)
+            }
+            ([b'0'..=b'9', ..], [_, _, ..]) if rest.len().is_multiple_of(2) => {
+                self.add_entry((id(first)?, rest.to_vec()))
+            }
+            _ => Err(invalid("of a stream has the wrong strings, or comes before its group")),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::page::Page;
+use super::*;
+
+#[derive(Default)]
+struct Stored {
+    pages: BTreeMap<u64, Bytes>,
+    last_id: u64,
+    reads: std::cell::Cell<usize>,
+}
+
+impl Pages for &Stored {
+    fn read(&self, id: u64) -> Result<Bytes> {
+        self.reads.set(self.reads.get() + 1);
+        Ok(self.pages[&id].clone())
+    }
+}
+
+impl Stored {
+    /// Makes changes as a task does, and stores them as a replica does.
+    fn change(&mut self, head: &mut Head, change: impl FnOnce(&mut Collection<&Stored>)) {
+        let (mut collection, mut unused) = (Collection::open(head.clone(), &*self), Vec::new());
+        change(&mut collection);
+        head.repeat(&&*self, collection.edits.into(), &mut unused).unwrap();
+        let bytes = head.clone().store(&mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)));
+        assert!(bytes.len() < 3_000, "a head is small");
+        *head = Head::decode(bytes).unwrap();
+        self.remove(unused);
+    }
+
+    fn remove(&mut self, mut unused: Vec<Subtree>) {
+        while let Some(Subtree { id, has_links }) = unused.pop() {
+            if has_links {
+                Page::load(&&*self, id).unwrap().list_below(&mut unused);
+            }
+            self.pages.remove(&id).expect("no page is removed twice");
+        }
+    }
+}
+
+/// Long common prefixes make long separators, and high trees.
+fn strings() -> impl Strategy<Value = Bytes> {
+    (prop::sample::select(&[0, 0, 30, 300, 1_500][..]), 0..40_u8)
+        .prop_map(|(len, last)| [vec![7; len], vec![last]].concat().into())
+}
+
+fn rounds() -> impl Strategy<Value = Vec<Vec<(u8, usize, Bytes)>>> {
+    prop::collection::vec(prop::collection::vec((0..20_u8, 0..1_000_usize, strings()), 1..30), 1..20)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_list_behaves_like_a_vector_and_leaves_no_page(rounds in rounds()) {
+        let (mut stored, mut head, mut model) = (Stored::default(), Head::new(Kind::List), Vec::new());
+        for round in rounds {
+            stored.change(&mut head, |list| for (choice, number, value) in round {
+                let at = [0, model.len(), number % (model.len() + 1)][number % 3];
+                let end = model.len().min(at + if choice == 0 { number / 9 } else { 1 });
+                match choice {
+                    0..4 => list.remove_ranks(at as u64..end as u64).map(|()| drop(model.drain(at..end))),
+                    4..7 if at < end => list.replace(at as u64, value.clone()).map(|()| model[at] = value),
+                    _ => list.insert(at as u64, value.clone()).map(|()| model.insert(at, value)),
+                }.unwrap();
+            });
+            let mut expected = model.iter().enumerate();
+            Collection::open(head.clone(), &stored).visit(0..u64::MAX, true, |rank, cell| {
+                assert_eq!(Some((rank as usize, &cell.value)), expected.next_back());
+                ControlFlow::Continue(())
+            }).unwrap();
+            prop_assert_eq!(expected.len(), 0);
+        }
+        stored.remove(head.subtrees());
+        prop_assert!(stored.pages.is_empty());
+    }
+
+    #[test]
+    fn a_sorted_set_keeps_both_orders(rounds in rounds()) {
+        let (mut stored, mut head, mut model) = (Stored::default(), Head::new(Kind::SortedSet), Vec::<Scored>::new());
+        for round in rounds {
+            stored.change(&mut head, |set| for (choice, number, member) in round {
+                let former = model.iter().position(|(other, _)| *other == member).map(|at| model.remove(at).1);
+                assert_eq!(set.score(&member).unwrap(), former);
+                if choice > 3 {
+                    model.push((member.clone(), (number % 5) as f64 - 2.0));
+                    set.set_score(member, model[model.len() - 1].1).unwrap();
+                    model.sort_by(|one, other| one.1.total_cmp(&other.1).then(one.0.cmp(&other.0)));
+                    continue;
+                }
+                assert_eq!(set.remove_scored(&member).unwrap(), former.is_some());
+                let ranks = (number % 50).min(model.len())..(number % 50 + number / 100).min(model.len());
+                set.remove_ranks(ranks.start as u64..ranks.end as u64).unwrap();
+                model.drain(ranks);
+            });
+            let set = Collection::open(head.clone(), &stored);
+            prop_assert_eq!(&set.scored(0..u64::MAX).unwrap(), &model);
+            prop_assert_eq!(set.scan(&[], u64::MAX, usize::MAX).unwrap().0.len(), model.len());
+        }
+        stored.remove(head.subtrees());
+        prop_assert!(stored.pages.is_empty());
+    }
+
+    #[test]
+    fn any_edits_leave_a_readable_collection(edits in prop::collection::vec(prop::collection::vec(0..16_u8, 3..7), 0..200)) {
+        let (stored, mut head) = (Stored::default(), Head::new(Kind::Stream));
+        edits.into_iter().for_each(|edits| drop(head.repeat(&&stored, edits.into(), &mut Vec::new())));
+        let stream = Collection::open(head, &stored);
+        prop_assert!(stream.elements(0, usize::MAX).is_ok() && stream.groups().is_ok());
+    }
+}
+
+#[test]
+fn a_trim_reads_only_the_pages_at_its_ends() {
+    let (mut stored, mut head) = (Stored::default(), Head::new(Kind::List));
+    stored.change(&mut head, |list| (0..20_000).for_each(|rank| list.insert(rank, vec![0; 90].into()).unwrap()));
+    assert!(stored.pages.len() < 2_100, "the leaves of a queue are full");
+    Collection::open(head, &stored).remove_ranks(5..19_995).unwrap();
+    assert!(stored.reads.get() <= 6);
+}

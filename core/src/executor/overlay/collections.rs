@@ -1,0 +1,153 @@
+//! The collections of a round's view, and the clients that wait for them.
+//!
+//! The writes of a plain key are combined into one. Those of collections are steps in their order.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::{Overlay, Pending, Unread};
+use crate::collection::head::Head;
+use crate::collection::write::Step;
+use crate::collection::{Collection, Kind};
+use crate::error::Error;
+use crate::executor::{Task, ViewPages, Waiter};
+use crate::mutation::{Mutation, is_on};
+use crate::name::{BucketName, Key};
+use crate::operation::{Entry, Owner};
+use crate::store::StoreError;
+use crate::types::Version;
+
+impl Overlay {
+    /// Returns a copy of the collection at a key, if there is one. See [`Overlay::save`].
+    pub fn collection(&mut self, key: &Key) -> Result<Option<Collection<ViewPages>>, Unread> {
+        self.get(key)?;
+        self.uses_collections |= self.head(key).is_some();
+        let pages = || self.source.as_ref()?.pages().ok();
+        Ok(self.head(key).and_then(|head| Some(Collection::open(head.clone(), pages()?))))
+    }
+
+    /// Returns an empty collection. Fails if the bucket cannot have any.
+    pub fn new_collection(&self, kind: Kind) -> Result<Collection<ViewPages>, Error> {
+        let source = self.source.as_ref().ok_or_else(|| Error::invalid("only a task can use collections"))?;
+        Ok(Collection::new(kind, source.pages()?))
+    }
+
+    /// Writes the changes of a collection, if it has any. A new one replaces the value of the key. Any
+    /// other must be the latest copy of that key's. Watchers get the `event`.
+    pub fn save(
+        &mut self,
+        key: &Key,
+        collection: &mut Collection<ViewPages>,
+        event: &'static str,
+    ) -> Result<(), Unread> {
+        if collection.edits.is_empty() {
+            return Ok(());
+        }
+        let (head, bytes) = (collection.head.clone(), collection.head.user_bytes());
+        let before = mem::replace(&mut collection.bytes_before, head.exists().then_some(bytes));
+        let ttl_ms =
+            if before.is_some() { self.get(key)?.and_then(|entry| entry.ttl_ms) } else { self.default_ttl_ms() };
+        if !self.waiters.is_empty()
+            && (before.is_none() || self.head(key).is_none_or(|former| former.len() < head.len()))
+        {
+            self.wake(key, head.kind);
+        }
+        self.pending.growth += bytes as i64 - before.unwrap_or(0) as i64;
+        self.set_head(key, Some(head).filter(Head::exists), ttl_ms);
+        let (new, edits) = (before.is_none().then_some(collection.kind()), mem::take(&mut collection.edits).into());
+        self.push_step(Step::Edit { key: key.clone(), new, event: Bytes::from_static(event.as_bytes()), edits });
+        Ok(())
+    }
+
+    /// Moves a collection to another key. Returns whether `from` has one.
+    pub fn rename_collection(&mut self, from: &Key, to: &Key) -> Result<bool, Unread> {
+        let ttl_ms = self.get(from)?.and_then(|entry| entry.ttl_ms);
+        let Some(head) = self.head(from).cloned() else { return Ok(false) };
+        self.wake(to, head.kind);
+        self.set_head(from, None, None);
+        self.set_head(to, Some(head), ttl_ms);
+        self.push_step(Step::Rename { from: from.clone(), to: to.clone() });
+        Ok(true)
+    }
+
+    /// Returns whether the task has opened or changed a collection.
+    pub fn uses_collections(&self) -> bool {
+        self.uses_collections
+    }
+
+    /// Returns the owner and the bucket of the task.
+    pub fn caller(&self) -> Option<(Owner, &BucketName)> {
+        Some((self.owner?, &self.source.as_ref()?.bucket))
+    }
+
+    /// Reports that a collection cannot read its pages. The task must stop.
+    pub fn fail(&mut self, error: StoreError) -> Unread {
+        if let Some(source) = &mut self.source {
+            source.reads.failure = Some(Err(error));
+        }
+        Unread
+    }
+
+    /// Returns whether the task may take an element, because not all are kept for earlier waiters.
+    pub fn may_take(&self, key: &Key, collection: &Collection<ViewPages>) -> bool {
+        let count = collection.len() as usize;
+        self.waiter.is_none_or(|waiter| self.waiters.is_among_first(&(key.clone(), collection.kind()), waiter, count))
+    }
+
+    /// Lets the task's [`Waiter`] wait for elements at these keys. After any other task, it waits no more.
+    pub fn wait_for(&mut self, keys: &[Key], kind: Kind) {
+        // A key would keep the whole task in memory.
+        let queue = |key: &Key| (Key::unchecked(Bytes::copy_from_slice(key.as_bytes())), kind);
+        if let Some(waiter) = self.waiter {
+            self.waiters.add(waiter, keys.iter().map(queue).collect());
+        }
+    }
+
+    /// Wakes the waiters of a key after the round: one for each element, or all of a stream.
+    pub fn wake(&mut self, key: &Key, kind: Kind) {
+        self.waiters.touch((key.clone(), kind));
+    }
+
+    pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
+        (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
+        task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
+    }
+
+    /// Returns the waiters to wake at the end of a round.
+    pub(in crate::executor) fn take_woken(&mut self) -> Vec<Waiter> {
+        let mut woken = Vec::new();
+        for queue in mem::take(&mut self.waiters.touched).into_iter().filter(|_| !is_on(Mutation::WaitersNotWoken)) {
+            let found = self.get(&queue.0).ok().flatten().and_then(Entry::collection);
+            let count = found.filter(|found| found.kind == queue.1).map_or(0, |found| found.len as usize);
+            self.waiters.wake(&queue, if queue.1 == Kind::Stream { usize::MAX } else { count }, &mut woken);
+        }
+        woken
+    }
+
+    /// The key must have been read or written.
+    pub(super) fn head(&self, key: &Key) -> Option<&Head> {
+        self.pending.by_key.get(key).map_or_else(|| self.heads.get(key), |pending| pending.head.as_ref())
+    }
+
+    /// Notes the result of the next step, and makes steps of the key's writes so far.
+    fn set_head(&mut self, key: &Key, head: Option<Head>, ttl_ms: Option<u64>) {
+        let earlier = self.pending.by_key.get(key).map(|pending| self.operations_on(key, pending));
+        earlier.into_iter().flatten().for_each(|operation| self.push_step(Step::Op(operation)));
+        let entry = |head: &Head| Entry {
+            key: key.as_bytes().clone(),
+            value: head.summary().to_value(),
+            version: Version(0),
+            ttl_ms,
+        };
+        self.pending
+            .set(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
+    }
+
+    fn push_step(&mut self, step: Step) {
+        self.uses_collections = true;
+        self.pending.bytes += step.size();
+        self.steps.push(step);
+        self.pending.steps = self.steps.len();
+    }
+}

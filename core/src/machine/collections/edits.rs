@@ -1,0 +1,204 @@
+//! The writes that change collections: the edits of a round, and the parts of an import.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Heap;
+use crate::collection::head::Head;
+use crate::collection::page::Subtree;
+use crate::collection::write::{Expected, Step};
+use crate::collection::{Collection, Edits, Kind, Part, Summary};
+use crate::error::Error;
+use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
+use crate::machine::record::{Lineage, ValueRecord};
+use crate::mutation::{Mutation, is_on};
+use crate::name::{BucketName, Key};
+use crate::operation::{BatchOp, Reply};
+use crate::types::Version;
+
+/// A collection that a write changes. Its pages are stored once, however many edits it gets.
+struct Opened {
+    store_key: Bytes,
+    head: Head,
+    unused: Vec<Subtree>,
+    /// Whether its heap does not count it yet.
+    is_new: bool,
+    old_expiry_ms: Option<u64>,
+    expiry_ms: Option<u64>,
+    /// That of the write.
+    version: Version,
+}
+
+impl Applier<'_> {
+    pub(in crate::machine) fn apply_edits(&mut self, name: &BucketName, edits: Edits) -> Outcome {
+        let target = self.target(name)?;
+        let mut succeeded = true;
+        for Expected { key, version } in &edits.compare {
+            let record = self.existing(&target, key)?.record;
+            let is_ignored = is_on(Mutation::HeadsNotCompared) && record.as_ref().is_none_or(|record| record.is_head);
+            succeeded &= record.map(|record| record.version).unwrap_or_default() == *version || is_ignored;
+        }
+        if succeeded {
+            self.atomically(&target, |applier| applier.apply_steps(&target, edits.steps))?;
+        }
+        Ok(Reply::Txn { succeeded, version: self.version_of(&target), results: Vec::new() })
+    }
+
+    pub(in crate::machine) fn load_parts(&mut self, name: &BucketName, parts: &[Part], is_restore: bool) -> Outcome {
+        let (target, version) = (self.target(name)?, self.next_version());
+        let load = |applier: &mut Self, part: &Part| {
+            let loaded = Failure::split(applier.load_part(&target, part, is_restore, version))?;
+            Ok(loaded.map_err(|error| {
+                Error::invalid(format!("key {:?}: {error}", String::from_utf8_lossy(part.key.as_bytes())))
+            })?)
+        };
+        self.atomically(&target, |applier| parts.iter().try_for_each(|part| load(applier, part)))?;
+        Ok(Reply::Batch { version: self.version_of(&target), results: Vec::new() })
+    }
+
+    fn atomically(
+        &mut self,
+        target: &TargetBucket,
+        write: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        if target.has_history {
+            return Err(Error::no_collections(target.name).into());
+        }
+        self.begin(target);
+        write(self).inspect(|()| self.commit()).inspect_err(|_| self.roll_back())
+    }
+
+    fn apply_steps(&mut self, target: &TargetBucket, steps: Vec<Step>) -> Result<(), Failure> {
+        let (version, mut open) = (self.next_version(), BTreeMap::<Key, Opened>::new());
+        let mut batch = self.start_batch(target);
+        for step in steps {
+            match step {
+                Step::Edit { key, new, event, edits } => {
+                    let mut opened = match open.remove(&key) {
+                        Some(opened) if new.is_none() && opened.head.exists() => opened,
+                        replaced => {
+                            self.close(target, replaced);
+                            self.open(target, &key, new, version)?
+                        }
+                    };
+                    opened.head.repeat(&self.pages(target.data_version), edits, &mut opened.unused)?;
+                    self.note_event(target, &opened, event)?;
+                    open.insert(key, opened);
+                }
+                Step::Rename { from, to } => {
+                    self.close(target, [open.remove(&from), open.remove(&to)].into_iter().flatten());
+                    self.rename_collection(target, &from, &to, version)?;
+                }
+                Step::Op(
+                    ref op @ (BatchOp::Put { ref key, .. }
+                    | BatchOp::Replace { ref key, .. }
+                    | BatchOp::Delete { ref key }
+                    | BatchOp::Expire { ref key, .. }),
+                ) => {
+                    self.close(target, open.remove(key));
+                    self.apply_op(&mut batch, op)?;
+                }
+                Step::Op(_) => return Err(Error::invalid("a round has no such operation").into()),
+            }
+        }
+        self.close(target, open.into_values());
+        Ok(())
+    }
+
+    fn rename_collection(
+        &mut self,
+        target: &TargetBucket,
+        from: &Key,
+        to: &Key,
+        version: Version,
+    ) -> Result<(), Failure> {
+        let source = self.open(target, from, None, version)?;
+        self.note_event(target, &source, "rename_from".into())?;
+        self.note_change(target, &source.store_key, NewValue::Delete, version)?;
+        self.store_value(target, source.store_key, source.old_expiry_ms, None, Lineage::first(version));
+        let replaced = self.open(target, to, Some(source.head.kind), version)?;
+        let moved = Opened { head: source.head, expiry_ms: source.expiry_ms, is_new: false, ..replaced };
+        self.note_event(target, &moved, "rename_to".into())?;
+        self.close(target, [moved]);
+        Ok(())
+    }
+
+    fn load_part(
+        &mut self,
+        target: &TargetBucket,
+        part: &Part,
+        is_restore: bool,
+        version: Version,
+    ) -> Result<(), Failure> {
+        let is_new = part.position == 0 && !(is_restore && self.existing(target, &part.key)?.record.is_some());
+        let mut opened = self.open(target, &part.key, is_new.then_some(part.summary.kind), version)?;
+        if opened.head.kind != part.summary.kind {
+            return Err(Error::invalid("its parts have different types").into());
+        }
+        let mut collection = Collection::open(opened.head, self.pages(target.data_version));
+        // The log has the part instead of its edits.
+        collection.edit_bytes_max = usize::MAX;
+        collection.load(part.position, &part.elements)?;
+        (opened.head, opened.unused) = (collection.head, collection.unused);
+        // It must not expire between its parts.
+        let ttl_ms = part.ttl_ms.or(target.default_ttl_ms.filter(|_| !is_restore)).filter(|_| !part.more);
+        opened.expiry_ms = self.expiry_without_default_ms(ttl_ms);
+        self.note_event(target, &opened, "restore".into())?;
+        self.close(target, [opened]);
+        Ok(())
+    }
+
+    /// Opens the collection at a key, or a `new` one that replaces what is there.
+    fn open(
+        &mut self,
+        target: &TargetBucket,
+        key: &Key,
+        new: Option<Kind>,
+        version: Version,
+    ) -> Result<Opened, Failure> {
+        let (existing, store_key) = (self.existing(target, key)?, target.store_key(key));
+        let (head, expiry_ms) = match new {
+            Some(kind) => {
+                if existing.record.is_some() || existing.expiry_ms.is_some() {
+                    self.release(target, &store_key)?;
+                }
+                (Head::new(kind), self.expiry_ms(target, None))
+            }
+            None => {
+                let head = existing.record.map(|record| record.head(&store_key)).transpose()?.flatten();
+                (
+                    head.ok_or_else(|| Error::invalid("the collection does not exist, or lacks its first part"))?,
+                    existing.expiry_ms,
+                )
+            }
+        };
+        let (unused, is_new, old_expiry_ms) = (Vec::new(), new.is_some(), existing.expiry_ms);
+        Ok(Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version })
+    }
+
+    /// Keeps a change of elements for watchers.
+    fn note_event(&mut self, target: &TargetBucket, opened: &Opened, event: Bytes) -> Result<(), Failure> {
+        let Opened { store_key, head, expiry_ms, version, .. } = opened;
+        let shown = ValueRecord::plain(*version, *expiry_ms, Summary { event, ..head.summary() }.to_value());
+        self.note_change(target, store_key, NewValue::Put(&shown), *version)?;
+        if !head.exists() {
+            self.note_change(target, store_key, NewValue::Delete, *version)?;
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, target: &TargetBucket, opened: impl IntoIterator<Item = Opened>) {
+        for Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version } in opened {
+            let (mut heap, prefix) =
+                (self.heap(target.data_version), self.machine.generation().heap(target.data_version));
+            let collections = (heap.collections + u64::from(is_new)).saturating_sub((!head.exists()).into());
+            let record = head.exists().then(|| {
+                let value = head.store(&mut heap.last_id, &mut |id, page| self.put_record(prefix.page(id), Some(page)));
+                ValueRecord { version, expiry_ms, value, is_head: true }
+            });
+            self.store_value(target, store_key, old_expiry_ms, record.as_ref(), Lineage::first(version));
+            self.put_heap(target.data_version, Heap { collections, ..heap }, &unused);
+        }
+    }
+}

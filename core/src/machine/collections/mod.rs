@@ -1,0 +1,106 @@
+//! The [collections](crate::collection) of buckets in the store.
+//!
+//! A bucket with collections has a *heap*. Behind its prefix, there are:
+//! ```text
+//! nothing       the heap's own record
+//! 'g' | number  garbage: pages that no collection uses, as a stack of lists
+//! 'p' | id      a page
+//! ```
+//! Each entry of the log removes some garbage, so replicas agree on all of this.
+
+mod check;
+mod edits;
+mod garbage;
+mod scan;
+
+use bytes::Bytes;
+
+use crate::collection::Pages;
+use crate::collection::head::Head;
+use crate::collection::page::{self, Page, Subtree};
+use crate::machine::applier::Failure;
+use crate::machine::cursor::{Cursor, DecodeError};
+use crate::machine::keys::{DataPrefix, take_number};
+use crate::machine::record::{ValueRecord, damaged};
+use crate::machine::state::Machine;
+use crate::operation::codec::{Codec, codec};
+use crate::store::{Read, StoreError};
+use crate::types::Version;
+pub(crate) use scan::{ElementScan, visit_parts};
+
+const GARBAGE: u8 = b'g';
+const PAGE: u8 = b'p';
+
+/// It exists while its bucket has collections or garbage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Heap {
+    pub collections: u64,
+    last_id: u64,
+    /// The number of lists of garbage.
+    pub garbage: u64,
+}
+
+codec! { struct Heap { collections, last_id, garbage } }
+codec! { struct Subtree { id, has_links } }
+
+/// The pages of a heap.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredPages<'a> {
+    pub reader: &'a dyn Read,
+    pub heap: DataPrefix,
+}
+
+impl DataPrefix {
+    /// Returns the key of a page of this heap.
+    pub(crate) fn page(&self, id: u64) -> Bytes {
+        self.numbered(PAGE, id)
+    }
+}
+
+impl Pages for StoredPages<'_> {
+    fn read(&self, id: u64) -> Result<Bytes, Failure> {
+        Ok(self.reader.get(&self.heap.page(id))?.ok_or_else(|| page::damaged(id, DecodeError("it is missing")))?)
+    }
+}
+
+impl ValueRecord {
+    /// Returns the head that this value of `key` is.
+    pub(crate) fn head(&self, key: &[u8]) -> Result<Option<Head>, StoreError> {
+        self.is_head.then(|| Head::decode(self.value.clone()).map_err(|error| damaged(key, error))).transpose()
+    }
+}
+
+impl Machine {
+    /// Returns the former heap.
+    pub(super) fn set_heap(&mut self, data_version: Version, heap: Option<Heap>) -> Option<Heap> {
+        match heap {
+            Some(heap) => self.heaps.insert(data_version, heap),
+            None => self.heaps.remove(&data_version),
+        }
+    }
+
+    pub(super) fn load_heaps(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
+        self.heaps.clear();
+        for data_version in self.buckets.values().map(|bucket| bucket.data_version()) {
+            let key = self.generation().heap(data_version).key(&[]);
+            if let Some(record) = reader.get(&key)? {
+                self.heaps.insert(data_version, Heap::from_bytes(record).map_err(|error| damaged(&key, error))?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks a record of a snapshot. `key` is the part behind the prefix of the heap.
+pub(crate) fn check_heap_record(key: &[u8], value: Bytes) -> Result<(), DecodeError> {
+    match key.split_first().map(|(kind, number)| (*kind, take_number(number))) {
+        None if Heap::from_bytes(value.clone())
+            .is_ok_and(|heap| (heap.collections | heap.last_id | heap.garbage) >> 62 == 0) =>
+        {
+            Ok(())
+        }
+        Some((GARBAGE, Some((_, [])))) => Vec::<Subtree>::from_bytes(value).map(drop),
+        Some((PAGE, Some((_, [])))) => Page::decode(&mut Cursor::new(value)).map(drop),
+        _ => Err(DecodeError("a bad record of a collection")),
+    }
+}

@@ -1,0 +1,116 @@
+//! A scan that returns the parts of collections in place of their summaries.
+
+use std::collections::VecDeque;
+
+use super::StoredPages;
+use crate::collection::{Collection, Pages, Part};
+use crate::error::Error;
+use crate::limits::SCAN_PAGE_BYTES_MAX;
+use crate::machine::applier::Failure;
+use crate::machine::record::ValueRecord;
+use crate::machine::{Catalog, Scan, ScanEnd};
+use crate::name::{BucketName, Key, KeyRange};
+use crate::operation::Entry;
+use crate::store::Read;
+use crate::types::Version;
+
+/// A scan in progress. All its pages must come from the same view.
+#[derive(Clone, Debug)]
+pub(crate) struct ElementScan {
+    bucket: BucketName,
+    keys: Scan,
+    end: ScanEnd,
+    /// The rest of the last page of keys, and the clock at which it was read.
+    waiting: VecDeque<Entry>,
+    read_ms: u64,
+    /// The next element of the next collection.
+    position: u64,
+}
+
+impl ElementScan {
+    pub fn new(catalog: &Catalog, bucket: &BucketName, range: &KeyRange, position: u64) -> Result<ElementScan, Error> {
+        let keys = catalog.scan(bucket, range, 0, false, false)?;
+        Ok(ElementScan {
+            bucket: bucket.clone(),
+            keys,
+            end: ScanEnd::More,
+            waiting: VecDeque::new(),
+            read_ms: 0,
+            position,
+        })
+    }
+
+    pub fn version(&self) -> Version {
+        self.keys.version()
+    }
+
+    pub fn page(
+        &mut self,
+        catalog: &Catalog,
+        reader: &dyn Read,
+        clock_ms: u64,
+    ) -> Result<(Vec<Entry>, ScanEnd), Failure> {
+        if self.waiting.is_empty() {
+            let (entries, end) = self.keys.page(reader, clock_ms)?;
+            (self.waiting, self.end, self.read_ms) = (entries.into(), end, clock_ms);
+        }
+        let pages = StoredPages { reader, heap: catalog.heap_of(&self.bucket)? };
+        let (mut entries, mut room, waited_ms) =
+            (Vec::new(), SCAN_PAGE_BYTES_MAX, clock_ms.saturating_sub(self.read_ms));
+        while room > 0
+            && let Some(entry) = self.waiting.pop_front()
+        {
+            let ttl_ms = entry.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(waited_ms).max(1));
+            let record =
+                entry.collection().map(|_| catalog.find_record(reader, &self.bucket, &entry.key)).transpose()?;
+            let entry = match record.flatten().filter(|record| record.is_head) {
+                Some(record) => {
+                    let part = Part {
+                        ttl_ms,
+                        ..read_part(pages, Key::unchecked(entry.key.clone()), &record, self.position, room)?
+                    };
+                    self.position = part.next().unwrap_or_default();
+                    if part.more {
+                        self.waiting.push_front(entry);
+                        room = 0;
+                    }
+                    part.to_entry()
+                }
+                None => Entry { ttl_ms, ..entry },
+            };
+            room = room.saturating_sub(entry.key.len() + entry.value.len());
+            entries.push(entry);
+        }
+        Ok((entries, if self.waiting.is_empty() { self.end } else { ScanEnd::More }))
+    }
+}
+
+/// Each part opens its collection again, so that the pages of earlier parts leave the memory.
+fn read_part(
+    pages: impl Pages,
+    key: Key,
+    record: &ValueRecord,
+    position: u64,
+    bytes_max: usize,
+) -> Result<Part, Failure> {
+    let head = record.head(key.as_bytes())?.expect("the caller has checked the record");
+    let summary = head.summary();
+    let (elements, more) = Collection::open(head, pages).elements(position, bytes_max)?;
+    Ok(Part { key, summary, version: record.version, ttl_ms: None, position, elements, more })
+}
+
+/// Visits all parts of the collection whose head this record is. They have no time to live.
+pub(crate) fn visit_parts(
+    pages: impl Pages + Copy,
+    key: &Key,
+    record: &ValueRecord,
+    mut visit: impl FnMut(Part),
+) -> Result<(), Failure> {
+    let mut next = Some(0);
+    while let Some(position) = next {
+        let part = read_part(pages, key.clone(), record, position, SCAN_PAGE_BYTES_MAX)?;
+        next = part.next();
+        visit(part);
+    }
+    Ok(())
+}

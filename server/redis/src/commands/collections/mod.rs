@@ -1,0 +1,156 @@
+//! Commands on [collections](drey_core::collection). All run at the executor of their bucket.
+//!
+//! A command opens its collections, changes them, and saves them last. So one that fails has no
+//! effect. A key that does not exist opens as an empty collection.
+
+mod algebra;
+mod arguments;
+mod bit_fields;
+mod bitmaps;
+mod browse;
+mod consumer_groups;
+mod deliveries;
+mod hashes;
+mod lists;
+mod pops;
+mod sets;
+mod sort;
+mod sorted_ranges;
+mod sorted_sets;
+mod stream_info;
+mod stream_reads;
+mod streams;
+pub(super) mod text;
+
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+use drey_core::executor::ViewPages;
+use drey_core::name::Key;
+use drey_service::Overlay;
+use drey_service::collections::{Collection, Kind, check_count};
+
+use super::{Action, Command, Keys, Stop, Update, key};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// The tables of commands, each with its group in the help of Redis.
+pub(super) static GROUPS: &[(&str, &[Command])] = &[
+    ("hash", hashes::COMMANDS),
+    ("list", lists::COMMANDS),
+    ("set", sets::COMMANDS),
+    ("sorted-set", sorted_sets::COMMANDS),
+    ("sorted-set", sorted_ranges::COMMANDS),
+    ("stream", streams::COMMANDS),
+    ("bitmap", bitmaps::COMMANDS),
+    ("generic", sort::COMMANDS),
+];
+
+/// The events of changes for which Redis sends no notification.
+pub(crate) const SILENT_EVENTS: [&str; 3] = ["xack", "xclaim", "xreadgroup"];
+
+type Answer = Result<Value, Stop>;
+
+/// A collection with its key.
+struct Open {
+    key: Key,
+    collection: Collection<ViewPages>,
+}
+
+impl Deref for Open {
+    type Target = Collection<ViewPages>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.collection
+    }
+}
+
+impl DerefMut for Open {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.collection
+    }
+}
+
+impl Open {
+    /// Writes the changes, if there are any.
+    fn save(&mut self, view: &mut Overlay, event: &'static str) -> Result<(), Stop> {
+        Ok(view.save(&self.key, &mut self.collection, event)?)
+    }
+
+    /// Writes the result of a command in place of its key's value. Returns its length.
+    fn store(mut self, view: &mut Overlay, event: &'static str) -> Answer {
+        if self.is_empty() {
+            view.delete(&self.key)?;
+        }
+        self.save(view, event).map(|()| number(self.len()))
+    }
+}
+
+const fn query(
+    name: &'static str,
+    syntax: &'static str,
+    since: &'static str,
+    summary: &'static str,
+    run: Update,
+) -> Command {
+    Command::new(name, syntax, since, summary, Keys::First(1), Action::Query(run))
+}
+
+const fn update(
+    name: &'static str,
+    syntax: &'static str,
+    since: &'static str,
+    summary: &'static str,
+    run: Update,
+) -> Command {
+    Command::new(name, syntax, since, summary, Keys::First(1), Action::Update(run))
+}
+
+fn open(view: &mut Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
+    open_any(view, name, &[kind])
+}
+
+fn open_any(view: &mut Overlay, name: &Bytes, kinds: &[Kind]) -> Result<Open, Stop> {
+    let key = key(name)?;
+    match view.collection(&key)? {
+        Some(collection) if kinds.contains(&collection.kind()) => Ok(Open { key, collection }),
+        None if view.get(&key)?.is_none() => create(view, name, kinds[0]),
+        _ => Err(Refusal::WRONG_TYPE.into()),
+    }
+}
+
+/// Returns an empty collection that will replace the value of a key.
+fn create(view: &Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
+    Ok(Open { key: key(name)?, collection: view.new_collection(kind)? })
+}
+
+fn length(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answer {
+    Ok(number(open(view, &arguments[0], kind)?.len()))
+}
+
+/// Removes the fields or members that follow the key.
+fn remove_members(arguments: &[Bytes], view: &mut Overlay, kind: Kind, event: &'static str) -> Answer {
+    let (mut found, mut removed) = (open(view, &arguments[0], kind)?, 0);
+    for member in &arguments[1..] {
+        removed +=
+            u64::from(if kind == Kind::SortedSet { found.remove_scored(member)? } else { found.remove(member)? });
+    }
+    found.save(view, event).map(|()| number(removed))
+}
+
+/// Copies a collection. Returns whether `from` has one.
+pub(super) fn copy(view: &mut Overlay, from: &Key, to: &Key) -> Result<bool, Stop> {
+    let Some(source) = view.collection(from)? else { return Ok(false) };
+    check_count(source.len())?;
+    let mut target = create(view, to.as_bytes(), source.kind())?;
+    target.load(0, &source.elements(0, usize::MAX)?.0)?;
+    target.save(view, "copy_to").map(|()| true)
+}
+
+fn number(number: u64) -> Value {
+    Value::Integer(number as i64)
+}
+
+fn strings(strings: impl IntoIterator<Item = Bytes>) -> Vec<Value> {
+    strings.into_iter().map(Value::Bytes).collect()
+}
