@@ -83,7 +83,7 @@ mutations! {
     LeaseLeavesKey = 138, "the end of a lease leaves one of its keys";
     StoredEventsLackPrevious = 139, "the events of a keyspace lack their previous values if they come from the store";
     ReplacedCollectionStays = 140, "the pages of a deleted or replaced collection stay in the store";
-    HeadsNotCompared = 141, "a round edits collections without comparing their versions";
+    TurnsIgnored = 141, "a blocked client takes the element that is kept for an earlier one";
     WaitersNotWoken = 142, "a push wakes no blocked client";
 }
 

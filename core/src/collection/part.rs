@@ -9,10 +9,11 @@ use bytes::Bytes;
 use super::stream::{self, Consumer, Delivery, Group, Id, State, decoded};
 use super::{Cell, Collection, ELEMENTS, Failure, Kind, Pages, Result, Summary, bitmap, sorted_set};
 use crate::error::Error;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::Cursor;
 use crate::name::Key;
 use crate::operation::Entry;
-use crate::operation::codec::{Codec, codec};
+use crate::operation::codec::{Codec, ITEMS_MAX, codec};
 use crate::types::Version;
 
 /// The beginning of an entry that carries a part. One of a history has a small count there.
@@ -55,6 +56,14 @@ pub struct Part {
 
 codec! { struct Part { key, summary, version, ttl_ms, position, elements, more } }
 
+struct NoPages;
+
+impl Pages for NoPages {
+    fn read(&self, _: u64) -> Result<Bytes> {
+        unreachable!("a new collection has no stored pages")
+    }
+}
+
 impl Part {
     /// Creates the only part of a collection.
     pub fn new(key: Key, kind: Kind, elements: Vec<Element>) -> Part {
@@ -70,6 +79,20 @@ impl Part {
     /// Returns the size of an element in a write.
     pub fn size_of(element: &[Bytes]) -> usize {
         4 + element.iter().map(|string| 4 + string.len()).sum::<usize>()
+    }
+
+    /// Fails if it cannot be loaded, as far as that does not depend on other parts.
+    pub fn check(&self) -> std::result::Result<(), Error> {
+        if self.size() > BATCH_BYTES_MAX || self.elements.len() > ITEMS_MAX {
+            return Err(Error::invalid(format!(
+                "a part of a collection may have {ITEMS_MAX} elements and {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        let mut collection = Collection { edit_bytes_max: usize::MAX, ..Collection::new(self.summary.kind, NoPages) };
+        match collection.load(0, &self.elements) {
+            Err(Failure::Refused(error)) if self.position == 0 || self.summary.kind != Kind::Stream => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the position of the next part.

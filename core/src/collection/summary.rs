@@ -52,10 +52,15 @@ impl Kind {
             Kind::Bitmap => "bitmap",
         }
     }
+}
 
-    /// Returns the type with this name.
-    pub fn named(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name)
+impl std::str::FromStr for Kind {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Kind, Error> {
+        let unknown =
+            || Error::invalid(format!("the type of a collection is one of {}", Kind::ALL.map(Kind::name).join(", ")));
+        Kind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(unknown)
     }
 }
 

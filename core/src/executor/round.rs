@@ -126,9 +126,9 @@ impl Round {
         self.tasks.next_owner().unwrap_or(Owner::ANONYMOUS)
     }
 
-    /// Returns whether the round is that of a leader, which other writes cannot starve.
-    pub fn is_at_leader(&self) -> bool {
-        self.executor.term.is_some()
+    /// Returns the bucket, and the term in which this node leads it. Each such pair has its own waiters.
+    pub fn executor(&self) -> (&BucketName, Option<Term>) {
+        (&self.executor.bucket, self.executor.term)
     }
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.

@@ -19,7 +19,7 @@ use crate::operation::{ChangesRead, Entry, OpResult};
 use crate::types::{Term, Version};
 
 /// The longest list. A byte of input can take a hundred bytes of memory.
-const ITEMS_MAX: usize = 1 << 16;
+pub(crate) const ITEMS_MAX: usize = 1 << 16;
 /// The most lists inside each other. It protects the stack.
 const DEPTH_MAX: usize = 32;
 

@@ -5,9 +5,9 @@
 use crate::blocking::{self, blocking_methods};
 use crate::logic::Kind;
 use crate::proto::{
-    BatchRequest, BatchResponse, Condition, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse,
-    Entry, ExpireRequest, ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, KeyRange, PutRequest,
-    PutResponse, ReadMode, TxnRequest, TxnResponse,
+    BatchRequest, BatchResponse, CollectionPart, Condition, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest,
+    DeleteResponse, Entry, ExpireRequest, ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, KeyRange,
+    LoadRequest, PutRequest, PutResponse, ReadMode, TxnRequest, TxnResponse,
 };
 use crate::sessions::has_request_id;
 use crate::transport::Stubs;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 // All writes to a bucket can have ids.
-has_request_id!(PutRequest, DeleteRequest, DeleteRangeRequest, ExpireRequest, BatchRequest, TxnRequest);
+has_request_id!(PutRequest, DeleteRequest, DeleteRangeRequest, ExpireRequest, BatchRequest, TxnRequest, LoadRequest);
 
 /// A bucket of a cluster: a separate namespace for keys. Made by [`Client::bucket`]. Clones are
 /// cheap.
@@ -238,6 +238,17 @@ impl Bucket {
         self.client.write(&self.name, request, Stubs::batch).await
     }
 
+    /// Builds collections from the parts of a scan with [`Scan::elements`], in order. Returns the version of
+    /// the write.
+    ///
+    /// # Errors
+    /// As [`Bucket::put`].
+    pub async fn load(&self, parts: Vec<CollectionPart>) -> Result<u64, Error> {
+        let request = LoadRequest { bucket: self.name.clone(), parts, id: None };
+        let call = |mut stubs: Stubs, request| async move { stubs.kv.load(request).await };
+        self.client.write(&self.name, request, call).await.map(|response| response.version)
+    }
+
     /// Evaluates the comparisons of a transaction, then applies one of its two batches, atomically.
     ///
     /// # Errors
@@ -308,6 +319,7 @@ impl blocking::Bucket {
         increment(key: impl Into<Bytes>, by: i64) -> i64;
         batch(batch: Batch) -> BatchResponse;
         txn(txn: Txn) -> TxnResponse;
+        load(parts: Vec<CollectionPart>) -> u64;
     }
 }
 

@@ -205,7 +205,7 @@ impl Snapshot {
         // the whole message in memory.
         let key = Bytes::copy_from_slice(&entry.key);
         let value = Bytes::copy_from_slice(&entry.value);
-        self.entries.insert(key.clone(), Entry { key, value, ..*entry });
+        self.entries.insert(key.clone(), Entry { key, value, collection: entry.collection.clone(), ..*entry });
     }
 }
 
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     fn put(version: u64, key: &'static str, value: &'static str) -> Change {
-        let entry = Entry { key: key.into(), value: value.into(), version, ttl_ms: None };
+        let entry = Entry { key: key.into(), value: value.into(), version, ..Entry::default() };
         Change { version, kind: ChangeKind::Put(entry), previous: None }
     }
 

@@ -224,6 +224,13 @@ impl Scan {
         self
     }
 
+    /// Returns collections in the `parts` of the chunks. After a lost view, an unfinished one begins again.
+    #[must_use]
+    pub fn elements(mut self) -> Scan {
+        self.request.elements = true;
+        self
+    }
+
     /// Sets whether all entries must come from one snapshot. Such a scan fails if it is not read
     /// for half a minute, or if its node fails. Other scans then continue from a newer snapshot.
     #[must_use]

@@ -130,7 +130,8 @@ impl ScanStream {
     /// them.
     fn advance(&mut self, chunk: &ScanChunk) {
         self.resumable_at = chunk.resumable.then_some(chunk.version);
-        let delivered = chunk.entries.last().map(|last| &last.key);
+        let completed = chunk.parts.iter().rfind(|part| !part.more).and_then(|part| part.entry.as_ref());
+        let delivered = chunk.entries.last().into_iter().chain(completed).map(|last| &last.key).max();
         let Some(last) = Some(&chunk.searched_to).filter(|key| !key.is_empty()).or(delivered) else { return };
         self.lost_views = 0;
         self.last_key = delivered.cloned().or(self.last_key.take());

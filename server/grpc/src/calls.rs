@@ -4,18 +4,18 @@
 use crate::live;
 use drey_client::proto::{
     BatchRequest, BatchResponse, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, ExpireRequest,
-    ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
-    PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
+    ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, LoadRequest, OpenSessionRequest,
+    OpenSessionResponse, PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Moment, Reply, Write};
+use drey_core::operation::{Command, Entry, ExtendedWrite, Moment, Reply, Write};
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
 use drey_service::live::activity;
-use drey_service::scan::{PageWithCall, Scan};
+use drey_service::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::search::Search;
 use drey_service::status;
-use drey_service::{Call, kv};
+use drey_service::{Call, collections, kv};
 use futures_lite::{StreamExt, stream};
 use prost::Message;
 
@@ -48,6 +48,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/Expire" => call.unary(write::<ExpireRequest>).await,
         "/drey.v1.Kv/DeleteRange" => call.unary(write::<DeleteRangeRequest>).await,
         "/drey.v1.Kv/Batch" => call.unary(write::<BatchRequest>).await,
+        "/drey.v1.Kv/Load" => call.unary(write::<LoadRequest>).await,
         "/drey.v1.Kv/Txn" => call.unary(write::<TxnRequest>).await,
         "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
@@ -225,6 +226,20 @@ impl WriteRequest for BatchRequest {
     }
 }
 
+impl WriteRequest for LoadRequest {
+    type Response = BatchResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        let parts = self.parts.into_iter().map(collections::part_of).collect::<Result<_, _>>()?;
+        let write = ExtendedWrite::Load { parts, is_restore: false }.into_write()?;
+        Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
+    }
+
+    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
+        BatchRequest::response(reply)
+    }
+}
+
 impl WriteRequest for TxnRequest {
     type Response = TxnResponse;
 
@@ -301,15 +316,27 @@ async fn scan(call: &Call, request: ScanRequest) -> Result<Messages, Refusal> {
         keys_only: request.keys_only || request.count_only,
     };
     let at = request.at_version.map(|version| Moment::Version(Version(version)));
+    if request.elements && (scan.limit > 0 || scan.reverse || scan.keys_only || request.glob.is_some()) {
+        return Err(Error::invalid("a scan of elements has no limit, pattern, reverse order or keys_only").into());
+    }
     if request.glob.is_some() || request.count_only {
         let search = Search::start(call, BucketName::new(request.bucket)?, scan, request.glob, at).await?;
         return Ok(steps(search, request.count_only, at.is_some()));
     }
-    let mut pages = drey_service::scan::scan_at(call, BucketName::new(request.bucket)?, scan, at).await?;
+    let bucket = BucketName::new(request.bucket)?;
+    // A bucket with a past has no collections.
+    let mut pages = match request.elements && at.is_none() {
+        true => scan_elements(call, bucket, scan.mode, scan.range, 0).await?,
+        false => scan_at(call, bucket, scan, at).await?,
+    };
     let message = move |(page, call): PageWithCall| {
         let resumable = at.is_some() || page.next.is_some_and(ViewId::is_of_history);
-        let entries = page.entries.into_iter().map(convert::entry).collect();
-        let chunk = ScanChunk { entries, version: page.version.0, more: page.more, resumable, ..ScanChunk::default() };
+        let parts = page.entries.iter().filter_map(Entry::collection_part).map(collections::part_message).collect();
+        let mut entries = page.entries;
+        entries.retain(|entry| !entry.key.is_empty());
+        let entries = entries.into_iter().map(convert::entry).collect();
+        let chunk =
+            ScanChunk { entries, parts, version: page.version.0, more: page.more, resumable, ..ScanChunk::default() };
         Ok(call.reply_part(frame(&chunk)?))
     };
     let first = pages.next().await.transpose()?.map(message).transpose()?;
@@ -326,6 +353,7 @@ fn steps(search: Search, count_only: bool, is_past: bool) -> Messages {
             version: step.version.0,
             more: step.is_at_limit && step.has_rest,
             resumable: is_past || step.is_resumable,
+            parts: Vec::new(),
             searched_to: step.searched_to.unwrap_or_default(),
         };
         Ok(Some((step.call.reply_part(frame(&chunk)?), search)))

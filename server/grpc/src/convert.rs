@@ -2,8 +2,9 @@
 
 use drey_client::proto::{self, condition::Test, op};
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Condition, Entry, OpResult, ReadMode, WriteId};
+use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
+pub(crate) use drey_service::collections::entry_message as entry;
 
 pub(crate) fn read_mode(mode: i32) -> Result<ReadMode, Error> {
     match proto::ReadMode::try_from(mode) {
@@ -65,10 +66,6 @@ pub(crate) fn key_range(range: Option<proto::KeyRange>) -> Result<KeyRange, Erro
         Some(proto::KeyRange { prefix: Some(prefix), .. }) => KeyRange::prefix(prefix),
         Some(proto::KeyRange { start, end, prefix: None }) => KeyRange::new(start, end),
     }
-}
-
-pub(crate) fn entry(entry: Entry) -> proto::Entry {
-    proto::Entry { key: entry.key, value: entry.value, version: entry.version.0, ttl_ms: entry.ttl_ms }
 }
 
 pub(crate) fn op_results(results: Vec<OpResult>) -> Vec<proto::OpResult> {

@@ -14,8 +14,8 @@ use hyper::body::Incoming;
 use matchit::Router;
 
 use crate::calls::{
-    batches, buckets, cluster, dashboard, history, keys, live, metrics, node, overview, ranges, simple, snapshots,
-    tokens, watch,
+    batches, buckets, cluster, collections, dashboard, history, keys, live, metrics, node, overview, ranges, simple,
+    snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -99,6 +99,7 @@ modules! {
     Batches: batches;
     Buckets: buckets;
     History: history;
+    Collections: collections;
     Cluster: cluster;
     Snapshots: snapshots;
     Tokens: tokens;

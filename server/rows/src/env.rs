@@ -27,7 +27,7 @@ impl Parser for Env {
         if value.windows(2).any(|pair| pair[0] == b'$' && matches!(pair[1], b'{' | b'A'..=b'Z')) {
             notes.count("values in which a $NAME stays as it is written", 1);
         }
-        Ok(Some(Row { key: key.into(), value: value.into(), ttl_ms: None }))
+        Ok(Some(Row { key: key.into(), value: value.into(), ttl_ms: None, part: None }))
     }
 
     fn form(&self) -> String {

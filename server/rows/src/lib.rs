@@ -22,9 +22,11 @@ mod text;
 use std::io::Read;
 
 use bytes::Bytes;
+use drey_core::collection::Part;
 use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
 pub use drey_text::Encoding;
+pub use json::part::parse_part;
 
 pub use error::Error;
 pub use notes::Notes;
@@ -42,6 +44,8 @@ pub struct Row {
     pub value: Bytes,
     /// The time to live, if the row has one.
     pub ttl_ms: Option<u64>,
+    /// Elements of a collection, in place of the value. The row has their time to live.
+    pub part: Option<Box<Part>>,
 }
 
 /// The format of a file.

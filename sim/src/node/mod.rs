@@ -319,8 +319,9 @@ impl Node {
     /// Returns the keys of a group that were set aside for the operator.
     pub fn divergent_keys(&self, group: GroupId) -> Vec<(BucketName, Bytes)> {
         let mut kept = Vec::new();
-        let visited =
-            visit_divergent_data(&self.store, group, &mut |bucket, entry| kept.push((bucket.clone(), entry.key)));
+        let visited = visit_divergent_data(&self.store, group, &mut |bucket, entry| {
+            kept.push((bucket.clone(), entry.collection_part().map_or(entry.key, |part| part.summary_entry().key)))
+        });
         visited.unwrap_or_default();
         kept
     }

@@ -52,7 +52,8 @@ impl WorkloadPlan {
         self.watches >= 4
     }
 
-    /// Returns whether further clients use a keyspace with leases. They join other seeds with watchers.
+    /// Returns whether further clients use a keyspace with leases, and others use collections. They join
+    /// other seeds with watchers.
     pub fn has_leases(&self) -> bool {
         self.watches == 2
     }

@@ -71,6 +71,9 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::RenewalIgnored, "a lease lasts as long as its last renewal says", 3),
     bug(Mutation::LeaseLeavesKey, "a lease ends with all its keys, in one version", 20),
     bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 3),
+    bug(Mutation::ReplacedCollectionStays, "a replica remembers what its store holds", 3),
+    bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 3),
+    bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 3),
 ];
 
 #[cfg(test)]

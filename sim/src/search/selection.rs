@@ -21,8 +21,8 @@ pub struct Selection {
     /// Skip the seeds without buckets with history.
     #[arg(long)]
     history: bool,
-    /// Skip the seeds without a keyspace and its leases.
-    #[arg(long)]
+    /// Skip the seeds without a keyspace, its leases, and collections.
+    #[arg(long, visible_alias = "collections")]
     leases: bool,
 }
 

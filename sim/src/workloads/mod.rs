@@ -4,6 +4,7 @@
 //! the search for a linearizable order.
 
 pub mod backups;
+pub(crate) mod collections;
 pub mod counters;
 pub mod dropped_buckets;
 mod history;
@@ -187,6 +188,7 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     }
     if counts.has_leases() {
         workloads.push((leases::CLIENTS, Box::new(leases::Leases::new(plan))));
+        workloads.push((collections::CLIENTS, Box::new(collections::Collections::new(plan))));
     }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));

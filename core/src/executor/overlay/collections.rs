@@ -92,7 +92,10 @@ impl Overlay {
     /// Returns whether the task may take an element, because not all are kept for earlier waiters.
     pub fn may_take(&self, key: &Key, collection: &Collection<ViewPages>) -> bool {
         let count = collection.len() as usize;
-        self.waiter.is_none_or(|waiter| self.waiters.is_among_first(&(key.clone(), collection.kind()), waiter, count))
+        is_on(Mutation::TurnsIgnored)
+            || self
+                .waiter
+                .is_none_or(|waiter| self.waiters.is_among_first(&(key.clone(), collection.kind()), waiter, count))
     }
 
     /// Lets the task's [`Waiter`] wait for elements at these keys. After any other task, it waits no more.

@@ -12,7 +12,7 @@ use crate::collection::{Collection, Edits, Kind, Part, Summary};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
 use crate::machine::record::{Lineage, ValueRecord};
-use crate::mutation::{Mutation, is_on};
+
 use crate::name::{BucketName, Key};
 use crate::operation::{BatchOp, Reply};
 use crate::types::Version;
@@ -36,8 +36,7 @@ impl Applier<'_> {
         let mut succeeded = true;
         for Expected { key, version } in &edits.compare {
             let record = self.existing(&target, key)?.record;
-            let is_ignored = is_on(Mutation::HeadsNotCompared) && record.as_ref().is_none_or(|record| record.is_head);
-            succeeded &= record.map(|record| record.version).unwrap_or_default() == *version || is_ignored;
+            succeeded &= record.map(|record| record.version).unwrap_or_default() == *version;
         }
         if succeeded {
             self.atomically(&target, |applier| applier.apply_steps(&target, edits.steps))?;

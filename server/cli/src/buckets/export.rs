@@ -74,7 +74,7 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         let why = format!("it was of bucket `{}`", before.bucket);
         return Err(Failure::usage(&what, &why, "the same command without --resume"));
     }
-    let mut scan = Scan::all();
+    let mut scan = Scan::all().elements();
     if let Some(before) = &before {
         scan = scan.start([&before.last_key.0[..], b"\0"].concat());
     }
@@ -98,10 +98,14 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
             Ok(None) => break Ok(()),
             Err(error) => break Err(error),
         };
-        let Some(last) = chunk.entries.last() else { continue };
-        target.write(&format.lines(&chunk.entries)?).map_err(cannot_write)?;
-        state.rows += chunk.entries.len() as u64;
-        state.last_key = json::Bytes(last.key.clone());
+        if format == RowFormat::Csv && !chunk.parts.is_empty() {
+            let next = context.suggest(&format!("export {0} {0}.jsonl", shell_word(name.as_bytes(), "BUCKET")));
+            let what = format!("the export of bucket `{name}` is incomplete");
+            return Err(Failure::new(Exit::Refused, what, "it has collections, which CSV cannot hold", next));
+        }
+        state.rows += (chunk.entries.len() + chunk.parts.len()) as u64;
+        target.write(&format.chunk_lines(chunk)?).map_err(cannot_write)?;
+        state.last_key = stream.last_key().cloned().map_or(state.last_key, json::Bytes);
         progress.set(state.rows);
         if !is_stdout && saved.elapsed() >= SAVE_EVERY {
             state.bytes = target.complete().and_then(|bytes| target.sync().map(|()| bytes)).map_err(cannot_write)?;

@@ -4,9 +4,12 @@ use std::io;
 use std::path::Path;
 
 use clap::ValueEnum;
-use drey_client::proto::Entry;
+use drey_client::proto::{Entry, ScanChunk};
+use drey_service::collections::part_of;
 use drey_service::json::JsonBytes;
 use serde::Serialize;
+
+use crate::keys::collection::PartLine;
 
 /// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -36,6 +39,19 @@ impl RowFormat {
     /// Returns the start of a file.
     pub(crate) fn header(self) -> &'static [u8] {
         if self == RowFormat::Csv { drey_rows::csv::HEADER.as_bytes() } else { b"" }
+    }
+
+    /// Returns the lines for a chunk of a scan, in the order of their keys.
+    pub(crate) fn chunk_lines(self, chunk: ScanChunk) -> io::Result<Vec<u8>> {
+        let (mut entries, mut lines) = (&chunk.entries[..], Vec::new());
+        for part in chunk.parts {
+            let part = part_of(part).map_err(io::Error::other)?;
+            let before = entries.split_off(..entries.partition_point(|entry| entry.key < part.key.as_bytes()));
+            lines.extend(self.lines(before.unwrap_or_default())?);
+            serde_json::to_writer(&mut lines, &PartLine::new(&part, None))?;
+            lines.push(b'\n');
+        }
+        Ok([lines, self.lines(entries)?].concat())
     }
 
     /// Returns the lines for these entries.
@@ -115,8 +131,8 @@ mod tests {
         fn an_export_imports_to_the_same_rows_in_each_encoding(
             rows in collection::vec((bytes(1), bytes(0), option::of(1..1_u64 << 40)), 0..8),
         ) {
-            let rows: Vec<Row> = rows.into_iter().map(|(key, value, ttl_ms)| Row { key: key.into(), value: value.into(), ttl_ms }).collect();
-            let entry = |Row { key, value, ttl_ms }| Entry { key, value, ttl_ms, version: 7 };
+            let rows: Vec<Row> = rows.into_iter().map(|(key, value, ttl_ms)| Row { key: key.into(), value: value.into(), ttl_ms, part: None }).collect();
+            let entry = |Row { key, value, ttl_ms, .. }| Entry { key, value, ttl_ms, ..Entry::default() };
             let entries: Vec<Entry> = rows.iter().cloned().map(entry).collect();
             for format in [RowFormat::Json, RowFormat::Csv] {
                 let text = String::from_utf8([format.header(), &format.lines(&entries)?].concat())?;

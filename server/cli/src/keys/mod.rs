@@ -2,6 +2,7 @@
 //!
 //! To add a command, add a variant to [`KeyCommand`], its arguments and its function.
 
+pub(crate) mod collection;
 pub(crate) mod delete;
 pub(crate) mod key_path;
 pub(crate) mod lock;
@@ -43,7 +44,7 @@ pub enum KeyCommand {
     /// The bucket is `default` if you omit it. The value `-` reads the value from stdin.
     #[command(override_usage = "drey set [OPTIONS] [BUCKET] <KEY> <VALUE|->")]
     Set(SetArgs),
-    /// Print the value of a key
+    /// Print the value of a key, or the elements of a collection
     ///
     /// The bucket is `default` if you omit it.
     #[command(override_usage = "drey get [OPTIONS] [BUCKET] <KEY>")]
@@ -194,13 +195,20 @@ pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Fail
     let (key_path, _) = KeyPath::parse(args.words, GET)?;
     let read = if args.local { ReadMode::Local } else { ReadMode::Linearizable };
     let bucket = context.client.bucket(&key_path.bucket);
-    let failed = |error| key_path.failed(context, "read", &error);
     let entry = if let Some(at) = args.at {
+        let failed = |error| key_path.failed(context, "read", &error);
         let version = history::version_at(context, &key_path.bucket, at, read).await?;
         let found = bucket.get_many_at(vec![key_path.key.clone()], version, read).await.map_err(failed)?.pop();
         found.flatten().ok_or_else(|| history::key_not_found(context, &key_path, version))?
     } else {
-        let found = bucket.get_with(key_path.key.clone(), read).await.map_err(failed)?;
+        let found = match bucket.get_with(key_path.key.clone(), read).await {
+            Err(error)
+                if error.code == Code::InvalidArgument && collection::print(context, &key_path, read).await? =>
+            {
+                return Ok(());
+            }
+            found => found.map_err(|error| key_path.failed(context, "read", &error))?,
+        };
         found.ok_or_else(|| key_not_found(context, &key_path))?
     };
     if context.output.is_json_explicit() {

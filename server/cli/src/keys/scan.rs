@@ -9,9 +9,11 @@ use clap::Args;
 use drey_client::proto::{Entry, KeyRange, Moment};
 use drey_client::{Code, Error, ReadMode, Scan};
 use drey_service::json::JsonBytes;
+use drey_service::json::collections::JsonCollection;
 use drey_service::text::duration;
 use serde::Serialize;
 
+use super::collection::shown_value;
 use super::key_path::{KeyPath, implied_bucket};
 use crate::output::{Output, printable};
 use crate::{Context, Failure, history};
@@ -120,6 +122,8 @@ pub(crate) struct EntryLine<'a> {
     key: JsonBytes<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<JsonBytes<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<JsonCollection>,
     version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
@@ -129,7 +133,8 @@ impl<'a> EntryLine<'a> {
     pub(crate) fn new(entry: &'a Entry, keys_only: bool) -> EntryLine<'a> {
         EntryLine {
             key: JsonBytes(&entry.key),
-            value: (!keys_only).then_some(JsonBytes(&entry.value)),
+            value: (!keys_only && entry.collection.is_none()).then_some(JsonBytes(&entry.value)),
+            collection: entry.collection.clone().map(Into::into),
             version: entry.version,
             ttl_ms: entry.ttl_ms,
         }
@@ -201,8 +206,8 @@ impl EntryLines {
             };
             let value = match (self.keys_only, output.is_terminal()) {
                 (true, _) => String::new(),
-                (false, true) => shortened(&entry.value),
-                (false, false) => printable(&entry.value),
+                (false, true) => shortened(&shown_value(entry)),
+                (false, false) => printable(&shown_value(entry)),
             };
             let ttl = entry.ttl_ms.map_or("-".to_owned(), duration::format);
             output.line(&format!("{key:<key_width$}  {:>10}  {ttl:>8}  {value}", entry.version))?;

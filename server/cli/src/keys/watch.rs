@@ -11,9 +11,11 @@ use clap::Args;
 use drey_client::proto::KeyRange;
 use drey_client::{Change, ChangeKind, Code, Error, Watch};
 use drey_service::json::JsonBytes;
+use drey_service::json::collections::JsonCollection;
 use serde::Serialize;
 use tokio::time::timeout;
 
+use super::collection::shown_value;
 use super::key_path::implied_bucket;
 use super::scan::{EntryLine, shortened};
 use super::watch_exec::Runner;
@@ -79,6 +81,10 @@ pub(crate) struct ChangeLine<'a> {
     pub(crate) key: Option<JsonBytes<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<JsonBytes<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<JsonCollection>,
+    #[serde(skip)]
+    shown: Option<bytes::Bytes>,
     pub(crate) version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
@@ -98,7 +104,9 @@ impl<'a> ChangeLine<'a> {
         ChangeLine {
             kind,
             key: change.key().map(|key| JsonBytes(key)),
-            value: entry.map(|entry| JsonBytes(&entry.value)),
+            value: entry.filter(|entry| entry.collection.is_none()).map(|entry| JsonBytes(&entry.value)),
+            collection: entry.and_then(|entry| entry.collection.clone()).map(Into::into),
+            shown: entry.map(shown_value),
             version: change.version,
             ttl_ms: entry.and_then(|entry| entry.ttl_ms),
             previous: change.previous.as_ref().map(|entry| EntryLine::new(entry, false)),
@@ -109,7 +117,7 @@ impl<'a> ChangeLine<'a> {
     fn text(&self, is_terminal: bool) -> String {
         let value = |JsonBytes(value): &JsonBytes<'_>| if is_terminal { shortened(value) } else { printable(value) };
         let key = self.key.as_ref().map(|JsonBytes(key)| printable(key)).unwrap_or_default();
-        let new = self.value.as_ref().map(|new| format!("  {}", value(new))).unwrap_or_default();
+        let new = self.shown.as_ref().map(|new| format!("  {}", value(&JsonBytes(new)))).unwrap_or_default();
         let previous = self.previous.as_ref().and_then(EntryLine::value);
         let previous = previous.map(|previous| format!("  (before: {})", value(previous))).unwrap_or_default();
         format!("{:>10}  {:<6}  {key}{new}{previous}", self.version, self.kind)
@@ -205,7 +213,8 @@ mod tests {
 
     #[test]
     fn changes_are_lines_of_text_or_json() {
-        let entry = |value: &'static str| Entry { key: "k".into(), value: value.into(), version: 7, ttl_ms: None };
+        let entry =
+            |value: &'static str| Entry { key: "k".into(), value: value.into(), version: 7, ..Entry::default() };
         let put = Change { version: 8, kind: ChangeKind::Put(entry("new")), previous: Some(entry("old")) };
         let clear = Change { version: 9, kind: ChangeKind::Clear, previous: None };
         let [put, clear] = [&put, &clear].map(ChangeLine::new);

@@ -13,6 +13,7 @@ use drey_core::log::DumpLine;
 use drey_core::recovery::salvage::Salvaged;
 use drey_io::{NodeFiles, SalvagedEntry, StartError};
 use drey_service::json::JsonBytes;
+use drey_service::json::collections::JsonPart;
 use drey_service::text::numbers::format_bytes;
 use serde::Serialize;
 
@@ -171,7 +172,13 @@ fn check_files(common: &CommonArgs, args: &CheckArgs) -> Result<(), Failure> {
 struct Saved<'a> {
     bucket: &'a str,
     key: JsonBytes<'a>,
-    value: JsonBytes<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<JsonBytes<'a>>,
+    /// Sorted lines have the newest version of a collection first, with its parts in order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<JsonPart>,
     version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
@@ -202,10 +209,17 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
     let mut save_entry = |SalvagedEntry { bucket, entry, is_divergent: set_aside }: SalvagedEntry| {
         spinner.add();
         let Some(file) = &mut file else { return };
-        let (key, value) = (JsonBytes(&entry.key), JsonBytes(&entry.value));
+        let part = entry.collection_part();
+        let entry = part.as_ref().map_or(entry, |part| part.summary_entry());
+        let (order, collection) =
+            part.as_ref().map(|part| (format!("{:016x}{:016x}", !part.version.0, part.position), part.into())).unzip();
+        let (key, value) = (JsonBytes(&entry.key), part.is_none().then_some(JsonBytes(&entry.value)));
         let (bucket, version, ttl_ms) = (bucket.as_str(), entry.version.0, entry.ttl_ms);
         file.write(|file| {
-            serde_json::to_writer(&mut *file, &Saved { bucket, key, value, version, ttl_ms, set_aside })?;
+            serde_json::to_writer(
+                &mut *file,
+                &Saved { bucket, key, value, order, collection, version, ttl_ms, set_aside },
+            )?;
             file.write_all(b"\n")
         });
     };

@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::archive::{ArchivedBucket, Source, Writer};
+use drey_core::collection::Part;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Entry;
 use drey_rows::ROW_BYTES_MAX;
@@ -25,7 +26,10 @@ const BLOCK_BYTES: usize = 256 << 10;
 struct Row {
     bucket: String,
     key: json::Bytes,
-    value: json::Bytes,
+    value: Option<json::Bytes>,
+    #[serde(rename = "order")]
+    _order: Option<String>,
+    collection: Option<Box<serde_json::value::RawValue>>,
     version: u64,
     ttl_ms: Option<u64>,
     #[serde(default)]
@@ -44,6 +48,8 @@ pub(crate) struct RecoveredFile<R> {
     entries: Vec<Entry>,
     bytes: usize,
     start: Option<Bytes>,
+    /// The last part of a collection in this bucket.
+    last_part: Option<Part>,
 }
 
 impl<R: BufRead> RecoveredFile<R> {
@@ -61,6 +67,7 @@ impl<R: BufRead> RecoveredFile<R> {
             entries: Vec::new(),
             bytes: 0,
             start: Some(start),
+            last_part: None,
         }
     }
 
@@ -108,18 +115,19 @@ impl<R: BufRead> RecoveredFile<R> {
                 let bucket =
                     ArchivedBucket { name, created_ms: self.now_ms, version, default_ttl_ms: None, max_bytes: None };
                 part.extend(archive.bucket(&bucket));
-                self.bucket = Some(row.bucket);
+                self.bucket = Some(row.bucket.clone());
             }
-            let key = Key::new(row.key.0).map_err(at)?.as_bytes().clone();
-            let entry = Entry { key, value: row.value.0, version: Version(row.version), ttl_ms: row.ttl_ms };
+            let was_collection = self.last_part.as_ref().is_some_and(|last| last.key.as_bytes() == &row.key.0);
+            let Some(entry) = self.entry(row).map_err(|why| format!("line {}: {why}", self.number))? else { continue };
             // After the files of several nodes were merged, most keys appear more than once.
-            if let Some(last) = self.entries.last_mut().filter(|last| last.key == entry.key) {
+            if let Some(last) = self.entries.last_mut().filter(|last| last.key == entry.key && !entry.key.is_empty()) {
                 if entry.version > last.version {
                     *last = entry;
                 }
                 continue;
             }
-            if self.bytes >= BLOCK_BYTES {
+            // A block has its values before its collections.
+            if self.bytes >= BLOCK_BYTES || was_collection {
                 self.flush(&mut archive, &mut part);
             }
             self.bytes += entry.key.len() + entry.value.len();
@@ -127,6 +135,21 @@ impl<R: BufRead> RecoveredFile<R> {
         }
         self.archive = Some(archive);
         Ok(Some(part.into()))
+    }
+
+    /// Returns the entry of a row, unless it is older than the collection before it, or repeats a part.
+    fn entry(&mut self, Row { key, value, collection, version, ttl_ms, .. }: Row) -> Result<Option<Entry>, String> {
+        let (key, version) = (Key::new(key.0).map_err(|error| error.to_string())?, Version(version));
+        let last = self.last_part.as_ref().filter(|last| last.key == key);
+        let Some(collection) = collection else {
+            let entry =
+                Entry { key: key.as_bytes().clone(), value: value.ok_or("missing field `value`")?.0, version, ttl_ms };
+            return Ok(last.is_none_or(|last| last.version < version).then_some(entry));
+        };
+        let mut part = drey_rows::parse_part(key.as_bytes().clone(), collection.get())?;
+        (part.version, part.ttl_ms) = (version, ttl_ms);
+        let is_next = last.is_none_or(|last| last.version == version && last.position < part.position);
+        Ok(is_next.then(|| self.last_part.insert(part).to_entry()))
     }
 
     fn flush(&mut self, archive: &mut Writer, part: &mut Vec<u8>) {
@@ -142,6 +165,7 @@ impl<R: BufRead> RecoveredFile<R> {
         if let Some(bucket) = self.bucket.take() {
             part.extend(archive.end_bucket());
             self.finished.insert(bucket);
+            self.last_part = None;
         }
     }
 }

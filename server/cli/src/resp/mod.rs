@@ -2,7 +2,7 @@
 
 mod reply;
 
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -56,8 +56,15 @@ impl Stream {
 
     pub(crate) fn ask(&mut self, words: &[Bytes]) -> io::Result<OwnedFrame> {
         self.send([words])?;
+        while may_block(words) && self.0.fill_buf().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {}
         self.receive()
     }
+}
+
+/// Returns whether a command has a timeout of its own.
+fn may_block(words: &[Bytes]) -> bool {
+    let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+    ["BL", "BR", "BZ", "XREAD"].iter().any(|start| name.starts_with(start.as_bytes()))
 }
 
 /// The system calls a socket's timeout "Resource temporarily unavailable".

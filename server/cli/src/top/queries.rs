@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Update;
 use super::changes::Changes;
+use crate::keys::collection::{element_line, scan_key, shown_value};
 use crate::live::event_stream::{self, MemberUpdate};
 
 /// How often the data of a small view is loaded. Larger data is loaded less often, to limit the
@@ -128,9 +129,7 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
         let loaded = match &query {
             Query::Buckets => client.list_buckets("").await.map(QueryResult::Buckets),
             Query::Keys { bucket, prefix, count } => keys(&client, bucket, prefix, *count).await.map(QueryResult::Keys),
-            Query::Value { bucket, key } => {
-                client.bucket(bucket).get_with(key.clone(), ReadMode::Local).await.map(QueryResult::Value)
-            }
+            Query::Value { bucket, key } => value(&client.bucket(bucket), key).await.map(QueryResult::Value),
             Query::Nothing | Query::Logs | Query::Calls => return,
         };
         let is_large =
@@ -165,6 +164,15 @@ impl QueryResult {
             _ => false,
         }
     }
+}
+
+/// Reads a key. The value of a collection is a text with its first elements.
+async fn value(bucket: &drey_client::Bucket, key: &Bytes) -> Result<Option<Entry>, Error> {
+    let mut chunk = scan_key(bucket, key, ReadMode::Local).await?.next_chunk().await?.unwrap_or_default();
+    let Some(part) = chunk.parts.pop() else { return Ok(chunk.entries.pop()) };
+    let mut lines: Vec<_> = part.elements.iter().map(|element| element_line(&element.strings)).collect();
+    lines.extend(part.more.then(|| "… `drey get` prints all elements.".to_owned()));
+    Ok(part.entry.map(|entry| Entry { value: lines.join("\n").into(), ..entry }))
 }
 
 /// Reads keys with their values. When the values have too many bytes, it reads the other keys
@@ -213,6 +221,11 @@ pub(super) fn is_glob(filter: &str) -> bool {
 fn line(entry: Entry, has_value: bool) -> KeyLine {
     // Copy the beginning, so that the memory of a large value is released.
     let preview = |value: &Bytes| Bytes::copy_from_slice(&value[..value.len().min(PREVIEW_BYTES_MAX)]);
-    let value = has_value.then(|| (preview(&entry.value), entry.value.len()));
+    let bytes = entry
+        .collection
+        .as_ref()
+        .map(|collection| collection.bytes as usize)
+        .or(has_value.then_some(entry.value.len()));
+    let value = bytes.map(|bytes| (preview(&shown_value(&entry)), bytes));
     KeyLine { key: entry.key, value, version: entry.version, ttl_ms: entry.ttl_ms }
 }

@@ -176,7 +176,7 @@ fn keep_waiting(
     view: &mut Overlay,
 ) -> Option<Report> {
     let wait: &Wait = if let Err(Stop::Blocked(blocked)) = reply { &blocked.0 } else { program.waited.as_ref()? };
-    let (keys, kind) = (wait.keys.iter().flat_map(key).collect::<Vec<_>>(), Kind::named(&wait.kind)?);
+    let (keys, kind) = (wait.keys.iter().flat_map(key).collect::<Vec<_>>(), wait.kind.parse::<Kind>().ok()?);
     let has_kind =
         |key| view.get(key).ok().flatten().and_then(|entry| entry.collection()).is_some_and(|found| found.kind == kind);
     let is_blocked = match reply {

@@ -110,7 +110,7 @@ impl KeyConditions {
     ) -> Result<Reply, Error> {
         for _ in 0..ATTEMPTS_MAX {
             let part = call.new_part(TIMEOUT_DEFAULT_MS);
-            let entry = kv::get(&part, ReadMode::Linearizable.into(), bucket.clone(), key.clone()).await?;
+            let entry = kv::find(&part, ReadMode::Linearizable.into(), bucket.clone(), key.clone()).await?;
             let version = entry.map(|entry| entry.version).unwrap_or_default();
             drop(part);
             let hold = self.if_match.as_ref().is_none_or(|tags| tags.include_version(version))

@@ -3,6 +3,7 @@
 pub(crate) mod batches;
 pub(crate) mod buckets;
 pub(crate) mod cluster;
+pub(crate) mod collections;
 pub(crate) mod dashboard;
 pub(crate) mod history;
 pub(crate) mod keys;

@@ -54,6 +54,7 @@ const MODULES: &[(&str, &str)] = files! {
     "data/dialogs.js"
     "data/difference.js"
     "data/versions.js"
+    "data/elements.js"
     "data/entry.js"
     "data/tree.js"
     "data/bucket.js"

@@ -1,6 +1,7 @@
 //! Reads the forms of JSON: rows one after the other, an array of rows, an object around such an
 //! array, and a plain object. [`syntax`] finds the values, and [`row`] their meaning.
 
+pub(crate) mod part;
 mod row;
 mod syntax;
 
@@ -128,6 +129,7 @@ impl Json {
         }
         match [Role::Key, Role::Value, Role::Other].map(|role| fields.has(role, options)) {
             [true, true, false] => Ok(true),
+            [true, false, true] if fields.get(part::FIELD).is_some_and(|json| json.starts_with('{')) => Ok(true),
             [false, false, _] => Ok(false),
             _ => {
                 let why = "the object may be one row, which needs `key` and `value`, or each of its names may be a key";
@@ -166,7 +168,7 @@ impl Member {
 
     fn into_row(self, text: &mut Text, notes: &mut Notes) -> Result<Row, Error> {
         text.row_line = self.line;
-        Ok(Row { key: self.name.into(), value: row::value_of(&self.json, text, notes)?, ttl_ms: None })
+        Ok(Row { key: self.name.into(), value: row::value_of(&self.json, text, notes)?, ttl_ms: None, part: None })
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::syntax;
+use super::{part, syntax};
 use crate::error::{listed, quoted};
 use crate::fields::{self, NAME_COLUMNS, Role, is_same};
 use crate::text::Text;
@@ -55,7 +55,7 @@ impl Fields<'_> {
     }
 
     pub fn row(&self, dialect: Dialect, options: &Options, text: &Text, notes: &mut Notes) -> Result<Row, Error> {
-        let (mut key, mut value, mut ttl) = (None, None, None);
+        let (mut key, mut value, mut ttl, mut collection) = (None, None, None, None);
         for (name, json) in &self.0 {
             let place = match Role::of(name, options) {
                 Role::Key => &mut key,
@@ -66,6 +66,11 @@ impl Fields<'_> {
                     return Err(text.error(why).advise(advice));
                 }
                 Role::Version => continue,
+                Role::Other
+                    if name == part::FIELD && json.get().starts_with('{') && !self.has(Role::Value, options) =>
+                {
+                    &mut collection
+                }
                 Role::Other => {
                     note_ignored(dialect, name, json, notes);
                     continue;
@@ -95,12 +100,15 @@ impl Fields<'_> {
         if dialect == Dialect::Etcd && value.is_none() {
             notes.count("keys with an empty value, as all have after --keys-only", 1);
         }
+        let part = collection.map(|json| part::parse_part(key.clone(), json.get()).map(Box::new));
+        let part = part.transpose().map_err(|why| text.error(why))?;
         let value = match dialect {
+            _ if part.is_some() => Bytes::new(),
             Dialect::Plain => value_of(value.ok_or_else(|| missing(&options.value_column, "value"))?, text, notes)?,
             _ => value.filter(|json| json.get() != "null").map_or(Ok(Bytes::new()), decoded)?,
         };
         let ttl_ms = ttl.map_or(Ok(None), |json| fields::ttl_ms(json.get().trim_matches('"').as_bytes()));
-        Ok(Row { key, value, ttl_ms: ttl_ms.map_err(|why| text.error(why))? })
+        Ok(Row { key, value, ttl_ms: ttl_ms.map_err(|why| text.error(why))?, part })
     }
 }
 

@@ -104,7 +104,12 @@ impl Table {
         let ttl_ms = ttl.and_then(|ttl| cells.get(ttl)).map_or(Ok(None), |cell| fields::ttl_ms(cell));
         let (key, value) = (bytes_of(cells[key].clone()), bytes_of(cells.swap_remove(value)));
         let invalid = |why| text.error(why);
-        Ok(Row { key: key.map_err(invalid)?, value: value.map_err(invalid)?, ttl_ms: ttl_ms.map_err(invalid)? })
+        Ok(Row {
+            key: key.map_err(invalid)?,
+            value: value.map_err(invalid)?,
+            ttl_ms: ttl_ms.map_err(invalid)?,
+            part: None,
+        })
     }
 }
 

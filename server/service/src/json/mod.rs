@@ -8,6 +8,7 @@
 #![allow(missing_docs, reason = "the comments of these types are published in the API's description")]
 
 pub mod batches;
+pub mod collections;
 pub mod former_names;
 pub mod history;
 pub mod live;

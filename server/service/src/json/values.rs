@@ -16,6 +16,8 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::JsonBytes;
+use super::collections::JsonCollection;
+use crate::collections::summary_message;
 
 /// Base64 that accepts unused bits at the end, which other programs may set.
 const BASE64: GeneralPurpose =
@@ -124,9 +126,11 @@ impl<'de> Deserialize<'de> for JsonKey {
 #[schemars(rename = "Entry")]
 pub struct JsonEntry {
     key: JsonData,
-    /// Left out with `keys_only`.
+    /// Left out with `keys_only`, and for a collection.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<JsonData>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<Box<JsonCollection>>,
     /// The version of the last write to this key.
     version: u64,
     /// The remaining time to live, if the key expires.
@@ -137,9 +141,11 @@ pub struct JsonEntry {
 impl JsonEntry {
     /// Creates the entry, with or without its value.
     pub fn new(entry: Entry, has_value: bool) -> JsonEntry {
+        let collection = entry.collection().map(|summary| Box::new(summary_message(summary).into()));
         JsonEntry {
             key: JsonData(entry.key),
-            value: has_value.then_some(JsonData(entry.value)),
+            value: (has_value && collection.is_none()).then_some(JsonData(entry.value)),
+            collection,
             version: entry.version.0,
             ttl_ms: entry.ttl_ms,
         }

@@ -1,5 +1,5 @@
 //! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
-//! a counter, and replies with the sum.
+//! a counter, and replies with the sum, unless it is one of [`collections`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -12,9 +12,11 @@ use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, W
 use drey_core::{Error, GroupId, RequestId, Term};
 
 use super::Process;
+use crate::checkers::collections::Blocked;
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::workloads::collections;
 use crate::world::shared::Shared;
 
 /// How often a task may lose against other writes at a leader. Each change of the leader, and each
@@ -39,11 +41,14 @@ pub(super) struct Tasks {
     repeated: BTreeMap<RequestId, GroupId>,
     /// The different sums that each task has found at this leader.
     found: BTreeMap<u64, Vec<u64>>,
-    is_at_leader: bool,
+    /// That of the running round, if it is at a leader.
+    term: Option<Term>,
     starved: Option<u64>,
     /// The lists of latest tasks with which the running round began, by counter.
     committed_lists: BTreeMap<Key, Bytes>,
     waiting_writes: BTreeMap<RequestId, WaitingWrite>,
+    /// By the terms of their executors.
+    blocked: BTreeMap<Option<Term>, Blocked>,
 }
 
 /// A plain increment that has arrived at its leader.
@@ -59,7 +64,7 @@ impl Tasks {
     pub fn new(plan: &Plan, host: usize) -> Tasks {
         let mut rng = Rng::stream(plan.seed, "tasks", host as u64);
         let (is_embedded, sessions_expire) = (rng.chance(150), plan.clients.floods > 0 || plan.disks_lie);
-        let (finished, repeated, found, is_at_leader, starved, committed_lists, waiting_writes) = Default::default();
+        let (finished, repeated, found, term, starved, committed_lists, waiting_writes) = Default::default();
         Tasks {
             rng,
             is_embedded,
@@ -67,10 +72,11 @@ impl Tasks {
             finished,
             repeated,
             found,
-            is_at_leader,
+            term,
             starved,
             committed_lists,
             waiting_writes,
+            blocked: BTreeMap::new(),
         }
     }
 
@@ -84,13 +90,13 @@ impl Tasks {
             return Ok(FOUND_ITSELF);
         }
         // Only a fence protects what a scan has read.
-        let entry = match self.is_at_leader && request.is_multiple_of(3) {
+        let entry = match self.term.is_some() && request.is_multiple_of(3) {
             true => view.scan(&KeyRange::prefix(program).expect("it is a key"), 1, false)?.pop(),
             false => view.get(&key)?.cloned(),
         };
         let found = entry.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0);
         let sums = self.found.entry(request).or_default();
-        if self.is_at_leader && !sums.contains(&found) {
+        if self.term.is_some() && !sums.contains(&found) {
             sums.push(found);
             self.starved = self.starved.or((sums.len() > LOSSES_MAX).then_some(request));
         }
@@ -105,8 +111,11 @@ impl Tasks {
 
 impl Interpreter for Tasks {
     fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
-        if self.is_embedded && self.is_at_leader {
+        if self.is_embedded && self.term.is_some() {
             return Outcome::Unsupported;
+        }
+        if task.bucket == collections::bucket() {
+            return collections::tasks::run(task, view, self.blocked.entry(self.term).or_default());
         }
         // The round knows why a read has failed.
         Outcome::Replied(self.add(task.program.clone(), view).unwrap_or_default())
@@ -125,6 +134,11 @@ impl Process {
         if let Operation::Write(command @ Command { id: Some(WriteId::AUTOMATIC), .. }) = &request.operation {
             let group = command.group(self.config.groups);
             self.tasks.repeated.extend(running.shard.repeats_calls(group).then_some((id, group)));
+            if let Write::Put { value, .. } = &command.write
+                && command.bucket == collections::bucket()
+            {
+                return running.inbox.task(id, request.deadline_ms, collections::tasks::task_of(value));
+            }
             if let Write::Txn { success, .. } = &command.write
                 && let [BatchOp::Increment { key, by }] = &success[..]
             {
@@ -149,8 +163,14 @@ impl Process {
     /// Runs a round. Its shard gets the result later, so other writes can come between.
     pub(super) fn run_round(&mut self, number: usize, round: Round, shared: &mut Shared) {
         let Some(view) = self.shards[number].published_view() else { return };
-        self.tasks.is_at_leader = round.is_at_leader();
+        let (bucket, term) = round.executor();
+        let has_collections = *bucket == collections::bucket();
+        self.tasks.term = term;
+        self.tasks.blocked.entry(term).or_default().now_ms = shared.now_ms;
         let finished = round.run(view, &mut self.tasks);
+        if has_collections {
+            shared.record_result(self.tasks.blocked.entry(term).or_default().end_round(finished.woken()));
+        }
         let took_ms_max = *self.tasks.rng.pick(&[0, 0, 10, 10, 200]);
         self.tasks.finished.push((shared.now_ms + self.tasks.rng.between(0, took_ms_max), number, finished));
         if let Some(request) = self.tasks.starved.take() {
@@ -165,7 +185,7 @@ impl Process {
         for (id, write) in &mut self.tasks.waiting_writes {
             write.lists.extend(lists.get(&write.key).cloned());
             let rounds = write.lists.len().saturating_sub(1);
-            if self.tasks.is_at_leader
+            if self.tasks.term.is_some()
                 && rounds > ROUNDS_AHEAD_MAX
                 && shard.group_status(write.group).is_some_and(|status| status.term == write.term)
             {

@@ -5,9 +5,10 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use drey_client::proto::{BatchResponse, PutOp, op::Op};
+use drey_client::proto::{PutOp, op::Op};
 use drey_client::{Batch, Bucket, Code, Error};
 use drey_rows::Row;
+use drey_service::collections::part_message;
 use tokio::task::JoinHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -25,7 +26,7 @@ pub(super) struct Batches {
 }
 
 struct PendingBatch {
-    reply: JoinHandle<Result<BatchResponse, Error>>,
+    reply: JoinHandle<Result<(), Error>>,
     keys: Vec<u64>,
     rows: u64,
 }
@@ -48,10 +49,7 @@ impl Batches {
         }
         self.keys.extend(&keys);
         let count = rows.len() as u64;
-        let put = |Row { key, value, ttl_ms }| Op::Put(PutOp { key, value, ttl_ms, keep_ttl: false });
-        let batch = rows.into_iter().fold(Batch::new(), |batch, row| batch.op(put(row)));
-        let bucket = self.bucket.clone();
-        let reply = tokio::spawn(async move { bucket.batch(batch).await });
+        let reply = tokio::spawn(write(self.bucket.clone(), rows));
         self.pending.push_back(PendingBatch { reply, keys, rows: count });
         // Let the task send the batch before the next rows are read.
         tokio::task::yield_now().await;
@@ -75,4 +73,30 @@ impl Batches {
         }
         Ok(())
     }
+}
+
+/// Writes the collections, and then the values that no collection follows.
+async fn write(bucket: Bucket, rows: Vec<Row>) -> Result<(), Error> {
+    let (mut puts, mut parts, mut bytes) = (Vec::<PutOp>::new(), Vec::new(), 0);
+    for Row { key, value, ttl_ms, part } in rows {
+        let Some(mut part) = part else {
+            puts.push(PutOp { key, value, ttl_ms, keep_ttl: false });
+            continue;
+        };
+        puts.retain(|put| put.key != key);
+        bytes += part.size();
+        // Only the last part of a batch can be large.
+        if bytes > 2 * super::BATCH_BYTES_MAX && !parts.is_empty() {
+            bucket.load(std::mem::take(&mut parts)).await?;
+        }
+        part.ttl_ms = ttl_ms;
+        parts.push(part_message(*part));
+    }
+    if !parts.is_empty() {
+        bucket.load(parts).await?;
+    }
+    if !puts.is_empty() {
+        bucket.batch(puts.into_iter().map(Op::Put).fold(Batch::new(), Batch::op)).await?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `drey import`: writes the rows of a [`mod@file`], or the strings of a running [`redis`], to a
+//! `drey import`: writes the rows of a [`mod@file`], or the keys of a running [`redis`], to a
 //! bucket, in [`batches`]. A running [`etcd`] is copied with its revisions.
 
 mod args;
@@ -6,6 +6,7 @@ mod batches;
 mod etcd;
 mod file;
 mod redis;
+mod redis_collection;
 mod redis_url;
 
 use std::time::{Duration, Instant};
@@ -188,7 +189,7 @@ impl Counted<'_> {
         let mut bytes = 0;
         while batch.len() < BATCH_ROWS_MAX && bytes < BATCH_BYTES_MAX {
             let Some(row) = self.next()? else { return Ok(false) };
-            bytes += row.key.len() + row.value.len();
+            bytes += row.key.len() + row.value.len() + row.part.as_ref().map_or(0, |part| part.size());
             batch.push(row);
         }
         Ok(true)

@@ -1,7 +1,7 @@
 //! A running Redis or Valkey as the source of an import. It only gets commands that read.
 //!
-//! Each step of `SCAN` first asks for the types and sizes of its keys, so no value is fetched that
-//! drey cannot store.
+//! Each step of `SCAN` first asks for the types and sizes of its keys, so that it fetches a bounded
+//! amount at once.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,8 +11,10 @@ use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
 use drey_core::printable::printable;
 use drey_rows::{Notes, Row};
+use drey_service::collections::{Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
 
+use super::redis_collection::Reading;
 use super::redis_url::{RedisUrl, USAGE};
 use super::{ImportArgs, Source};
 use crate::resp::Stream;
@@ -23,7 +25,7 @@ const KEYS_PER_STEP: &str = "500";
 const FETCHED_BYTES_MAX: usize = 4 << 20;
 
 const GONE: &str = "skipped keys that expired or changed their type meanwhile";
-const TOO_LARGE: &str = "skipped keys whose value has more than 1.5 MiB";
+const TOO_LARGE: &str = "skipped keys with a value or an element that is too large";
 
 pub(super) struct Redis {
     url: RedisUrl,
@@ -32,6 +34,7 @@ pub(super) struct Redis {
     cursor: Option<Bytes>,
     /// The strings that are still to be fetched, with their sizes.
     keys: VecDeque<(Bytes, usize)>,
+    collections: Vec<Reading>,
     rows: VecDeque<Row>,
     fetched_at: Instant,
     notes: Notes,
@@ -45,8 +48,9 @@ impl Redis {
             let next = "redis-cli -u URL PING, to see whether Redis runs there";
             Failure::new(Exit::Unavailable, format!("cannot connect to Redis at {}", url.address), why, next).or(USAGE)
         })?;
-        let (keys, rows, notes) = Default::default();
-        let mut redis = Redis { url, stream, cursor: Some("0".into()), keys, rows, fetched_at: Instant::now(), notes };
+        let (keys, collections, rows, notes) = Default::default();
+        let mut redis =
+            Redis { url, stream, cursor: Some("0".into()), keys, collections, rows, fetched_at: Instant::now(), notes };
         if !redis.url.login.is_empty() {
             redis.ask([vec!["AUTH".into()], redis.url.login.clone()].concat())?;
         }
@@ -91,10 +95,16 @@ impl Redis {
         for key in keys {
             let (SimpleString(kind), size) = (self.receive()?, self.receive()?) else { return Err(self.unexpected()) };
             match (&*String::from_utf8_lossy(&kind), size) {
-                ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => self.notes.count(TOO_LARGE, 1),
+                ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => {
+                    self.notes.count("strings of more than 1.5 MiB, which become bitmaps", 1);
+                    self.collections.extend(Key::new(key).map(|key| Reading::new(key, Kind::Bitmap)));
+                }
                 ("string", Integer(size)) => self.keys.push_back((key, size as usize)),
                 ("string" | "none", _) => self.notes.count(GONE, 1),
-                (kind, _) => self.notes.count(&format!("skipped keys of the type {}", printable(kind, 32)), 1),
+                (name, _) => match name.parse() {
+                    Ok(kind) => self.collections.extend(Key::new(key).map(|key| Reading::new(key, kind))),
+                    Err(_) => self.notes.count(&format!("skipped keys of the type {}", printable(name, 32)), 1),
+                },
             }
         }
         Ok(())
@@ -110,18 +120,41 @@ impl Redis {
         for key in keys {
             match (self.receive()?, self.receive()?) {
                 (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.notes.count(TOO_LARGE, 1),
-                (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => {
-                    let ttl_ms = u64::try_from(ttl_ms).ok();
-                    if ttl_ms > Some(TTL_MS_MAX) {
-                        self.notes.count("keys whose time to live is cut to 100 years", 1);
-                    }
-                    self.rows.push_back(Row { key, value: value.into(), ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)) });
-                }
+                (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => self.push(key, value.into(), ttl_ms, None),
                 _ => self.notes.count(GONE, 1),
             }
         }
         self.fetched_at = Instant::now();
         Ok(())
+    }
+
+    /// Takes the next step of a collection.
+    fn fetch_elements(&mut self, mut reading: Reading) -> Result<(), Failure> {
+        let (Some(command), key) = (reading.command(), reading.key.as_bytes().clone()) else { return Ok(()) };
+        self.stream.send([command, vec!["PTTL".into(), key.clone()]]).map_err(|error| self.lost(&error))?;
+        let parts = reading.take(&self.receive()?).map(|elements| reading.parts(elements));
+        let ttl = self.receive()?;
+        self.fetched_at = Instant::now();
+        let why = match (parts, ttl) {
+            (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => TOO_LARGE,
+            (Some(parts), Integer(ttl_ms @ (-1 | 1..))) => {
+                parts.into_iter().for_each(|part| self.push(key.clone(), Bytes::new(), ttl_ms, Some(part)));
+                self.collections.push(reading);
+                return Ok(());
+            }
+            _ => GONE,
+        };
+        self.notes.count(why, 1);
+        reading.abandon().into_iter().for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
+        Ok(())
+    }
+
+    fn push(&mut self, key: Bytes, value: Bytes, ttl_ms: i64, part: Option<Part>) {
+        let ttl_ms = u64::try_from(ttl_ms).ok();
+        if ttl_ms > Some(TTL_MS_MAX) {
+            self.notes.count("keys whose time to live is cut to 100 years", 1);
+        }
+        self.rows.push_back(Row { key, value, ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)), part: part.map(Box::new) });
     }
 
     fn send_for_each(&mut self, keys: &[Bytes], names: [&'static str; 2]) -> Result<(), Failure> {
@@ -134,15 +167,17 @@ impl Redis {
         self.receive()
     }
 
-    /// Returns the next reply. Any error ends the import, except that a key is no string.
+    /// Returns the next reply. Any error ends the import, except that a key is gone or has another type.
     fn receive(&mut self) -> Result<OwnedFrame, Failure> {
         match self.stream.receive().map_err(|error| self.lost(&error))? {
-            OwnedFrame::Error(error) if !error.starts_with("WRONGTYPE") => {
+            OwnedFrame::Error(error)
+                if !["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) =>
+            {
                 let next = match error.split(' ').next() {
                     Some("NOAUTH" | "WRONGPASS") => {
                         "drey import redis://USER:PASSWORD@HOST, or the password in REDISCLI_AUTH"
                     }
-                    Some("NOPERM") => "a user of Redis that may run SCAN, TYPE, STRLEN, GET and PTTL on all keys",
+                    Some("NOPERM") => "a user of Redis that may read all keys: ~* +@read",
                     Some("LOADING" | "BUSY") => "the same command, when Redis is ready",
                     Some("MOVED" | "ASK") => "the address of a primary, while no slots of its cluster move",
                     _ => USAGE,
@@ -176,6 +211,8 @@ impl Source for Redis {
             }
             if !self.keys.is_empty() {
                 self.fetch()?;
+            } else if let Some(reading) = self.collections.pop() {
+                self.fetch_elements(reading)?;
             } else if let Some(cursor) = self.cursor.take() {
                 self.scan(cursor)?;
             } else {
@@ -185,6 +222,6 @@ impl Source for Redis {
     }
 
     fn describe(&self) -> (String, &Notes) {
-        (format!("the strings of Redis at {}, database {}", self.url.address, self.url.database), &self.notes)
+        (format!("the keys of Redis at {}, database {}", self.url.address, self.url.database), &self.notes)
     }
 }

@@ -5,6 +5,7 @@ use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::format_bytes;
 use ratatui_core::text::{Line, Span};
 
+use crate::keys::collection::describe;
 use crate::output::printable;
 use crate::top::queries::{KeyLine, Keys};
 use crate::top::table::{Cell, Column, Row, Table};
@@ -57,7 +58,7 @@ pub(super) fn value(entry: Option<&Option<Entry>>, format: Option<ValueFormat>, 
     let format = format.unwrap_or_else(|| ValueFormat::detect(&entry.value));
     let expires =
         entry.ttl_ms.map_or("never expires".to_owned(), |ttl_ms| format!("expires in {}", format_duration(ttl_ms)));
-    let size = format_bytes(entry.value.len() as u64);
+    let size = entry.collection.as_ref().map_or_else(|| format_bytes(entry.value.len() as u64), describe);
     let facts = format!("{size}   version {}   {expires}   shown as {} (v)", entry.version, format.name());
     let lines = value::lines(&entry.value, format, width.into()).into_iter().map(|line| Line::from(Span::raw(line)));
     [Line::styled(facts, QUIET), Line::default()].into_iter().chain(lines).collect()

@@ -12,8 +12,9 @@ export async function read(bucket, key, { keysOnly = false, signal } = {}) {
   return entries.length ? entry(entries[0]) : null;
 }
 
-function entry({ version, ttl_ms, value }) {
-  return { version, expires_ms: ttl_ms && Date.now() + ttl_ms, value: value === undefined ? null : bytesOf(value) };
+function entry({ version, ttl_ms, value, collection }) {
+  const expires_ms = ttl_ms && Date.now() + ttl_ms;
+  return { version, expires_ms, collection, value: value === undefined ? null : bytesOf(value) };
 }
 
 /** Another client has changed the key. `current` is its new state, or null if it was deleted. */
@@ -30,16 +31,11 @@ export class Conflict extends Error {
  */
 async function change(bucket, key, version, operation) {
   const name = toJson(decode(key));
-  const {
-    succeeded,
-    version: next,
-    results,
-  } = await send("POST", `${path(bucket)}/txn`, {
+  const { succeeded, version: next } = await send("POST", `${path(bucket)}/txn`, {
     compare: [{ key: name, condition: { version_is: version } }],
     success: [operation(name)],
-    failure: [{ get: name }],
   });
-  if (!succeeded) throw new Conflict(results[0].entry ? entry(results[0].entry) : null);
+  if (!succeeded) throw new Conflict(await read(bucket, key));
   return next;
 }
 

@@ -9,6 +9,7 @@ import { onKey } from "../parts/keyboard.js";
 import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { editor } from "./editor.js";
+import { collectionFacts, showElements } from "./elements.js";
 import { expire, read, remove } from "./entries.js";
 import { bestFormat, FORMATS } from "./formats.js";
 import { printable } from "./keys.js";
@@ -28,6 +29,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   const actions = h("span", { class: "end" });
   const versions = h("div", { class: "versions" });
   const refreshVersions = showVersions(versions, { bucket, key, signal });
+  const refreshElements = showElements(content, { bucket, key, signal });
   let entry;
   let format = null;
   let isEditing = false;
@@ -39,8 +41,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       const isFirst = entry === undefined;
       entry = state && (await read(bucket, key, { signal }));
       if (isEditing) return;
-      format ??= entry && bestFormat(entry.value);
-      show();
+      format ??= entry?.value && bestFormat(entry.value);
+      await show();
       if (!isFirst) flash(content);
     } else if (entry) {
       entry.expires_ms = state.expires_ms;
@@ -60,7 +62,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   const showFacts = () => {
     const parts = entry && [
       `version ${entry.version}`,
-      bytes(entry.value.length),
+      entry.collection ? collectionFacts(entry.collection) : bytes(entry.value.length),
       entry.expires_ms ? `expires in ${duration(entry.expires_ms - Date.now())}` : "does not expire",
     ];
     render(facts, entry ? parts.join(" · ") : "");
@@ -70,6 +72,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     isEditing = false;
     render(actions, entry && may("write", bucket) && buttons());
     if (!entry) return render(content, h("p", { class: "empty" }, "This key does not exist, or not any more."));
+    if (entry.collection) return refreshElements();
     const part = showsAll ? entry.value : entry.value.subarray(0, SHOWN_MAX);
     // Text and JSON need the whole value.
     const texts = { ...inFormats(entry.value, "text", "json"), ...inFormats(part, "hex") };
@@ -120,7 +123,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     );
 
   const edit = () => {
-    if (!entry || isEditing) return;
+    if (!entry?.value || isEditing) return;
     isEditing = true;
     const done = async (version) => {
       if (version) notice("Saved");
@@ -172,7 +175,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     });
 
   const buttons = () => [
-    h("button", { class: "small", onclick: edit }, "Edit"),
+    !entry.collection && h("button", { class: "small", onclick: edit }, "Edit"),
     h("button", { class: "small", onclick: () => changeTtl(entry) }, "Time to live"),
     h("button", { class: "small", onclick: () => ask(entry) }, "Delete"),
   ];
