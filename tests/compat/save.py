@@ -16,6 +16,7 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path.insert(0, str(ROOT / ".ci/scenarios"))
 from cluster import PROGRAM, Node, free_ports  # noqa: E402
+from resp import Connection  # noqa: E402
 from service import Service, generate_stubs, grpc, until_answered  # noqa: E402
 
 BUCKETS = ["fruits", "letters"]
@@ -76,6 +77,7 @@ class Scene:
         node.program = self.program
         node.start(None)
         self.expected["name"] = name
+        self.address = node.address
         service = Service(node.address)
         until_answered(service.applied, WITHIN_S, f"{name} answers")
         return node, service
@@ -114,7 +116,25 @@ def write(scene, service):
     # This call exists since format 14.
     if if_there(lambda: service.buckets.Import(messages.ImportRequest(bucket="etcd"))):
         scene.expected["lease"] = write_keyspace(service)
+    # This call exists since format 15.
+    if if_there(lambda: service.kv.Load(messages.LoadRequest(bucket="fruits"))):
+        scene.expected["elements"] = write_collections(scene)
     wait_for(lambda: all(service.get(bucket, b"brief") is None for bucket in BUCKETS), "a time to live ends")
+
+
+def write_collections(scene: Scene) -> dict[str, str]:
+    """Writes collections of every type, with pages. Returns what `drey get` prints for each."""
+    client = Connection(scene.address)
+    client.call("SELECT", "fruits")
+    for number in map(str, range(KEYS)):
+        text = number * 20
+        client.pipeline([("HSET", "hash", number, text), ("LPUSH", "list", text), ("SADD", "set", text),
+                         ("ZADD", "zset", number, text), ("XADD", "stream", "*", "text", text)])
+    for line in ("SETBIT bitmap 1000000 1", "LTRIM list 1 -2", "XGROUP CREATE stream all 0",
+                 "XREADGROUP GROUP all one COUNT 3 STREAMS stream >"):
+        client.call(*line.split())
+    return {key: subprocess.check_output([scene.program, "get", "fruits", key, "--server", scene.address], text=True)
+            for key in ("hash", "list", "set", "zset", "stream", "bitmap")}
 
 
 def write_history(service: Service) -> dict:

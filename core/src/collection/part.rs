@@ -19,19 +19,7 @@ use crate::types::Version;
 /// The beginning of an entry that carries a part. One of a history has a small count there.
 const CARRIED: [u8; 4] = [0xff; 4];
 
-/// An element as a row of strings. Numbers are decimal.
-///
-/// | type | strings |
-/// | --- | --- |
-/// | hash | field, value |
-/// | list, set | value |
-/// | zset | member, score |
-/// | bitmap | offset, bytes |
-/// | stream | id, field, value, … |
-/// | | `state`, last id, entries added, highest deleted id |
-/// | | `group`, name, last id, entries read |
-/// | | `consumer`, group, name, seen ms, active ms |
-/// | | `pending`, group, id, consumer, delivered ms, deliveries |
+/// An element as a row of strings. `docs/collections.md` has those of each type.
 pub type Element = Vec<Bytes>;
 
 /// Consecutive elements of a collection.

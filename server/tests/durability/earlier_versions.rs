@@ -16,6 +16,7 @@ use serde::Deserialize;
 use tonic::Request;
 use tonic::transport::Endpoint;
 
+use crate::support::command_line::{command, finish};
 use crate::support::processes::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,6 +32,9 @@ struct Expected {
     past: BTreeMap<u64, Entries>,
     /// The lease of all keys of the keyspace `etcd`, if there is one.
     lease: Option<u64>,
+    /// What `drey get` prints for the collections of the bucket `fruits`.
+    #[serde(default)]
+    elements: BTreeMap<String, String>,
     /// The session and the sequence number of the last write to each bucket's counter.
     sessions: BTreeMap<String, (u64, u64)>,
     /// The administrator's token, if the cluster has tokens.
@@ -54,6 +58,14 @@ async fn entries(client: &Client, bucket: &str) -> Entries {
 async fn check_past(client: &Client, expected: &Expected) {
     for (version, saved) in &expected.past {
         assert_eq!(&scanned(client, "default", Scan::all().at_version(*version)).await, saved, "version {version}");
+    }
+}
+
+fn check_elements(cluster: &Cluster, expected: &Expected) {
+    for (key, printed) in &expected.elements {
+        let mut get = command(cluster.address(0), ["get", "fruits", key]);
+        get.envs(expected.token.iter().map(|token| ("DREY_TOKEN", token)));
+        assert_eq!(finish(get.spawn().unwrap()).done().text(), printed);
     }
 }
 
@@ -109,6 +121,7 @@ async fn read_and_go_on(archive: &Path) {
         assert_eq!(&entries(&client, bucket).await, saved, "{bucket} of {}", archive.display());
     }
     check_past(&client, &expected).await;
+    check_elements(&cluster, &expected);
     for (bucket, last) in &expected.sessions {
         repeat(&cluster, &expected, bucket, *last).await;
         // The repeated write did not count again.
@@ -140,6 +153,7 @@ async fn restore(backup: &Path, expected: &Expected) {
         entries.into_iter().map(|(key, (value, _, expires))| (key, value, expires)).collect()
     };
     check_past(&client, expected).await;
+    check_elements(&cluster, expected);
     for (bucket, entries) in &expected.buckets {
         let found = self::entries(&client, bucket).await;
         assert_eq!(without_versions(found), without_versions(entries.clone()), "{bucket}");

@@ -9,14 +9,14 @@ use super::server::TIMEOUT;
 use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
 
-fn connect(cluster: &Cluster, node: usize) -> Redis {
+pub(super) fn connect(cluster: &Cluster, node: usize) -> Redis {
     let stream = TcpStream::connect(cluster.address(node)).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     Redis(BufReader::new(stream))
 }
 
 /// Repeats a command until it has this reply.
-fn wait_for(client: &mut Redis, command: &str, reply: &str) {
+pub(super) fn wait_for(client: &mut Redis, command: &str, reply: &str) {
     let deadline = std::time::Instant::now() + TIMEOUT;
     while client.request(command) != reply {
         assert!(std::time::Instant::now() < deadline, "{command}: {}", client.request(command));
@@ -24,7 +24,7 @@ fn wait_for(client: &mut Redis, command: &str, reply: &str) {
 }
 
 /// Starts three nodes with one group, and waits until each reaches the executor at its leader.
-async fn start() -> Cluster {
+pub(super) async fn start() -> Cluster {
     let cluster = Cluster::start_with(&["--groups", "1", "--shards", "2"]);
     cluster.wait_until_reachable(0, TIMEOUT).await;
     for node in 0..3 {

@@ -1,6 +1,7 @@
 //! Tests the Redis interface of a real node on a real socket, byte by byte.
 
 mod cluster;
+mod collections;
 mod commands;
 mod hostile;
 mod notifications;

@@ -36,7 +36,7 @@ pub fn decode(bytes: &[u8]) -> Vec<Item> {
 
 /// Returns a string that sorts as its number does. A few of them fill a page.
 pub fn string(number: u32) -> Bytes {
-    [&number.to_be_bytes()[..], &vec![b'.'; [0, 40, 300, 1_100][number as usize % 4]]].concat().into()
+    [&number.to_be_bytes()[..], &vec![b'.'; [0, 0, 0, 0, 40, 40, 200, 600][number as usize % 8]]].concat().into()
 }
 
 pub fn element(kind: Kind, [name, value]: Item) -> Element {

@@ -38,7 +38,7 @@ pub enum BucketCommand {
     ///
     /// Keys with a slash are listed like files in folders. `drey scan` lists all keys.
     Ls(LsArgs),
-    /// Write the rows of a file, the strings of Redis, or the keys of etcd to a bucket
+    /// Write the rows of a file, or the keys of Redis or etcd, to a bucket
     ///
     /// drey recognizes a file by its content: a table with the columns key, value and ttl_ms; JSON,
     /// such as {"key": "a", "value": "b", "ttl_ms": 60000}; .env; an export of Consul or etcdctl. It

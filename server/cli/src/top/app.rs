@@ -120,7 +120,7 @@ impl App {
         match loaded {
             QueryResult::Buckets(buckets) => self.buckets = Some(buckets),
             QueryResult::Keys(keys) => self.keys = Some(keys),
-            QueryResult::Value(value) => self.value = Some(value),
+            QueryResult::Value(value) => self.value = Some(value.map(|entry| *entry)),
             QueryResult::Events(update) => self.events.add(update, !self.page().table_state.follows),
             QueryResult::Failed(error) if error.code == Code::BucketNotFound => {
                 self.load_error = Some(error.message);

@@ -62,7 +62,7 @@ pub(super) enum Query {
 pub(super) enum QueryResult {
     Buckets(Vec<Bucket>),
     Keys(Keys),
-    Value(Option<Entry>),
+    Value(Option<Box<Entry>>),
     Events(MemberUpdate),
     Failed(Error),
 }
@@ -129,7 +129,9 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
         let loaded = match &query {
             Query::Buckets => client.list_buckets("").await.map(QueryResult::Buckets),
             Query::Keys { bucket, prefix, count } => keys(&client, bucket, prefix, *count).await.map(QueryResult::Keys),
-            Query::Value { bucket, key } => value(&client.bucket(bucket), key).await.map(QueryResult::Value),
+            Query::Value { bucket, key } => {
+                value(&client.bucket(bucket), key).await.map(|entry| QueryResult::Value(entry.map(Box::new)))
+            }
             Query::Nothing | Query::Logs | Query::Calls => return,
         };
         let is_large =

@@ -161,7 +161,9 @@ impl Workload for Collections {
             (_, Answer::Reply(Reply::Created { .. })) => self.has_bucket = true,
             (_, Answer::Reply(Reply::Page(page))) => check_page(&page.entries)?,
             (_, Answer::Reply(Reply::Entry(Some(_)) | Reply::Batch { .. }) | Answer::Refused | Answer::Unknown) => {}
-            (_, Answer::Error(Error::InvalidArgument(why))) if why.contains("upgraded") => {}
+            // A seed can have older members, or tiny segments.
+            (_, Answer::Error(Error::InvalidArgument(why)))
+                if why.contains("upgraded") || why.contains("log segment") => {}
             (state, answer) => return Err(unexpected_reply(state, answer)),
         }
         Ok(())

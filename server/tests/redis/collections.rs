@@ -1,0 +1,147 @@
+//! Tests collections in the whole product. `.ci/acceptance/valkey-comparison` tests each command.
+
+use std::io::Write;
+
+use super::cluster::{connect, start, wait_for};
+use super::server::TIMEOUT;
+use crate::support::command_line::{command, drey, finish};
+use crate::support::http;
+use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
+
+/// The list and the sorted set have several parts.
+const FILL: [&str; 9] = [
+    "HSET hash name Ada empty \"\"",
+    "EXPIRE hash 100000",
+    "SADD set \"\\xff\\x00\" b",
+    "SET plain text",
+    "SETBIT bits 100000000 1",
+    "EVAL \"for i = 1, 600 do local text = i .. string.rep('.', 500) redis.call('RPUSH', 'list', text) \
+     redis.call('ZADD', 'zset', i / 7, text) redis.call('XADD', 'stream', i, 'number', i) end\" 0",
+    "XGROUP CREATE stream workers 0",
+    "XREADGROUP GROUP workers one COUNT 150 STREAMS stream >",
+    "XDEL stream 600",
+];
+const READS: [&str; 12] = [
+    "HGETALL hash",
+    "SMEMBERS set",
+    "GET plain",
+    "BITPOS bits 1",
+    "STRLEN bits",
+    "LRANGE list 0 -1",
+    "ZRANGE zset 0 -1 WITHSCORES",
+    "XRANGE stream - +",
+    "XINFO STREAM stream",
+    "XINFO GROUPS stream",
+    "XPENDING stream workers",
+    "EVAL \"return redis.call('TTL', 'hash') > 0\" 0",
+];
+
+fn run_all(client: &mut Redis, commands: &[&str]) -> Vec<String> {
+    commands
+        .iter()
+        .map(|line| client.request(line))
+        .inspect(|reply| assert!(!reply.starts_with('-'), "{reply}"))
+        .collect()
+}
+
+fn single() -> (Cluster, Redis) {
+    let cluster = Cluster::start_single();
+    drey(&cluster, "ls").done();
+    let client = connect(&cluster, 0);
+    (cluster, client)
+}
+
+/// Sends a command, and waits until its node counts this many blocked clients.
+fn block(cluster: &Cluster, node: usize, line: &str, count: usize) -> Redis {
+    let mut client = connect(cluster, node);
+    client.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
+    wait_for_blocked(cluster, node, count);
+    client
+}
+
+fn wait_for_blocked(cluster: &Cluster, node: usize, count: usize) {
+    let (mut other, began) = (connect(cluster, node), std::time::Instant::now());
+    while !other.request("INFO clients").contains(&format!("blocked_clients:{count}\r")) {
+        assert!(began.elapsed() < TIMEOUT);
+    }
+    // This task follows theirs.
+    other.request("LLEN none");
+}
+
+#[test]
+fn every_kind_of_copy_has_all_collections() {
+    let ((mut cluster, mut client), files) = (single(), tempfile::tempdir().unwrap());
+    let files = files.path().display();
+    run_all(&mut client, &FILL);
+    let expected = run_all(&mut client, &READS);
+    cluster.kill(0);
+    let recover = format!("recover --data-dir {} --save {files}/recovered", cluster.data_dir(0).display());
+    assert_eq!(finish(command("", recover.split(' ')).env_clear().spawn().unwrap()).code, Some(0));
+    let recovered = std::fs::read_to_string(format!("{files}/recovered")).unwrap().repeat(2);
+    let mut lines: Vec<_> = recovered.split_inclusive('\n').collect();
+    lines.sort_unstable();
+    std::fs::write(format!("{files}/recovered"), lines.concat()).unwrap();
+    cluster.start_node(0);
+    let commands = format!(
+        "create imported; export default {files}/rows; import imported {files}/rows; create copied; \
+         import copied redis://{}; backup save {files}/backup; backup restore {files}/backup default=restored; \
+         backup restore {files}/recovered default=recovered",
+        cluster.address(0)
+    );
+    commands.split(';').for_each(|line| drop(drey(&cluster, line).done()));
+    let mut client = connect(&cluster, 0);
+    for bucket in ["default", "imported", "copied", "restored", "recovered"] {
+        assert_eq!(client.request(&format!("SELECT {bucket}")), "+OK");
+        assert!(run_all(&mut client, &READS) == expected, "{bucket}");
+    }
+    drey(&cluster, &format!("export default {files}/rows.csv")).failed(5, &["collections"]);
+}
+
+#[test]
+fn other_interfaces_show_a_collection_and_replace_it() {
+    let (cluster, mut client) = single();
+    run_all(&mut client, &["HSET user name \"A\\x1bda\" age 36"]);
+    assert_eq!(drey(&cluster, "get user").done().text(), "age\t36\nname\tA\\x1bda\n");
+    assert_eq!(drey(&cluster, "scan").done().json()["collection"]["size"], 2);
+    let mut http = http::Client::connect_to(cluster.address(0).parse().unwrap());
+    assert!(http.get("/v1/buckets/default/keys/user").error(400, "invalid_argument").contains("hash"));
+    assert_eq!(http.get("/v1/buckets/default/elements?key=user&position=1").json(200)["elements"][0][0], "name");
+    http.request("PUT /v1/buckets/default/history", "", r#"{"keep_ms":1000}"#).error(409, "refused");
+    drey(&cluster, "set user plain").done();
+    assert!(client.request("HLEN user").starts_with("-WRONGTYPE"));
+    drey(&cluster, "create past --history 1h").done();
+    run_all(&mut client, &["SELECT past"]);
+    assert!(client.request("LPUSH jobs one").contains("history"));
+}
+
+#[test]
+fn a_full_queue_drains() {
+    let (cluster, mut client) = single();
+    drey(&cluster, "create small --max-bytes 10000").done();
+    run_all(&mut client, &["SELECT small"]);
+    let push = format!("LPUSH jobs {}", "x".repeat(900));
+    assert!((0..50).any(|_| client.request(&push).starts_with("-OOM")));
+    run_all(&mut client, &["RPOPLPUSH jobs active", "RPOP active", "LTRIM jobs 0 1"]);
+    wait_for(&mut client, &push, ":3");
+}
+
+#[tokio::test]
+async fn blocked_clients_are_served_in_order_and_outlast_their_leader() {
+    let mut cluster = start().await;
+    let leader = cluster.leader_of(1, TIMEOUT).await;
+    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let gone = block(&cluster, one, "BLPOP jobs 0", 1);
+    let mut first = block(&cluster, other, "BLPOP none jobs 0\r\nPING", 1);
+    let mut second = block(&cluster, one, "BLMOVE jobs active LEFT LEFT 0", 2);
+    let mut reader = block(&cluster, other, "XREAD BLOCK 0 STREAMS events $", 2);
+    drop(gone);
+    wait_for_blocked(&cluster, one, 1);
+    let mut client = connect(&cluster, one);
+    assert_eq!(client.request("BLPOP jobs 0.01"), "*-1");
+    assert_eq!([client.request("RPUSH jobs a"), first.reply(), first.reply()], [":1", "jobs a", "+PONG"]);
+    cluster.kill(leader);
+    run_all(&mut client, &["RPUSH jobs b", "XADD events 1 kind done"]);
+    assert_eq!([second.reply(), reader.reply()], ["b", "events 1-0 kind done"]);
+    assert_eq!(run_all(&mut client, &["LLEN jobs", "LLEN active"]), [":0", ":1"]);
+}
