@@ -1,0 +1,88 @@
+// BullMQ, in the roles that journal.py describes. `measure ADDRESS COUNT` prints jobs a second.
+import assert from "node:assert/strict";
+import { appendFileSync, readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { setTimeout } from "node:timers/promises";
+import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
+
+const CONCURRENCY = 50;
+const [role, address, count] = process.argv.slice(2);
+const [host, port] = address.split(":");
+const connection = { host, port: Number(port) };
+const report = (error) => console.error(error.message);
+const queue = new Queue("jobs", { connection }).on("error", report);
+
+async function perform({ name }) {
+  appendFileSync("runs", `${name}\n`);
+  if (name === "failing" || (name === "retried" && readFileSync("runs", "utf8").match(/retried/g).length === 1)) {
+    throw new Error(name);
+  }
+  return name.toUpperCase();
+}
+
+async function work() {
+  // A job stalls when the reply that delivers it is lost. By default, its second stall fails it.
+  const recovery = process.env.FAILOVER ? { lockDuration: 10_000, stalledInterval: 5_000, maxStalledCount: 100 } : {};
+  const worker = new Worker(queue.name, perform, { connection, concurrency: 2, autorun: false, ...recovery });
+  await worker.on("error", report).run();
+}
+
+async function check() {
+  const events = new QueueEvents(queue.name, { connection, lastEventId: "0" });
+  const retry = { attempts: 2, backoff: 500 };
+  const failing = await queue.add("failing", {}, retry);
+  await assert.rejects(failing.waitUntilFinished(events), /failing/);
+  const [parent, ...children] = Array.from({ length: 20 }, (_, number) => ({
+    name: `plain-${number}`,
+    queueName: queue.name,
+    opts: { priority: number % 3 },
+  }));
+  const flow = await new FlowProducer({ connection }).add({ ...parent, children });
+  const jobs = [flow.job, await queue.add("delayed", {}, { delay: 2_000 }), await queue.add("retried", {}, retry)];
+  for (const job of jobs) assert.equal(await job.waitUntilFinished(events), job.name.toUpperCase());
+  assert.equal(Object.keys(await flow.job.getChildrenValues()).length, children.length);
+  assert.deepEqual(await queue.getJobCounts("completed", "failed", "active"), { completed: 22, failed: 1, active: 0 });
+  await queue.obliterate();
+  assert.equal(await queue.getCompletedCount(), 0);
+}
+
+// Each attempt has its own name, so that an earlier one cannot hide the loss of the last.
+async function enqueue(line, attempt) {
+  try {
+    console.log((await queue.add(`${line}.${attempt}`, {})).name);
+  } catch (error) {
+    report(error);
+    await setTimeout(100);
+    await enqueue(line, attempt + 1);
+  }
+}
+
+async function produce() {
+  const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+  await concurrently(4, async () => {
+    for await (const line of lines) await enqueue(line, 0);
+  });
+}
+
+// The time runs from the first enqueuing to the last completion.
+async function measure() {
+  const worker = new Worker(queue.name, async () => {}, { connection, concurrency: CONCURRENCY });
+  await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
+  let [unsent, unfinished] = [Number(count), Number(count)];
+  const finished = new Promise((resolve, reject) => {
+    worker.on("completed", () => --unfinished === 0 && resolve()).on("error", reject);
+  });
+  const beganMs = performance.now();
+  await concurrently(CONCURRENCY, async () => {
+    while (unsent-- > 0) await queue.add("empty", {}, { removeOnComplete: true });
+  });
+  await finished;
+  console.log(((1_000 * count) / (performance.now() - beganMs)).toFixed());
+}
+
+function concurrently(length, task) {
+  return Promise.all(Array.from({ length }, task));
+}
+
+await { work, check, produce, measure }[role]();
+process.exit();

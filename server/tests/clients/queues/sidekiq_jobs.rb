@@ -1,0 +1,31 @@
+# Sidekiq, with its scheduler and its set of dead jobs. See journal.py.
+require "sidekiq"
+require "sidekiq/api"
+require "timeout"
+
+Sidekiq.options[:poll_interval_average] = 1
+
+class Job
+  include Sidekiq::Worker
+  sidekiq_options retry: 1
+  sidekiq_retry_in { 1 }
+
+  def perform(name)
+    File.write("runs", "#{name}\n", mode: "a")
+    raise name if name == "failing" || (name == "retried" && File.read("runs").split.count(name) == 1)
+  end
+end
+
+return if Sidekiq.server?
+
+ENV["REDIS_URL"] = "redis://#{ARGV[1]}"
+exec "sidekiq", "--require", __FILE__, "--concurrency", "2" if ARGV[0] == "work"
+
+Job.perform_in(2, "delayed")
+%w[retried failing].each { |name| Job.perform_async(name) }
+Job.perform_bulk(Array.new(20) { |number| ["plain-#{number}"] })
+expected = { processed: 25, failed: 3, enqueued: 0, scheduled_size: 0, retry_size: 0, processes_size: 2 }
+Timeout.timeout(120) do
+  sleep 0.2 until expected.all? { |name, count| Sidekiq::Stats.new.public_send(name) == count }
+end
+raise "other jobs are dead" unless Sidekiq::DeadSet.new.map(&:args) == [["failing"]]
