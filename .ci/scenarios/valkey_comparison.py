@@ -1,5 +1,6 @@
 """Sends the same seeded commands and scripts to Valkey and to three nodes of drey, and compares the
 replies, in RESP2 and RESP3. It leaves out what docs/redis.md lists as different.
+valkey_collections.py does the same for collections.
 """
 
 import argparse
@@ -11,6 +12,7 @@ from cluster import Cluster, free_ports
 from harness import check, note, run_scenario
 from resp import Connection
 from script_failover import NEEDS_EXECUTOR, wait_until
+from valkey_collections import compare_collections
 
 # A word in braces stands for one of these.
 CHOICES = {
@@ -98,6 +100,8 @@ def start_cluster(cleanup, directory):
 def script(cleanup, directory, arguments):
     addresses, (port,) = start_cluster(cleanup, directory), free_ports(1)
     command = ["valkey-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", directory]
+    # Short timeouts end on time, and SORT compares bytes.
+    command += ["--hz", "500", "--locale-collate", "C"]
     cleanup.callback(cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL)).kill)
     wait_until(lambda: answers(f"127.0.0.1:{port}"), "Valkey runs scripts")
     requests = Requests(arguments.seed)
@@ -116,10 +120,11 @@ def script(cleanup, directory, arguments):
         for request, of_valkey, of_drey in differences[:25]:
             note(f"{request!r:.500}\n  Valkey: {of_valkey!r:.300}\n  drey:   {of_drey!r:.300}")
         check(not differences, f"RESP{version}: {len(differences)} of {count} replies differ")
+    compare_collections([f"127.0.0.1:{port}", *addresses], arguments.seed)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    run_scenario(lambda cleanup, directory: script(cleanup, directory, arguments), seconds_max=300)
+    run_scenario(lambda cleanup, directory: script(cleanup, directory, arguments), seconds_max=600)

@@ -22,6 +22,7 @@ FILES = [
     "test_encoding.py",
     "test_connection.py",
     "test_connection_pool.py",
+    "test_asyncio/test_commands.py",
     "test_asyncio/test_pipeline.py",
     "test_asyncio/test_lock.py",
     "test_asyncio/test_scripting.py",

@@ -271,7 +271,7 @@ impl Command {
             false => arguments.len() == self.required,
         };
         let fits = has_enough && (self.keys != Keys::Alternate || arguments.len().is_multiple_of(2));
-        if fits { Ok(()) } else { Err(Refusal::arity(self.name)) }
+        if fits { collections::subcommands::check(self.name, arguments) } else { Err(Refusal::arity(self.name)) }
     }
 
     /// Returns the keys among the arguments.

@@ -33,11 +33,17 @@ pub(super) fn negatable(text: &[u8]) -> Result<i64, Refusal> {
     Some(integer(text)?).filter(|number| *number != i64::MIN).ok_or_else(outside)
 }
 
-/// Parses a number with a fraction. It is infinite only if it says so.
+/// Parses a number with a fraction, which may be rounded to zero or to infinity.
+pub(super) fn rounded_float(text: &[u8]) -> Option<f64> {
+    str::from_utf8(text).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+}
+
+/// Parses a number with a fraction. It is zero or infinite only if it says so.
 pub(super) fn float(text: &[u8]) -> Result<f64, Refusal> {
-    let parsed = str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    let is_valid = |parsed: &f64| parsed.is_finite() || (parsed.is_infinite() && !text.iter().any(u8::is_ascii_digit));
-    parsed.filter(is_valid).ok_or(Refusal::NOT_A_FLOAT)
+    let mut mantissa = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    rounded_float(text)
+        .filter(|number| (number.is_finite() && *number != 0.0) || !mantissa.any(|byte| matches!(byte, b'1'..=b'9')))
+        .ok_or(Refusal::NOT_A_FLOAT)
 }
 
 /// Returns whether an argument is the second of two words.

@@ -8,7 +8,7 @@ use drey_service::Overlay;
 
 use super::arguments::either;
 use super::bit_fields::{self, Field};
-use super::text::{READ_BYTES_MAX, Text, span};
+use super::text::{READ_BYTES_MAX, Text, clamped_span, span};
 use super::{Answer, number, query, update};
 use crate::commands::{Command, Keys, Stop, integer};
 use crate::refusal::Refusal;
@@ -55,7 +55,12 @@ fn set(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 /// Opens a string, and returns the bits that `[start [end [BYTE | BIT]]]` selects.
-fn select(view: &mut Overlay, name: &Bytes, options: &[Bytes]) -> Result<(Range<u64>, Text), Stop> {
+fn select(
+    view: &mut Overlay,
+    name: &Bytes,
+    options: &[Bytes],
+    span: fn(i64, i64, u64) -> Range<u64>,
+) -> Result<(Range<u64>, Text), Stop> {
     if options.len() > 3 {
         return Err(Refusal::SYNTAX.into());
     }
@@ -85,7 +90,7 @@ fn windows(text: &Text, bits: Range<u64>, wanted: bool) -> impl Iterator<Item = 
 }
 
 fn count(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    let (bits, text) = select(view, &arguments[0], &arguments[1..])?;
+    let (bits, text) = select(view, &arguments[0], &arguments[1..], span)?;
     let ones = |(_, bytes): (_, Vec<u8>)| u64::from(bytes.iter().map(|byte| byte.count_ones()).sum::<u32>());
     windows(&text, bits, true).map(|window| window.map(ones)).sum::<Result<_, _>>().map(number)
 }
@@ -93,7 +98,7 @@ fn count(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 fn position(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     integer(&arguments[1])?;
     let wanted = either(&arguments[1], ["0", "1"]).map_err(|_| Refusal::new("ERR The bit argument must be 1 or 0."))?;
-    let (bits, text) = select(view, &arguments[0], &arguments[2..])?;
+    let (bits, text) = select(view, &arguments[0], &arguments[2..], clamped_span)?;
     for window in windows(&text, bits.clone(), wanted) {
         let (first, bytes) = window?;
         if let Some(at) = bytes.iter().position(|byte| *byte != 0) {

@@ -8,6 +8,7 @@ use drey_service::collections::stream::{Consumer, Group, Id, State};
 
 use super::pops::End;
 use super::streams::{entry_at, parse_bound, parse_id};
+use super::subcommands::{bad_options, help};
 use super::{Answer, Open, number, open};
 use crate::commands::{Stop, integer, is};
 use crate::refusal::{Refusal, repeat};
@@ -103,25 +104,6 @@ pub(super) fn save_activity(
     stream.save(view, if known.is_some() { event } else { "xgroup-createconsumer" })
 }
 
-/// Returns the error for a subcommand with the wrong options.
-pub(super) fn bad_options(command: &str, subcommand: &[u8]) -> Refusal {
-    let subcommand = repeat(subcommand);
-    Refusal::error(format_args!(
-        "unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
-    ))
-}
-
-/// Returns the reply to `HELP`, or the error for a subcommand without its arguments.
-pub(super) fn usage(command: &str, lines: &[&'static str], subcommand: &[u8]) -> Answer {
-    match lines.iter().filter_map(|line| line.split(' ').next()).find(|name| is(subcommand, name)) {
-        Some(name) => Err(Refusal::arity(&format!("{command}|{name}")).into()),
-        None if is(subcommand, "HELP") => Ok(Value::Array(lines.iter().copied().map(Value::Simple).collect())),
-        None => {
-            Err(Refusal::error(format_args!("unknown subcommand '{}'. Try {command} HELP.", repeat(subcommand))).into())
-        }
-    }
-}
-
 fn open_stream(view: &mut Overlay, name: &Bytes, may_create: bool) -> Result<Open, Stop> {
     const MISSING: Refusal = Refusal::new(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
@@ -131,13 +113,6 @@ fn open_stream(view: &mut Overlay, name: &Bytes, may_create: bool) -> Result<Ope
 }
 
 pub(super) fn manage(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    const USAGE: [&str; 5] = [
-        "CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count]",
-        "SETID key group id|$ [ENTRIESREAD count]",
-        "DESTROY key group",
-        "CREATECONSUMER key group consumer",
-        "DELCONSUMER key group consumer",
-    ];
     match (arguments[0].to_ascii_uppercase().as_slice(), &arguments[1..]) {
         (action @ (b"CREATE" | b"SETID"), [_, _, _, ..]) => set_position(arguments, view, action == b"CREATE"),
         (b"DESTROY", [name, group]) => {
@@ -158,7 +133,7 @@ pub(super) fn manage(arguments: &[Bytes], view: &mut Overlay) -> Answer {
                 None => save_activity(&mut stream, view, [group, consumer], false, "").map(|()| number(1)),
             }
         }
-        _ => usage("XGROUP", &USAGE, &arguments[0]),
+        _ => Ok(help("XGROUP")),
     }
 }
 
@@ -179,6 +154,7 @@ fn set_position(arguments: &[Bytes], view: &mut Overlay, is_new: bool) -> Answer
     let (exists, state) = (stream.group(group)?.is_some(), stream.state()?);
     let last_id = match &arguments[3][..] {
         _ if !is_new && !exists => return Err(no_group(name, group).into()),
+        _ if arguments.len() > 6 + usize::from(is_new) => return Err(bad_options("XGROUP", &arguments[0]).into()),
         b"$" => state.last_id,
         end @ (b"-" | b"+") if !is_new => parse_bound(end, End::First)?,
         id => parse_id(id)?,

@@ -20,6 +20,7 @@ mod sorted_sets;
 mod stream_info;
 mod stream_reads;
 mod streams;
+pub(super) mod subcommands;
 pub(super) mod text;
 
 use std::ops::{Deref, DerefMut};

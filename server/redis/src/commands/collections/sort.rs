@@ -81,8 +81,7 @@ fn sorted(elements: Vec<Bytes>, view: &mut Overlay, options: &Options) -> Result
     let mut weighted = Vec::with_capacity(elements.len());
     for element in elements {
         let text = look_up(view, options.by.map_or(b"#", |by| by), &element)?;
-        let weight =
-            text.as_ref().filter(|text| !options.as_text && !text.is_empty()).map_or(Ok(0.0), |text| float(text));
+        let weight = text.as_ref().filter(|_| !options.as_text).map_or(Ok(0.0), |text| float(text));
         let weight = weight.map_err(|_| Refusal::new("ERR One or more scores can't be converted into double"))?;
         weighted.push((weight + 0.0, (text.filter(|_| options.as_text), element)));
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, Scored};
 
-use super::arguments::{float, ranks_between};
+use super::arguments::{ranks_between, rounded_float};
 use super::pops::End;
 use super::{Answer, Open, number, open, query, sorted_sets, update};
 use crate::commands::{Command, Keys, Stop, integer};
@@ -98,7 +98,8 @@ impl Cut {
         let is_after = text.starts_with(b"(") == (end == End::First);
         match (by, text) {
             (By::Score, [b'(', score @ ..] | score) => {
-                let score = float(score).map_err(|_| Refusal::new("ERR min or max is not a float"))?;
+                let score = if score.is_empty() { Some(0.0) } else { rounded_float(score) };
+                let score = score.ok_or(Refusal::new("ERR min or max is not a float"))?;
                 Ok(if is_after { Cut::AfterScore(score) } else { Cut::BeforeScore(score) })
             }
             (_, b"-" | b"+") => Ok(Cut::At(End::last_if(text == b"+"))),
@@ -114,10 +115,21 @@ impl Cut {
             Cut::At(end) => end.choose([0, set.len()]),
             Cut::BeforeScore(score) => set.rank_of(*score, &[])?,
             Cut::AfterScore(score) => set.rank_after(*score)?,
-            // Redis defines such ranges only if all scores are equal.
-            Cut::BeforeMember(member) => set.rank_of(set.scored(0..1)?.first().map_or(0.0, |first| first.1), member)?,
+            Cut::BeforeMember(member) => rank_of_member(set, member)?,
         })
     }
+}
+
+/// Counts the members below this one. Redis defines that only for equal scores, but clients also use
+/// scores that rise with their members. So this bisects the ranks.
+fn rank_of_member(set: &Open, member: &[u8]) -> Result<u64, Stop> {
+    let mut ranks = 0..set.len();
+    while !ranks.is_empty() {
+        let middle = ranks.start.midpoint(ranks.end);
+        let is_below = set.scored(middle..middle + 1)?.first().is_some_and(|(other, _)| &other[..] < member);
+        ranks = if is_below { middle + 1..ranks.end } else { ranks.start..middle };
+    }
+    Ok(ranks.start)
 }
 
 /// Opens a key, and finds the range between the next two arguments, which begins at `end`.

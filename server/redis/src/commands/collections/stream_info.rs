@@ -5,15 +5,15 @@ use drey_service::Overlay;
 use drey_service::collections::stream::{Consumer, Group, Id};
 
 use super::arguments::or_all;
-use super::consumer_groups::{Extent, UNKNOWN, bad_options, no_group, usage};
+use super::consumer_groups::{Extent, UNKNOWN, no_group};
 use super::deliveries::{count_pending, elapsed_ms};
 use super::pops::End;
 use super::streams::{entries_reply, entry_at, entry_reply, id_reply, open_existing};
+use super::subcommands::{bad_options, help};
 use super::{Answer, Open, number};
 use crate::commands::{Stop, integer, is};
 use crate::value::Value;
 
-const USAGE: [&str; 3] = ["STREAM key [FULL [COUNT count]]", "GROUPS key", "CONSUMERS key group"];
 const COUNT_DEFAULT: u64 = 10;
 
 type Field = (&'static str, Value);
@@ -45,7 +45,7 @@ pub(super) fn describe(arguments: &[Bytes], view: &mut Overlay) -> Answer {
             stream.group(group)?.ok_or_else(|| no_group(name, group))?;
             of_consumers(&stream, group)
         }
-        _ => usage("XINFO", &USAGE, &arguments[0]),
+        _ => Ok(help("XINFO")),
     }
 }
 

@@ -131,8 +131,12 @@ impl Text {
     }
 }
 
-/// Returns the places from one position to another. One before the beginning means the first place, as in
-/// Redis, unless they are in the wrong order.
+/// Returns the places from one position to another. One before the beginning means the first place, as in Redis.
+pub(super) fn clamped_span(first: i64, last: i64, len: u64) -> Range<u64> {
+    ranks_between(first, last.max(-(len as i64)), len)
+}
+
+/// Like [`clamped_span`], but negative positions in the wrong order select nothing.
 pub(crate) fn span(first: i64, last: i64, len: u64) -> Range<u64> {
-    if first < 0 && first > last { 0..0 } else { ranks_between(first, last.max(-(len as i64)), len) }
+    if first < 0 && first > last { 0..0 } else { clamped_span(first, last, len) }
 }
