@@ -15,6 +15,7 @@ import urllib.request
 
 import browser
 import pictures
+import resp
 import sample_data
 from browser import User, expect
 from cluster import PROGRAM, Cluster, Node, free_ports
@@ -243,6 +244,21 @@ def versions(user, node):
     user.answer("Restore")
     expect(user.value()).to_have_text("same\n<b>0</b>")
     check(request(node, path) == b"same\n<b>0</b>", "a deleted key shows its versions, and one is restored")
+
+
+def elements(user: User, node: Node) -> None:
+    client = resp.Connection(node.address)
+    client.call("RPUSH", "jobs", *(f"<b>{number}</b>" for number in range(70)))
+    user.go("#/data/default?key=jobs")
+    user.sees("list with 70 elements")
+    user.press("Next")
+    client.call("RPUSH", "jobs", "<i>last</i>")
+    expect(user.page.locator(".elements")).to_contain_text("<b>69</b>70<i>last</i>")
+    user.sees("list with 71 elements")
+    user.press("Delete")
+    user.answer("Delete")
+    user.says("Deleted")
+    check(client.call("EXISTS", "jobs") == 0, "a list shows its elements in pages, follows a push, and is deleted")
 
 
 def dropped_bucket(chromium, node):
@@ -507,6 +523,7 @@ def script(options):
         keyboard_shortcuts(user)
         data(user, first)
         versions(user, first)
+        elements(user, first)
         dropped_bucket(chromium, first)
         members(user, cluster, directory, cleanup)
         snapshots(user, first)

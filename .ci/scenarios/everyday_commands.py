@@ -53,15 +53,20 @@ def import_from_redis(target):
         strings |= {b"\xff\n\x00": bytes(range(256)), b"empty": b"", b"largest": b"x" * (1 << 20)}
         source.mset(strings | {b"huge": b"x" * (2 << 20), b"": b"no key"})
         source.pexpire("k7", 600_000)
-        source.hset("hash", "a", "b")
+        source.hset("hash", mapping={number: number for number in range(1_000)})
+        source.xadd("stream", {"a": "b"})
+        source.xgroup_create("stream", "workers", 0)
+        source.xreadgroup("workers", "one", {"stream": ">"})
         source.copy("k1", "k1", destination_db=2)
         refused = run(f"drey import redis://:wrong@127.0.0.1:{port} --server {target}").stderr
         check("WRONGPASS" in refused and "wrong@" not in refused, "a wrong password is named, and not shown")
         summary = json.loads(run(f"drey import redis://:p%40ss@127.0.0.1:{port} --server {target}").stdout)
-        check((summary["rows"], summary["expiring"]) == (len(strings), 1), f"all strings are counted: {summary}")
+        check((copy.dbsize(), summary["expiring"]) == (len(strings) + 3, 1), f"all keys are copied: {summary}")
+        for read in ("HGETALL hash", "XRANGE stream - +", "XPENDING stream workers", "GET huge"):
+            check(copy.execute_command(*read.split()) == source.execute_command(*read.split()), f"{read} is the same")
         check(copy.mget(list(strings)) == list(strings.values()), "they have their exact bytes")
         check(500_000 < copy.pttl("k7") <= 600_000 and copy.pttl("k8") == -1, "and their times to live")
-        skipped = ["type hash: 1", "1.5 MiB: 1", "too long: 1", "HOST/2 copies: 1"]
+        skipped = ["become bitmaps: 1", "too long: 1", "HOST/2 copies: 1"]
         check(all(words in str(summary["notes"]) for words in skipped), "all other keys are counted")
         source.save()
         check("redis://" in run("drey import dump.rdb --dry-run").stderr, "an RDB file is recognized")

@@ -14,6 +14,7 @@ import csv
 import socket
 import time
 from functools import partial
+from pathlib import Path
 
 import speed
 from hot_key import tool
@@ -29,8 +30,8 @@ LOADS = {
     "ZPOPMIN zset": "ZADD zset {0} {0}",
     "XADD stream * field value": "XADD stream * field value",
 }
-# About how many commands take a second.
-COMMANDS = 15_000
+# About how many commands and jobs take a second.
+COMMANDS, JOBS = 15_000, 2_000
 ELEMENTS_PER_COMMAND = 1_000
 DEPTH = 500
 
@@ -78,6 +79,16 @@ class QueueBenchmark(Benchmark):
             table("commands a second", peer.name, "drey")
             for words in LOADS:
                 self.compare(words.split()[0], *(partial(self.measure, one, words, SMALL) for one in (peer, drey)))
+
+    def jobs(self) -> None:
+        program = run(str(Path(__file__).resolve().parents[2] / ".ci/bullmq")).strip()
+
+        def measure(system: System) -> float:
+            return float(run("node", program, "measure", system.nodes[0].address, str(JOBS * self.options.seconds)))
+
+        with self.running("Valkey", 1) as peer, self.running("drey", 1) as drey:
+            table("jobs a second", peer.name, "drey")
+            self.compare("BullMQ", partial(measure, peer), partial(measure, drey))
 
     def sizes(self) -> None:
         with self.running("drey", 1) as small, self.running("drey", 1) as large:

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use super::cluster::{connect, start, wait_for};
 use super::server::TIMEOUT;
-use crate::support::command_line::{command, drey, finish};
+use crate::support::command_line::{CommandResult, command, finish};
 use crate::support::http;
 use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
@@ -43,6 +43,10 @@ fn run_all(client: &mut Redis, commands: &[&str]) -> Vec<String> {
         .map(|line| client.request(line))
         .inspect(|reply| assert!(!reply.starts_with('-'), "{reply}"))
         .collect()
+}
+
+fn drey(cluster: &Cluster, line: &str) -> CommandResult {
+    finish(command(cluster.address(0), line.split_whitespace()).spawn().unwrap())
 }
 
 fn single() -> (Cluster, Redis) {
