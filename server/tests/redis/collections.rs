@@ -106,7 +106,7 @@ fn every_kind_of_copy_has_all_collections() {
 fn other_interfaces_show_a_collection_and_replace_it() {
     let (cluster, mut client) = single();
     run_all(&mut client, &["HSET user name \"A\\x1bda\" age 36"]);
-    assert_eq!(drey(&cluster, "get user").done().text(), "age\t36\nname\tA\\x1bda\n");
+    assert_eq!(drey(&cluster, "get user").done().text(), "age\t36\nname\tA\\u{1b}da\n");
     assert_eq!(drey(&cluster, "scan").done().json()["collection"]["size"], 2);
     let mut http = http::Client::connect_to(cluster.address(0).parse().unwrap());
     assert!(http.get("/v1/buckets/default/keys/user").error(400, "invalid_argument").contains("hash"));

@@ -9,8 +9,8 @@ fn commands_can_be_typed_as_text() {
     client.check("SET mykey \"Hello World\" 300", "+OK");
     client.check("get mykey", "$11 Hello~World");
     client.check("TTL mykey", ":300");
-    client.send("HGET k f");
-    assert_eq!(client.line(), "-ERR unknown command 'HGET', with args beginning with: 'k' 'f' ");
+    client.send("NOPE k f");
+    assert_eq!(client.line(), "-ERR unknown command 'NOPE', with args beginning with: 'k' 'f' ");
     client.check("GET", "-ERR~wrong~number~of~arguments~for~'get'~command");
     client.check("QUIT\r\nSET mykey late", "+OK");
     client.expect_end();

@@ -2,9 +2,12 @@
 //! something other than its sender meant. The calls come from the description of the API, so a new
 //! one is tested without a change here.
 
+use std::io::BufReader;
+use std::net::TcpStream;
 use std::thread;
 
 use crate::support::http::Client;
+use crate::support::redis::Redis;
 use crate::support::server::Server;
 
 const KEY: &str = "/v1/buckets/fruits/keys/apple";
@@ -16,6 +19,7 @@ fn prepare(server: &Server) -> Client {
     client.request("PUT /v1/buckets/fruits", "", r#"{"history_ms": 60000}"#).json(201);
     client.request(&format!("PUT {KEY}"), "", "red").json(200);
     client.request("PUT /kv/apple", "", r#"{"value": "red"}"#).json(200);
+    assert_eq!(Redis(BufReader::new(TcpStream::connect(server.address()).unwrap())).request("SADD basket pear"), ":1");
     client
 }
 
@@ -26,7 +30,8 @@ fn calls(client: &mut Client) -> Vec<(String, String)> {
     for (path, methods) in description["paths"].as_object().unwrap() {
         let name = if path.starts_with("/dashboard") { "icon.svg" } else { "n1" };
         let path = path.replace("{bucket}", "fruits").replace("{key}", "apple").replace("{name}", name);
-        let path = path.replace("{id}", "first");
+        // A bucket with history has no collections.
+        let path = path.replace("{id}", "first").replace("fruits/elements", "default/elements?key=basket");
         for (method, call) in methods.as_object().unwrap() {
             let has = |name: &str| call["parameters"].as_array().unwrap().iter().any(|found| found["name"] == name);
             let wanted = [

@@ -71,7 +71,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::RenewalIgnored, "a lease lasts as long as its last renewal says", 20),
     bug(Mutation::LeaseLeavesKey, "a lease ends with all its keys, in one version", 20),
     bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 3),
-    bug(Mutation::ReplacedCollectionStays, "a purge leaves nothing behind", 3),
+    bug(Mutation::ReplacedCollectionStays, "each page belongs to a collection", 3),
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 3),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 3),
 ];
@@ -121,6 +121,7 @@ mod tests {
             "a gap: no known seed of a planted bug breaks it before any other invariant",
             &[
                 "a calm cluster keeps its leaders",
+                "a collection has the elements of its model",
                 "a disk that works is not taken for one that hangs",
                 "a full bucket lets go of what it has",
                 "a member that came keeps its place",
@@ -132,6 +133,7 @@ mod tests {
                 "an error of the store fails its job",
                 "an id belongs to one disk",
                 "an identity exists from its creation until it is revoked",
+                "each element of a queue is taken once",
                 "each request is answered once",
                 "large values are as they were written",
                 "leaders are spread evenly",

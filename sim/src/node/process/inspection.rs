@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_core::machine::keys::KIND_HEAP;
 use drey_core::name::KeyRange;
 use drey_core::raft::Configuration;
 use drey_core::store::Read;
@@ -48,13 +49,16 @@ impl Process {
     /// Checks that every key in the store belongs to something once nothing is left to purge.
     pub fn check_stray_keys(&self, group: GroupId) -> Result<(), Violation> {
         let worker = &self.shards[self.shard_of(group)].worker;
-        let seen = match worker.stray_key(group) {
+        let stray = worker.stray_key(group);
+        let is_page = matches!(&stray, Ok(Some(key)) if kind_of(key) == Some(KIND_HEAP));
+        let invariant = if is_page { "each page belongs to a collection" } else { "a purge leaves nothing behind" };
+        let seen = match stray {
             Ok(None) => return Ok(()),
             Ok(Some(key)) => format!("key {:?}", key.escape_ascii().to_string()),
             Err(error) => error.to_string(),
         };
         let seen = format!("node {} group {group}: {seen}", self.node);
-        Err(Violation { group: Some(group), ..Violation::new("a purge leaves nothing behind", seen) })
+        Err(Violation { group: Some(group), ..Violation::new(invariant, seen) })
     }
 
     /// Describes the unfinished work of its shards, for people.
@@ -138,4 +142,10 @@ impl Process {
         let status = self.shards[self.shard_of(group)].shard.group_status(group)?;
         (status.leader == Some(self.node)).then_some(status.voters)
     }
+}
+
+/// Returns the byte behind the group and the generation in a key of a state.
+fn kind_of(key: &[u8]) -> Option<u8> {
+    let after_number = |at: usize| Some(at + 1 + usize::from(*key.get(at)?));
+    key.get(after_number(after_number(1)?)?).copied()
 }

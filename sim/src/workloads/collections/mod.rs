@@ -149,7 +149,7 @@ impl Workload for Collections {
         now: &Context<'_>,
     ) -> Result<(), Violation> {
         match (std::mem::take(&mut self.states[client]), answer.before_buckets()) {
-            (_, Answer::Reply(Reply::Entry(Some(reply)))) if reply.value.starts_with(DIFFERS.as_bytes()) => {
+            (_, Answer::Reply(Reply::Entry(Some(reply)))) if reply.value.starts_with(DIFFERS) => {
                 return Err(Violation::new(MODEL, String::from_utf8_lossy(&reply.value).into_owned()));
             }
             (State::Popping(place, _), Answer::Reply(Reply::Entry(Some(reply)))) if reply.value.is_empty() => {

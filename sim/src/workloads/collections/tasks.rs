@@ -18,7 +18,7 @@ pub(super) const PUSH: u8 = 1;
 pub(super) const POP: u8 = 2;
 
 /// The beginning of the reply to a task that has found a difference.
-pub(super) const DIFFERS: &str = "differs: ";
+pub(super) const DIFFERS: &[u8] = b"differs: ";
 const NAMES: u64 = 200;
 
 enum Stop {
@@ -146,7 +146,7 @@ pub(crate) fn task_of(program: &Bytes) -> Task {
 pub(crate) fn run(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Outcome {
     match interpret(task, view, blocked) {
         Ok(reply) => Outcome::Replied(reply),
-        Err(Stop::Differs(seen)) => Outcome::Replied(format!("{DIFFERS}{seen}").into()),
+        Err(Stop::Differs(seen)) => Outcome::Replied([DIFFERS, seen.as_bytes()].concat().into()),
         Err(Stop::Failed(Failure::Refused(error))) => Outcome::Failed(error),
         // The round knows why a read has failed.
         Err(stop) => {
