@@ -258,7 +258,8 @@ def elements(user: User, node: Node) -> None:
     user.press("Delete")
     user.answer("Delete")
     user.says("Deleted")
-    check(client.call("EXISTS", "jobs") == 0, "a list shows its elements in pages, follows a push, and is deleted")
+    is_gone = client.call("EXISTS", "jobs") == (":", b"0")
+    check(is_gone, "a list shows its elements in pages, follows a push, and is deleted")
 
 
 def dropped_bucket(chromium, node):

@@ -74,7 +74,8 @@ struct Client {
     args: KubernetesArgs,
     links: Vec<Link>,
     number: usize,
-    /// Those of all clients, as in gRPC's balancer. With a count for each, they would move from node to node as a herd.
+    /// All clients share this count, as in gRPC's balancer. Otherwise they would all call the same
+    /// node at the same time.
     calls: Arc<AtomicUsize>,
     rng: SmallRng,
 }

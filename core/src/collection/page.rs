@@ -16,7 +16,7 @@ use super::Pages;
 use crate::machine::{Cursor, DecodeError};
 use crate::store::StoreError;
 
-/// What each cell and link counts in addition to its own bytes.
+/// The size of a cell includes this overhead once, and that of a link twice.
 const OVERHEAD_BYTES: usize = 8;
 /// No real table reaches these. They keep recursion and sums small.
 const HEIGHT_MAX: u8 = 64;

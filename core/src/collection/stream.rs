@@ -38,7 +38,7 @@ pub struct Id(pub u128);
 /// An id, with fields and values in turns.
 pub type Entry = (Id, Vec<Bytes>);
 
-/// What a stream remembers of entries that may be gone.
+/// The ids and the count that a stream keeps when its entries are deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// The highest id so far.
@@ -70,9 +70,9 @@ pub struct Consumer {
 /// An entry that was delivered, and not acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
-    /// Who has it.
+    /// The consumer that received the entry.
     pub consumer: Bytes,
-    /// Since when, in Unix time.
+    /// The Unix time of the delivery.
     pub time_ms: i64,
     /// How often it was delivered.
     pub count: i64,

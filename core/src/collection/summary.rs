@@ -1,4 +1,4 @@
-//! What a plain read or a watch sees of a collection. [`Entry`] cannot get a field, so its value
+//! Plain reads and watches see only a summary. [`Entry`] cannot get a field, so its value
 //! stands for the collection:
 //!
 //! ```text
