@@ -11,6 +11,7 @@ sections (without any: all):
 """
 
 import csv
+import random
 import socket
 import time
 from functools import partial
@@ -37,14 +38,18 @@ DEPTH = 500
 
 
 def rate(system: System, words: str, count: int, options: str = "") -> float:
-    command = [*tool("benchmark", system.nodes[0]), *f"-c 50 -n {count} --csv {options} -- {words}".split()]
+    # Its own seed can repeat, and ZADD would then change nothing.
+    seed = random.getrandbits(31)
+    command = [*tool("benchmark", system.nodes[0]), *f"-c 50 -n {count} --csv --seed {seed} {options} -- {words}".split()]
     return float(next(csv.DictReader(run(*command).splitlines()))["rps"])
 
 
 class Client:
     def __init__(self, system: System) -> None:
         host, port = system.nodes[0].address.split(":")
-        self.system, self.stream = system, socket.create_connection((host, int(port))).makefile("rw")
+        connection = socket.create_connection((host, int(port)))
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.system, self.stream = system, connection.makefile("rw")
 
     def number(self, line: str) -> int:
         print(line, end="\r\n", file=self.stream, flush=True)

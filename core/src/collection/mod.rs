@@ -8,13 +8,16 @@
 //! A [task](crate::executor) changes a [`Collection`] in memory. The log gets its *edits*, on the
 //! condition that the head still has its version. Each replica repeats them with the same code.
 //!
-//! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms;
+//! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms.
+//!   A task leaves some edits `deferred`;
 //! - `sorted_set`, [`stream`] and `bitmap` give the tables their meaning. The other types have one
 //!   table: fields and values, members without values, or the values of a list without keys;
 //! - a [`Summary`] is what a plain read sees, and [`Part`]s are what exports have.
 
 mod bitmap;
+mod deferred;
 mod edit;
+mod fields;
 pub(crate) mod head;
 pub(crate) mod page;
 mod part;
@@ -37,7 +40,7 @@ pub use crate::machine::Failure;
 use edit::Edit;
 use head::Head;
 pub use page::Cell;
-use page::Subtree;
+use page::{Page, Subtree};
 pub use part::{Element, Part};
 pub use sorted_set::Scored;
 pub use summary::{Kind, Summary};
@@ -53,6 +56,11 @@ type Result<T> = std::result::Result<T, Failure>;
 pub trait Pages {
     /// Reads a page, which must exist.
     fn read(&self, id: u64) -> Result<Bytes>;
+
+    /// Returns whether the changed pages of its collections are dropped, so that only their edits count.
+    fn are_drafts(&self) -> bool {
+        false
+    }
 }
 
 /// A collection, with the changes since it was opened. After an error, they must be dropped.
@@ -150,7 +158,7 @@ impl<P: Pages> Collection<P> {
         reverse: bool,
         mut visit: impl FnMut(u64, &Cell) -> ControlFlow<()>,
     ) -> Result<()> {
-        self.head.tables[ELEMENTS].visit(&self.pages, 0, &ranks, reverse, &mut visit).map(drop)
+        self.root(ELEMENTS)?.visit(&self.pages, 0, &ranks, reverse, &mut visit).map(drop)
     }
 
     /// Returns at most `count` fields or members from this one on, in their order and with about
@@ -168,7 +176,7 @@ impl<P: Pages> Collection<P> {
             ControlFlow::Continue(())
         };
         let ranks = self.rank_in(table, from)?..u64::MAX;
-        self.head.tables[table].visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
+        self.root(table)?.visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
     }
 
     /// Removes the elements of a list or a set with these ranks, which must differ.
@@ -182,18 +190,22 @@ impl<P: Pages> Collection<P> {
         runs.rev().try_for_each(|run| self.remove_ranks_from(table, run[0]..run[0] + run.len() as u64))
     }
 
+    fn root(&self, table: usize) -> Result<&Page> {
+        Ok(self.head.root(&self.pages, table)?)
+    }
+
     fn get_in(&self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.head.tables[table].find(&self.pages, key)?.1.cloned())
+        Ok(self.root(table)?.find(&self.pages, key)?.1)
     }
 
     /// Returns the number of cells with lower keys.
     fn rank_in(&self, table: usize, key: &[u8]) -> Result<u64> {
-        Ok(self.head.tables[table].find(&self.pages, key)?.0)
+        Ok(self.root(table)?.find(&self.pages, key)?.0)
     }
 
     fn cells_of(&self, table: usize, ranks: Range<u64>) -> Result<Vec<Cell>> {
-        let root = &self.head.tables[table];
-        let count = ranks.end.min(root.totals().count).saturating_sub(ranks.start);
+        let root = self.root(table)?;
+        let count = ranks.end.min(root.totals.count).saturating_sub(ranks.start);
         check_count(count)?;
         let mut cells = Vec::with_capacity(count as usize);
         let mut collect = |_, cell: &Cell| {
@@ -208,8 +220,7 @@ impl<P: Pages> Collection<P> {
     }
 
     fn remove_from(&mut self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
-        let (rank, value) = self.head.tables[table].find(&self.pages, key)?;
-        let value = value.cloned();
+        let (rank, value) = self.root(table)?.find(&self.pages, key)?;
         self.remove_ranks_from(table, rank..rank + u64::from(value.is_some())).map(|()| value)
     }
 
@@ -218,6 +229,11 @@ impl<P: Pages> Collection<P> {
     }
 
     fn edit(&mut self, table: usize, edit: Edit) -> Result<Option<Bytes>> {
+        self.record(table, &edit)?;
+        self.head.apply(&self.pages, table, edit, &mut self.unused)
+    }
+
+    fn record(&mut self, table: usize, edit: &Edit) -> Result<()> {
         edit.encode(table, &mut self.edits);
         if self.edits.len() > self.edit_bytes_max {
             return Err(Error::invalid(format!(
@@ -225,7 +241,7 @@ impl<P: Pages> Collection<P> {
             ))
             .into());
         }
-        self.head.apply(&self.pages, table, edit, &mut self.unused)
+        Ok(())
     }
 }
 

@@ -1,19 +1,23 @@
-//! A page of a table, and its bytes.
+//! A page of a table, and its bytes. [`super::fields`] has the numbers and strings.
 //!
 //! ```text
 //! page    height u8 | count number | count x (cell, or link if the height is above 0)
 //! cell    key | value
 //! link    separator | id number | cells number | bytes number
-//! key, value, separator    length number | bytes
-//! number  seven bits in each byte, the lowest first; the highest bit says that more follow
 //! ```
+//!
+//! A command uses one item of each page on its path. So a page is searched and changed in its stored
+//! form: decoding all its items would take several times as long.
 
-use std::sync::{Arc, OnceLock};
+use std::mem;
+use std::ops::{Add, Range, Sub};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Pages;
-use crate::machine::{Cursor, DecodeError};
+use super::fields::{Fields, put_number, put_string};
+use super::{Pages, Result};
+use crate::machine::DecodeError;
 use crate::store::StoreError;
 
 /// The size of a cell includes this overhead once, and that of a link twice.
@@ -21,7 +25,14 @@ const OVERHEAD_BYTES: usize = 8;
 /// No real table reaches these. They keep recursion and sums small.
 const HEIGHT_MAX: u8 = 64;
 const TOTAL_MAX: u64 = 1 << 50;
-const COUNT_MAX: u64 = 1 << 10;
+const CELLS_MAX: u64 = 1 << 10;
+/// The count of an inner page has one byte, so its links keep their places when later ones go.
+const LINKS_MAX: u64 = 100;
+
+const IMPOSSIBLE: DecodeError = DecodeError("a page that is not possible");
+const MISDESCRIBED: DecodeError = DecodeError("its link describes another page");
+
+type Decoded<T> = std::result::Result<T, DecodeError>;
 
 /// An item of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,23 +45,43 @@ pub struct Cell {
 }
 
 /// A leaf with cells, or an inner page with links. Copies share their unchanged subtrees.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Page {
+    /// 0 for a root, and until the page is stored.
+    pub(super) id: u64,
     pub(super) height: u8,
-    pub(super) cells: Vec<Cell>,
-    pub(super) links: Vec<Link>,
+    /// The number of its items.
+    pub(super) len: usize,
+    pub(super) totals: Totals,
+    pub(super) record: Bytes,
+    /// Where its first item begins.
+    start: usize,
+    /// The pages that edits have reached, by the positions of their links, in order.
+    pub(super) edited: Vec<(usize, Arc<Page>)>,
     /// Whether it differs from the stored page.
-    pub(super) is_changed: bool,
+    is_changed: bool,
 }
 
-#[derive(Clone, Debug)]
-pub(super) struct Link {
-    /// No key below the link is lower. It is empty in the first link.
-    pub separator: Bytes,
-    /// 0 until the page is stored.
+/// A cell or a link in its page.
+#[derive(Clone, Copy)]
+pub(super) struct Item<'a> {
+    pub place: Place,
+    /// In a link: no key below it is lower. It is empty in the first link.
+    pub key: &'a [u8],
+    pub value: &'a [u8],
     pub id: u64,
     pub totals: Totals,
-    pub page: OnceLock<Arc<Page>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    pub position: usize,
+    /// The number of cells before it, in and below its page.
+    pub rank: u64,
+    /// The offsets of its key's length, of what follows its key, and of the next item.
+    pub start: usize,
+    pub after_key: usize,
+    pub end: usize,
 }
 
 /// The number and the size of cells.
@@ -73,150 +104,239 @@ impl Cell {
     }
 }
 
-impl Link {
-    pub fn to(separator: Bytes, page: Page) -> Link {
-        Link { separator, id: 0, totals: page.totals(), page: Arc::new(Page { is_changed: true, ..page }).into() }
-    }
+impl Add for Totals {
+    type Output = Totals;
 
-    /// Returns the page, which is below one of `height`.
-    pub fn load(&self, pages: &dyn Pages, height: u8) -> super::Result<&Arc<Page>> {
-        if let Some(page) = self.page.get() {
-            return Ok(page);
-        }
-        let page = Page::load(pages, self.id)?;
-        if page.height + 1 != height || page.totals() != self.totals {
-            return Err(damaged(self.id, DecodeError("its link describes another page")).into());
-        }
-        Ok(self.page.get_or_init(|| Arc::new(page)))
+    fn add(self, other: Totals) -> Totals {
+        Totals { count: self.count + other.count, bytes: self.bytes + other.bytes }
     }
+}
 
-    pub fn load_mut(&mut self, pages: &dyn Pages, height: u8) -> super::Result<&mut Page> {
-        self.load(pages, height)?;
-        Ok(Arc::make_mut(self.page.get_mut().expect("it was loaded")))
+impl Sub for Totals {
+    type Output = Totals;
+
+    fn sub(self, other: Totals) -> Totals {
+        Totals { count: self.count.saturating_sub(other.count), bytes: self.bytes.saturating_sub(other.bytes) }
     }
+}
 
-    /// Lists all stored pages of this link, without a read.
-    pub fn list(&self, height: u8, out: &mut Vec<Subtree>) {
-        let has_links = height > 1 && self.page.get().is_none();
-        out.extend((self.id != 0).then_some(Subtree { id: self.id, has_links }));
-        self.page.get().into_iter().for_each(|page| page.list_below(out));
+impl Item<'_> {
+    pub fn ranks(&self) -> Range<u64> {
+        self.place.rank..self.place.rank + self.totals.count
     }
 }
 
 impl Page {
-    pub fn load(pages: &dyn Pages, id: u64) -> super::Result<Page> {
-        Ok(Page::decode(&mut Cursor::new(pages.read(id)?)).map_err(|error| damaged(id, error))?)
+    pub(super) fn new(height: u8) -> Page {
+        let (record, totals) = (vec![height, 0].into(), Totals::default());
+        Page { id: 0, height, len: 0, totals, record, start: 2, edited: Vec::new(), is_changed: true }
     }
 
-    pub fn list_below(&self, out: &mut Vec<Subtree>) {
-        self.links.iter().for_each(|link| link.list(self.height, out));
+    /// Reads only the header of a record.
+    fn open(record: Bytes, id: u64, totals: Totals) -> Decoded<Page> {
+        let mut input = Fields { record: &record, position: 0 };
+        let (height, len, start) = (input.byte()?, input.number()?, input.position);
+        if !matches!((height, len), (0, 0..=CELLS_MAX) | (1..=HEIGHT_MAX, 1..=LINKS_MAX)) || (height > 0 && start != 2)
+        {
+            return Err(IMPOSSIBLE);
+        }
+        Ok(Page { id, height, len: len as usize, totals, record, start, edited: Vec::new(), is_changed: false })
     }
 
-    pub(super) fn totals(&self) -> Totals {
-        let own =
-            Totals { count: self.cells.len() as u64, bytes: self.cells.iter().map(Cell::size).sum::<usize>() as u64 };
-        let add = |sum: Totals, link: &Link| Totals {
-            count: sum.count + link.totals.count,
-            bytes: sum.bytes + link.totals.bytes,
-        };
-        self.links.iter().fold(own, add)
+    /// Checks the page at the beginning of these bytes, and takes it from them.
+    pub fn take(bytes: &mut Bytes) -> Decoded<Page> {
+        let page = Page::open(bytes.clone(), 0, Totals::default())?;
+        let (mut totals, mut end) = (Totals::default(), page.start);
+        let impossible = page.decode_until(|item| {
+            (totals, end) = (totals + item.totals, item.place.end);
+            page.height > 0 && item.id == 0
+        })?;
+        if impossible.is_some() { Err(IMPOSSIBLE) } else { Ok(Page { totals, record: bytes.split_to(end), ..page }) }
+    }
+
+    pub fn load(pages: &dyn Pages, id: u64) -> Result<Page> {
+        Ok(Page::take(&mut pages.read(id)?).map_err(|error| damaged(id, error))?)
+    }
+
+    /// Reads the page of one of its links.
+    pub(super) fn load_below(&self, pages: &dyn Pages, link: &Item) -> Result<Page> {
+        let page = Page::open(pages.read(link.id)?, link.id, link.totals).map_err(|error| damaged(link.id, error))?;
+        if page.height + 1 != self.height || (page.height == 0 && page.len as u64 != link.totals.count) {
+            return Err(damaged(link.id, MISDESCRIBED).into());
+        }
+        Ok(page)
+    }
+
+    /// Searches [`Page::edited`].
+    pub(super) fn find_edited(&self, position: usize) -> std::result::Result<usize, usize> {
+        self.edited.binary_search_by_key(&position, |(position, _)| *position)
+    }
+
+    #[inline(always)]
+    fn decode_until<'a>(&'a self, mut is_wanted: impl FnMut(&Item<'a>) -> bool) -> Decoded<Option<Item<'a>>> {
+        let (mut input, mut rank) = (Fields { record: &self.record, position: self.start }, 0);
+        for position in 0..self.len {
+            let (start, key, after_key) = (input.position, input.string()?, input.position);
+            let (value, id, count, bytes) = if self.height == 0 {
+                let value = input.string()?;
+                (value, 0, 1, (key.len() + value.len() + OVERHEAD_BYTES) as u64)
+            } else {
+                (&[][..], input.number()?, input.number()?, input.number()?)
+            };
+            if count == 0 || count.max(bytes) > TOTAL_MAX {
+                return Err(IMPOSSIBLE);
+            }
+            let place = Place { position, rank, start, after_key, end: input.position };
+            let item = Item { place, key, value, id, totals: Totals { count, bytes } };
+            if is_wanted(&item) {
+                return Ok(Some(item));
+            }
+            rank += count;
+        }
+        Ok(None)
+    }
+
+    /// Returns the first item that is wanted.
+    #[inline(always)]
+    pub(super) fn search<'a>(&'a self, is_wanted: impl FnMut(&Item<'a>) -> bool) -> Result<Option<Item<'a>>> {
+        Ok(self.decode_until(is_wanted).map_err(|error| damaged(self.id, error))?)
+    }
+
+    /// Like [`Page::search`], for an item that must exist.
+    #[inline(always)]
+    pub(super) fn item<'a>(&'a self, is_wanted: impl FnMut(&Item<'a>) -> bool) -> Result<Item<'a>> {
+        Ok(self.search(is_wanted)?.ok_or_else(|| damaged(self.id, MISDESCRIBED))?)
+    }
+
+    /// Returns the items that have any of these ranks.
+    pub(super) fn items(&self, ranks: &Range<u64>) -> Result<Vec<Item<'_>>> {
+        let mut items = Vec::new();
+        self.search(|item| {
+            if item.place.rank.max(ranks.start) < item.ranks().end.min(ranks.end) {
+                items.push(*item);
+            }
+            item.ranks().end >= ranks.end
+        })?;
+        Ok(items)
+    }
+
+    /// Returns the key of the item that follows a place.
+    #[inline(always)]
+    pub(super) fn key_after(&self, place: &Place) -> Option<&[u8]> {
+        Fields { record: &self.record, position: place.end }.string().ok()
+    }
+
+    /// Returns the place after the last item.
+    pub(super) fn end(&self) -> Place {
+        let end = self.record.len();
+        Place { position: self.len, rank: self.totals.count, start: end, after_key: end, end }
     }
 
     /// Returns about the length of its bytes.
-    pub(super) fn size(&self) -> usize {
-        self.cells
-            .iter()
-            .map(Cell::size)
-            .chain(self.links.iter().map(|link| link.separator.len() + 2 * OVERHEAD_BYTES))
-            .sum()
+    pub(super) fn size(&self) -> Result<usize> {
+        if self.height == 0 {
+            return Ok(self.totals.bytes as usize);
+        }
+        Ok(self.items(&(0..u64::MAX))?.iter().map(|link| link.key.len() + 2 * OVERHEAD_BYTES).sum())
+    }
+
+    /// Replaces the items at these positions, and their bytes, with `count` others. The caller
+    /// corrects the totals.
+    pub(super) fn replace(&mut self, positions: Range<usize>, bytes: Range<usize>, count: usize, items: &[u8]) {
+        self.splice(bytes, items);
+        self.edited.retain(|(position, _)| !positions.contains(position));
+        let later = self.edited.iter_mut().filter(|(position, _)| *position >= positions.end);
+        later.for_each(|(position, _)| *position = *position + count - positions.len());
+        self.len = self.len + count - positions.len();
+        let mut len = Vec::new();
+        put_number(self.len as u64, &mut len);
+        self.splice(1..self.start, &len);
+        self.start = 1 + len.len();
+    }
+
+    /// Adds a link to a new page, at a position and its offset. Returns the offset of the next one.
+    pub(super) fn insert_link(&mut self, position: usize, offset: usize, separator: &[u8], page: Page) -> usize {
+        let mut link = Vec::new();
+        put_string(separator, &mut link);
+        link.extend(page.link_fields());
+        let following = self.record.len() - offset;
+        self.replace(position..position, offset..offset, 1, &link);
+        self.edited.insert(self.find_edited(position).unwrap_or_else(|at| at), (position, Arc::new(page)));
+        self.record.len() - following
+    }
+
+    /// Lets a link describe `self.edited[at]` again. Returns the offset of the next link.
+    pub(super) fn update_link(&mut self, link: Place, at: usize) -> usize {
+        let fields = self.edited[at].1.link_fields();
+        self.splice(link.after_key..link.end, &fields);
+        link.after_key + fields.len()
+    }
+
+    /// Returns what a link to it has after its separator.
+    fn link_fields(&self) -> Vec<u8> {
+        let mut fields = Vec::with_capacity(2 * OVERHEAD_BYTES);
+        [self.id, self.totals.count, self.totals.bytes].into_iter().for_each(|number| put_number(number, &mut fields));
+        fields
+    }
+
+    pub(super) fn clear_first_separator(&mut self) -> Result<()> {
+        if let Some(Item { place, .. }) = self.search(|_| true)?.filter(|_| self.height > 0) {
+            self.splice(place.start..place.after_key, &[0]);
+        }
+        Ok(())
+    }
+
+    fn splice(&mut self, range: Range<usize>, with: &[u8]) {
+        if self.record[range.clone()] == *with {
+            return;
+        }
+        self.is_changed = true;
+        if !self.record.is_unique() {
+            self.record = [&self.record[..range.start], with, &self.record[range.end..]].concat().into();
+            return;
+        }
+        let mut record = Vec::from(mem::take(&mut self.record));
+        record.reserve_exact(with.len().saturating_sub(range.len()));
+        record.splice(range, with.iter().copied());
+        self.record = record.into_boxed_slice().into();
+    }
+
+    /// Lists the stored pages of one of its links, without a read.
+    pub(super) fn list(&self, link: &Item, out: &mut Vec<Subtree>) {
+        let edited = self.find_edited(link.place.position).ok().map(|at| &self.edited[at].1);
+        out.extend((link.id != 0).then_some(Subtree { id: link.id, has_links: self.height > 1 && edited.is_none() }));
+        edited.into_iter().for_each(|page| page.list_below(out));
+    }
+
+    pub fn list_below(&self, out: &mut Vec<Subtree>) {
+        if self.height > 0 {
+            self.items(&(0..u64::MAX)).iter().flatten().for_each(|link| self.list(link, out));
+        }
     }
 
     /// Passes on the changed pages below this one. New ones get the ids after `last_id`.
     pub(super) fn store_below(&mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) {
-        for link in &mut self.links {
-            let Some(page) = link.page.get_mut().map(Arc::make_mut) else { continue };
+        for at in 0..self.edited.len() {
+            let (position, page) = (self.edited[at].0, Arc::make_mut(&mut self.edited[at].1));
             page.store_below(last_id, store);
-            if link.id == 0 {
+            let is_new = page.id == 0;
+            if is_new {
                 *last_id += 1;
-                link.id = *last_id;
+                page.id = *last_id;
             }
-            if std::mem::take(&mut page.is_changed) {
-                let mut bytes = Vec::with_capacity(page.size());
-                page.encode(&mut bytes);
-                store(link.id, bytes.into_boxed_slice().into());
+            if page.is_changed || is_new {
+                store(page.id, mem::take(&mut page.record));
+            }
+            if is_new {
+                let link =
+                    self.item(|link| link.place.position == position).expect("an edit has read the page up to here");
+                self.update_link(link.place, at);
             }
         }
-    }
-
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.height);
-        put_number((self.cells.len() + self.links.len()) as u64, out);
-        for Cell { key, value } in &self.cells {
-            put_bytes(key, out);
-            put_bytes(value, out);
-        }
-        for Link { separator, id, totals, .. } in &self.links {
-            put_bytes(separator, out);
-            [*id, totals.count, totals.bytes].into_iter().for_each(|number| put_number(number, out));
-        }
-    }
-
-    pub fn decode(input: &mut Cursor) -> Result<Page, DecodeError> {
-        const IMPOSSIBLE: DecodeError = DecodeError("a page that is not possible");
-        let (height, count) = (input.u8()?, take_number(input)?);
-        let mut page = Page { height, ..Page::default() };
-        match (height, count) {
-            (0, 0..=COUNT_MAX) => page.cells.reserve(count as usize + 1),
-            (1..=HEIGHT_MAX, 1..=COUNT_MAX) => page.links.reserve(count as usize + 1),
-            _ => return Err(IMPOSSIBLE),
-        }
-        for _ in 0..count {
-            let key = take_bytes(input)?;
-            if height == 0 {
-                page.cells.push(Cell { key, value: take_bytes(input)? });
-                continue;
-            }
-            let (id, count, bytes) = (take_number(input)?, take_number(input)?, take_number(input)?);
-            if id == 0 || count == 0 || count.max(bytes) > TOTAL_MAX {
-                return Err(IMPOSSIBLE);
-            }
-            page.links.push(Link { separator: key, id, totals: Totals { count, bytes }, page: OnceLock::new() });
-        }
-        Ok(page)
+        self.edited.clear();
     }
 }
 
 pub(crate) fn damaged(id: u64, error: DecodeError) -> StoreError {
     StoreError::Damaged(format!("page {id} of a collection: {error}"))
-}
-
-pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-#[inline]
-pub(super) fn take_number(input: &mut Cursor) -> Result<u64, DecodeError> {
-    let mut number = 0;
-    for position in 0..9 {
-        let byte = input.u8()?;
-        number |= u64::from(byte & 0x7f) << (7 * position);
-        if byte < 0x80 {
-            return Ok(number);
-        }
-    }
-    Err(DecodeError("a number is too long"))
-}
-
-pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    put_number(bytes.len() as u64, out);
-    out.extend_from_slice(bytes);
-}
-
-#[inline]
-pub(super) fn take_bytes(input: &mut Cursor) -> Result<Bytes, DecodeError> {
-    take_number(input).and_then(|len| input.take(usize::try_from(len).unwrap_or(usize::MAX)))
 }

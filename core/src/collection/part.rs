@@ -177,7 +177,8 @@ impl<P: Pages> Collection<P> {
     pub fn elements(&self, mut position: u64, bytes_max: usize) -> Result<(Vec<Element>, bool)> {
         let last = if self.kind() == Kind::Stream { stream::PENDING } else { ELEMENTS };
         let (mut elements, mut bytes) = (Vec::new(), 0);
-        for (table, root) in self.head.tables[..=last].iter().enumerate() {
+        for table in 0..=last {
+            let root = self.root(table)?;
             let mut collect = |_, cell: &Cell| {
                 let element = element_of(self.kind(), table, cell.clone());
                 bytes += Part::size_of(&element);
@@ -190,7 +191,7 @@ impl<P: Pages> Collection<P> {
             if root.visit(&self.pages, 0, &(position..u64::MAX), false, &mut collect)?.is_break() {
                 return Ok((elements, true));
             }
-            position = position.saturating_sub(root.totals().count);
+            position = position.saturating_sub(root.totals.count);
         }
         Ok((elements, false))
     }

@@ -5,10 +5,14 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
+use super::edit::Edit;
+use super::tree::Target;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, check_size};
 use crate::limits::MEMBER_BYTES_MAX;
 
 pub(super) const SCORES: usize = 1;
+/// A longer member is removed by its rank, which takes less room in the log.
+const SHORT_MEMBER_BYTES_MAX: usize = 64;
 const SIGN: u64 = 1 << 63;
 
 /// A member with its score.
@@ -44,10 +48,16 @@ impl<P: Pages> Collection<P> {
     pub fn set_score(&mut self, member: Bytes, score: f64) -> Result<()> {
         check_size("member", &member, MEMBER_BYTES_MAX)?;
         let key = key_of(score, &member);
-        if let Some(former) = self.set_in(SCORES, member.clone(), key.slice(..size_of::<u64>()))? {
-            self.remove_from(ELEMENTS, &[former, member].concat())?;
+        let former = self.set_in(SCORES, member.clone(), key.slice(..size_of::<u64>()))?;
+        let former = former.map(|score| Bytes::from([&score[..], &member].concat()));
+        let put = Edit::Put(Target::Key, Cell { key, value: Bytes::new() });
+        if !self.pages.are_drafts() || member.len() > SHORT_MEMBER_BYTES_MAX {
+            former.map(|former| self.remove(&former)).transpose()?;
+            return self.edit(ELEMENTS, put).map(drop);
         }
-        self.set_in(ELEMENTS, key, Bytes::new()).map(drop)
+        let start = self.edits.len();
+        former.map(Edit::RemoveKey).iter().chain([&put]).try_for_each(|edit| self.record(ELEMENTS, edit))?;
+        self.head.defer(&self.pages, &self.edits[start..])
     }
 
     /// Removes a member with its score. Returns whether it existed.

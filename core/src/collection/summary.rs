@@ -15,7 +15,7 @@ use crate::operation::codec::{Codec, codec};
 
 /// Random bytes, which are no UTF-8. The store itself marks heads with a flag.
 const MARK: &[u8; 16] = b"\xff\xc0\x9d\x3e\x51\xa7\x08\xe4\x6b\xd2\x17\x8c\xf5\x40\xb9\x2a";
-const FIELDS_BYTES: usize = 1 + 8 + 8;
+pub(super) const FIELDS_BYTES: usize = 1 + 8 + 8;
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

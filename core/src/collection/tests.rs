@@ -17,6 +17,10 @@ impl Pages for &Stored {
         self.reads.set(self.reads.get() + 1);
         Ok(self.pages[&id].clone())
     }
+
+    fn are_drafts(&self) -> bool {
+        true
+    }
 }
 
 impl Stored {
@@ -24,11 +28,14 @@ impl Stored {
     fn change(&mut self, head: &mut Head, change: impl FnOnce(&mut Collection<&Stored>)) {
         let (mut collection, mut unused) = (Collection::open(head.clone(), &*self), Vec::new());
         change(&mut collection);
+        let drafted = (collection.head.summary(), collection.cells(0..u64::MAX).unwrap());
         head.repeat(&&*self, collection.edits.into(), &mut unused).unwrap();
         let bytes = head.clone().store(&mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)));
         assert!(bytes.len() < 3_000, "a head is small");
         *head = Head::decode(bytes).unwrap();
         self.remove(unused);
+        assert_eq!(drafted, (head.summary(), Collection::open(head.clone(), &*self).cells(0..u64::MAX).unwrap()));
+        self.reads.set(0);
     }
 
     fn remove(&mut self, mut unused: Vec<Subtree>) {
@@ -105,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn any_edits_leave_a_readable_collection(edits in prop::collection::vec(prop::collection::vec(0..16_u8, 3..7), 0..200)) {
+    fn any_edits_leave_a_readable_collection(edits in prop::collection::vec(prop::collection::vec(0..20_u8, 3..7), 0..200)) {
         let (stored, mut head) = (Stored::default(), Head::new(Kind::Stream));
         edits.into_iter().for_each(|edits| drop(head.repeat(&&stored, edits.into(), &mut Vec::new())));
         let stream = Collection::open(head, &stored);

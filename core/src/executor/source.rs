@@ -1,8 +1,8 @@
 //! The direct reads of a round, from one view of the store.
 
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, mem};
 
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ pub(super) struct Source {
     clock_ms: u64,
     /// The reads of the current task.
     pub reads: Reads,
-    page_bytes: Arc<AtomicUsize>,
+    pages: Arc<Mutex<ReadPages>>,
 }
 
 /// The pages of a bucket in the view of a round.
@@ -38,13 +38,27 @@ pub(super) struct Source {
 pub struct ViewPages {
     view: Arc<StateView>,
     heap: DataPrefix,
-    /// How much the current task has read.
-    bytes: Arc<AtomicUsize>,
+    read: Arc<Mutex<ReadPages>>,
+}
+
+/// The pages that a round has read. Each counts once.
+#[derive(Default)]
+struct ReadPages {
+    by_id: BTreeMap<u64, Bytes>,
+    bytes_of_task: usize,
+}
+
+fn locked(pages: &Mutex<ReadPages>) -> MutexGuard<'_, ReadPages> {
+    pages.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Pages for ViewPages {
     fn read(&self, id: u64) -> Result<Bytes, Failure> {
-        if self.bytes.load(Relaxed) > TASK_PAGE_BYTES_MAX {
+        let mut read = locked(&self.read);
+        if let Some(page) = read.by_id.get(&id) {
+            return Ok(page.clone());
+        }
+        if read.bytes_of_task > TASK_PAGE_BYTES_MAX {
             let max = TASK_PAGE_BYTES_MAX >> 20;
             return Err(Error::invalid(format!(
                 "more than {max} MiB of elements were read: use HSCAN or a smaller range"
@@ -52,8 +66,13 @@ impl Pages for ViewPages {
             .into());
         }
         let page = StoredPages { reader: &*self.view.store, heap: self.heap }.read(id)?;
-        self.bytes.fetch_add(page.len() + ENTRY_OVERHEAD_BYTES, Relaxed);
+        read.bytes_of_task += page.len() + ENTRY_OVERHEAD_BYTES;
+        read.by_id.insert(id, page.clone());
         Ok(page)
+    }
+
+    fn are_drafts(&self) -> bool {
+        true
     }
 }
 
@@ -68,12 +87,12 @@ pub(super) struct Reads {
 
 impl Source {
     pub fn new(view: Arc<StateView>, group: GroupId, bucket: BucketName, clock_ms: u64) -> Source {
-        Source { view, group, bucket, clock_ms, reads: Reads::default(), page_bytes: Arc::default() }
+        Source { view, group, bucket, clock_ms, reads: Reads::default(), pages: Arc::default() }
     }
 
     pub fn take_reads(&mut self) -> Reads {
-        self.reads.bytes += self.page_bytes.swap(0, Relaxed);
-        std::mem::take(&mut self.reads)
+        self.reads.bytes += mem::take(&mut locked(&self.pages).bytes_of_task);
+        mem::take(&mut self.reads)
     }
 
     pub fn pages(&self) -> Result<ViewPages, Error> {
@@ -84,7 +103,7 @@ impl Source {
         Ok(ViewPages {
             view: Arc::clone(&self.view),
             heap: catalog.heap_of(&self.bucket)?,
-            bytes: Arc::clone(&self.page_bytes),
+            read: Arc::clone(&self.pages),
         })
     }
 

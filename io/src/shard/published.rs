@@ -2,6 +2,7 @@
 //!
 //! A view has a price: the next batch copies each node of the write buffer that it changes. So a
 //! view that no read has used for a while is withdrawn, and the next read asks for a new one.
+//! Rounds of tasks need none while their effects are applied, so a view that only they use pauses.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,6 +11,8 @@ use drey_core::storage_jobs::StateView;
 
 /// How long views are published after the last read.
 const UNUSED_MAX: Duration = Duration::from_secs(1);
+/// How long views are published without a pause after the last read.
+const UNREAD_MAX: Duration = Duration::from_millis(100);
 
 /// The place of a shard's view. Its lock is only held to copy or replace a pointer.
 #[derive(Default)]
@@ -18,6 +21,20 @@ pub(crate) struct Published(Mutex<Option<Current>>);
 struct Current {
     latest: Arc<Latest>,
     used_at: Instant,
+    /// When something other than a round has used it, or anything has waited for it.
+    read_at: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum User {
+    Read,
+    Round,
+}
+
+/// The times of a [`Current`] that is withdrawn during one job.
+pub(crate) struct Paused {
+    used_at: Instant,
+    read_at: Instant,
 }
 
 /// The latest view, or the last one before a withdrawal. A read that waits holds this, so that it
@@ -31,11 +48,14 @@ impl Latest {
 }
 
 impl Published {
-    /// Returns the view for a read, unless it is withdrawn.
-    pub fn use_latest(&self) -> Option<Arc<Latest>> {
+    /// Returns the view, unless it is withdrawn.
+    pub fn use_latest(&self, user: User) -> Option<Arc<Latest>> {
         let mut current = locked(&self.0);
         let current = current.as_mut()?;
         current.used_at = Instant::now();
+        if user == User::Read {
+            current.read_at = current.used_at;
+        }
         Some(Arc::clone(&current.latest))
     }
 
@@ -45,8 +65,20 @@ impl Published {
 
     /// Publishes a view, because a read asks for one.
     pub fn publish(&self, view: StateView) -> Arc<Latest> {
+        let now = Instant::now();
+        self.resume(Paused { used_at: now, read_at: now }, view)
+    }
+
+    /// Withdraws the view if only rounds use it.
+    pub fn pause(&self) -> Option<Paused> {
+        let paused =
+            locked(&self.0).take_if(|current| current.is_used() && current.used_at > current.read_at + UNREAD_MAX);
+        paused.map(|Current { used_at, read_at, .. }| Paused { used_at, read_at })
+    }
+
+    pub fn resume(&self, Paused { used_at, read_at }: Paused, view: StateView) -> Arc<Latest> {
         let latest = Arc::new(Latest(Mutex::new(Arc::new(view))));
-        let _former = locked(&self.0).replace(Current { latest: Arc::clone(&latest), used_at: Instant::now() });
+        let _former = locked(&self.0).replace(Current { latest: Arc::clone(&latest), used_at, read_at });
         latest
     }
 

@@ -16,7 +16,7 @@ use drey_core::store::StoreError;
 use drey_core::{GroupId, Input};
 
 use super::handle::ShardHandle;
-use super::published::{Latest, Published};
+use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
 
 /// The estimated time of all jobs in a turn up to which the shard does them.
@@ -111,7 +111,7 @@ impl StorageJobs {
     /// Fetches the keys that an entry will read, if that is likely to help.
     pub fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
         if self.ordered.worker.wants_prefetch(now_ms)
-            && let Some(latest) = self.view()
+            && let Some(latest) = self.view(User::Read)
         {
             self.reads.prefetch(&latest, group, commands);
         }
@@ -120,7 +120,7 @@ impl StorageJobs {
     /// Starts the jobs of the turn that has ended.
     pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
         if !(self.admitted.is_empty() && self.rounds.is_empty())
-            && let Some(latest) = self.view()
+            && let Some(latest) = self.view(if self.admitted.is_empty() { User::Round } else { User::Read })
         {
             self.start_reads(&latest, now_ms, handle);
         }
@@ -163,8 +163,8 @@ impl StorageJobs {
     }
 
     /// Returns the published view. If there is none, asks for one.
-    fn view(&mut self) -> Option<Arc<Latest>> {
-        let latest = self.ordered.worker.published().use_latest();
+    fn view(&mut self, user: User) -> Option<Arc<Latest>> {
+        let latest = self.ordered.worker.published().use_latest(user);
         if latest.is_none() && !mem::replace(&mut self.has_asked_for_view, true) {
             self.ordered.send(ToThread::Publish);
         }

@@ -33,6 +33,8 @@ const MAINTAIN_EVERY_MS: u64 = 5_000;
 /// How often the view of a shard without writes is renewed. It keeps the engine from freeing what
 /// other shards replace.
 const RENEW_EVERY_MS: u64 = 50;
+/// The estimated time of a job up to which a read may have to wait for its end.
+const PAUSE_US_MAX: usize = 100;
 /// How long keys are fetched for writes after the applier has waited for the disk.
 const PREFETCH_FOR_MS: u64 = 1_000;
 
@@ -150,11 +152,17 @@ impl<S: Store<View: Sync>> Storage<S> {
                 return None;
             }
             let waits = worker.store().waits_for_disk();
+            let is_short = worker.store().writes_at_once() && job.cost_us().is_some_and(|us| us <= PAUSE_US_MAX);
+            let paused = is_short.then(|| self.published.pause()).flatten();
             let done = worker.run(job);
             if worker.store().waits_for_disk() > waits {
                 self.prefetch_until_ms.store(runtime::now().mono_ms + PREFETCH_FOR_MS, Ordering::Relaxed);
             }
-            Some(self.renew_view(&worker, done))
+            let Some(paused) = paused else { return Some(self.renew_view(&worker, done)) };
+            if let Some(view) = worker.view() {
+                self.published.resume(paused, view);
+            }
+            Some(done)
         });
         Some(self.keep_positions(self.finish(done.transpose()?, began)))
     }

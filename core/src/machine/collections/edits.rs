@@ -101,6 +101,8 @@ impl Applier<'_> {
                 Step::Op(_) => return Err(Error::invalid("a round has no such operation").into()),
             }
         }
+        // Nothing can fail from here on, so the pages need no undo.
+        self.commit();
         self.close(target, open.into_values());
         Ok(())
     }

@@ -92,7 +92,7 @@ impl Machine {
 }
 
 /// Checks a record of a snapshot. `key` is the part behind the prefix of the heap.
-pub(crate) fn check_heap_record(key: &[u8], value: Bytes) -> Result<(), DecodeError> {
+pub(crate) fn check_heap_record(key: &[u8], mut value: Bytes) -> Result<(), DecodeError> {
     match key.split_first().map(|(kind, number)| (*kind, take_number(number))) {
         None if Heap::from_bytes(value.clone())
             .is_ok_and(|heap| (heap.collections | heap.last_id | heap.garbage) >> 62 == 0) =>
@@ -100,7 +100,7 @@ pub(crate) fn check_heap_record(key: &[u8], value: Bytes) -> Result<(), DecodeEr
             Ok(())
         }
         Some((GARBAGE, Some((_, [])))) => Vec::<Subtree>::from_bytes(value).map(drop),
-        Some((PAGE, Some((_, [])))) => Page::decode(&mut Cursor::new(value)).map(drop),
+        Some((PAGE, Some((_, [])))) => Page::take(&mut value).and_then(|_| Cursor::new(value).finish()),
         _ => Err(DecodeError("a bad record of a collection")),
     }
 }
