@@ -45,7 +45,7 @@ def canonical_scores(reply: Reply) -> Reply:
     if isinstance(content, list):
         return kind, [canonical_scores(item) for item in content]
     if kind in "$," and re.fullmatch(rb"-0|-?[\d.]{16,24}(e.\d+)?", content):
-        return kind, b"%.17g" % (float(content) + 0.0)
+        return kind, repr(float(content) + 0.0).removesuffix(".0").encode()
     return reply
 
 
@@ -105,6 +105,9 @@ def normalized(command: Command, reply: Reply, in_script: bool) -> Reply:
     # drey names the command that a script has called with the wrong arguments.
     if in_script and kind == "-" and re.match(rb"(?i)ERR (wrong number of arg|unknown (sub)?command)", content):
         return kind, content[:11].lower()
+    # Choices are random, and may be the member "-1". `check_choices` tests them.
+    if command[0].upper() in (b"SPOP", b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER") and kind not in "-+":
+        return shape(reply)
     if kind in "-_" or content == b"-1" or reply == ("+", b"QUEUED"):
         return reply
     match [word.upper() for word in command]:
@@ -122,9 +125,6 @@ def normalized(command: Command, reply: Reply, in_script: bool) -> Reply:
             return kind, [content[0], [(one, float(score[1])) for one, score in items] if name == b"ZSCAN" else items]
         case [b"XREAD" | b"XREADGROUP", *_] if in_script and content[0][0] == "$":
             return unordered(reply, 2)
-        # Choices are random. `check_choices` tests them.
-        case [b"SPOP" | b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", *_]:
-            return shape(reply)
         case [name, *_] if name.startswith((b"Z", b"BZ")):
             return canonical_scores(reply)
         case [b"HINCRBY" | b"BITFIELD" | b"BITFIELD_RO", *_] if in_script:

@@ -13,7 +13,7 @@ import health_pb2_grpc as health_grpc
 from python_client import TIMEOUT_S, check, expect_error
 
 KEY_BYTES_MAX = 4096
-VALUE_BYTES_MAX = 1 << 20
+VALUE_BYTES_MAX = 3 << 19
 BATCH_OPS_MAX = 4096
 READY_TIMEOUT_S = 30
 

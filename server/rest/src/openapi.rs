@@ -63,6 +63,7 @@ impl Document {
             }
         }
         let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
+        let reads_history = has("at") || path.ends_with("/versions");
         let body = T::describe(&mut self.schemas);
 
         let errors = [
@@ -74,13 +75,13 @@ impl Document {
                 ["bucket", "key", "name", "id", "member"].into_iter().any(has),
                 "It does not exist.",
             ),
-            (StatusCode::CONFLICT, method != "GET", "The current state does not allow it."),
+            (StatusCode::CONFLICT, method != "GET" || reads_history, "The current state does not allow it."),
             (
                 StatusCode::PRECONDITION_FAILED,
                 method == "GET" || has("if-match") || has("if-none-match"),
                 "The condition was not met.",
             ),
-            (StatusCode::GONE, has("last-event-id"), "The node no longer has these changes."),
+            (StatusCode::GONE, has("last-event-id") || reads_history, "The node no longer has these changes."),
             (StatusCode::PAYLOAD_TOO_LARGE, body.is_some(), "The body is too large."),
             (StatusCode::UNSUPPORTED_MEDIA_TYPE, body.is_some(), "The body is compressed."),
             (StatusCode::TOO_MANY_REQUESTS, true, "A limit was reached: try again later."),

@@ -1,5 +1,5 @@
 //! Collections, for all protocols. A [task](Call::execute) changes their elements, and
-//! [`scan_elements`](crate::scan::scan_elements) reads them. Replicas and the simulator need the same
+//! [`scan_elements`] reads them. Replicas and the simulator need the same
 //! types, so core defines them.
 
 use drey_client::proto;
