@@ -13,6 +13,7 @@ mod owner;
 mod reply;
 mod transaction;
 mod write;
+mod write_text;
 
 pub use changes::{Change, ChangeKind, Changes, ChangesRead};
 pub(crate) use extended::WatchStep;
