@@ -117,18 +117,23 @@ impl<R: Read> Reader<R> {
         self.position
     }
 
-    /// Reads the next part. `None` means that the archive is complete.
+    /// Reads the next part. `None` means that the archive is complete. Skips histories, and fails at
+    /// a collection, whose key would otherwise be missing.
     #[allow(clippy::should_implement_trait, reason = "nothing can be read after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, ArchiveError> {
         while let Some(part) = self.next_part()? {
-            if let Part::Record(record) = part {
-                return Ok(Some(record));
+            match part {
+                Part::Record(record) => return Ok(Some(record)),
+                Part::History(_) => {}
+                Part::Collections { .. } => {
+                    return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
+                }
             }
         }
         Ok(None)
     }
 
-    /// Like [`Reader::next`], but does not skip histories and collections.
+    /// Like [`Reader::next`], but also returns histories and collections.
     pub fn next_part(&mut self) -> Result<Option<Part>, ArchiveError> {
         while !self.has_ended {
             let Block { at, kind, payload } = self.block()?;

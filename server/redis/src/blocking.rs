@@ -55,7 +55,7 @@ enum Event {
     Disconnected,
 }
 
-/// Runs the only command of a batch, and sends its reply. Returns whether the client is still there.
+/// Runs the only command of a batch, and sends its reply. Returns whether the connection stays open.
 pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) -> bool {
     let (began, since_us) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64);
     let waiter = Waiter { since_us, number: RandomState::new().hash_one(since_us) };
@@ -70,6 +70,8 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) 
                 return true;
             }
             Err(error) if blocked.wait.is_some() && is_postponed(&error) => {}
+            // Workers of queues connect again, perhaps to another node. At an error, some would exit.
+            Err(error) if is_cut_off(&error) => return false,
             Err(error) => {
                 connection.reply(call, batch.protocol, [&Value::Error(error.into())]);
                 return true;
@@ -98,6 +100,11 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) 
 /// Returns whether a task had no effect, and may succeed later.
 fn is_postponed(error: &Error) -> bool {
     matches!(error.plain(), Error::NoLeader | Error::NotReady(_) | Error::Overloaded(_))
+}
+
+/// Returns whether no leader has answered.
+fn is_cut_off(error: &Error) -> bool {
+    matches!(error.plain(), Error::NoLeader | Error::NotReady(_) | Error::DeadlineExceeded | Error::OutcomeUnknown)
 }
 
 impl Blocked<'_> {
@@ -142,9 +149,7 @@ impl Blocked<'_> {
             runtime::sleep(Duration::from_millis((now_ms + 1).next_multiple_of(Waiter::POLL_MS) - now_ms)).await;
             match self.attempt(&self.call.new_part(TIMEOUT_DEFAULT_MS), true).await {
                 Ok(Attempt::Blocked(_)) => {}
-                Err(error)
-                    if is_postponed(&error)
-                        || matches!(error.plain(), Error::DeadlineExceeded | Error::OutcomeUnknown) => {}
+                Err(error) if is_postponed(&error) || is_cut_off(&error) => {}
                 _ => return Event::Ready,
             }
         }

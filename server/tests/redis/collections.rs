@@ -100,6 +100,30 @@ fn every_kind_of_copy_has_all_collections() {
         assert!(run_all(&mut client, &READS) == expected, "{bucket}");
     }
     drey(&cluster, &format!("export default {files}/rows.csv")).failed(5, &["collections"]);
+    std::fs::write(format!("{files}/rows.csv"), "earlier").unwrap();
+    drey(&cluster, &format!("export default {files}/rows.csv")).failed(5, &["collections"]);
+    assert_eq!(std::fs::read_to_string(format!("{files}/rows.csv")).unwrap(), "earlier");
+}
+
+#[test]
+fn an_import_needs_all_parts_of_a_collection() {
+    let ((cluster, mut client), file) = (single(), tempfile::NamedTempFile::new().unwrap());
+    let import = |positions: &[u64]| {
+        let line = |position: &u64| {
+            let part =
+                serde_json::json!({"type": "list", "position": position, "more": *position < 2, "elements": [["new"]]});
+            format!("{}\n", serde_json::json!({"key": "jobs", "collection": part}))
+        };
+        std::fs::write(&file, positions.iter().map(line).collect::<String>()).unwrap();
+        drey(&cluster, &format!("import {}", file.path().display()))
+    };
+    run_all(&mut client, &["RPUSH jobs old"]);
+    for (positions, missing) in [([1, 2], "position 0"), ([0, 2], "position 1"), ([0, 1], "position 2")] {
+        import(&positions).failed(2, &["jobs", missing]);
+    }
+    assert_eq!(client.request("LRANGE jobs 0 -1"), "old");
+    assert!(import(&[0, 1, 0, 1, 2]).done().out.contains(r#""rows":1,"#));
+    assert_eq!(client.request("LRANGE jobs 0 -1"), "new new new");
 }
 
 #[test]
@@ -148,4 +172,8 @@ async fn blocked_clients_are_served_in_order_and_outlast_their_leader() {
     run_all(&mut client, &["RPUSH jobs b", "XADD events 1 kind done"]);
     assert_eq!([second.reply(), reader.reply()], ["b", "events 1-0 kind done"]);
     assert_eq!(run_all(&mut client, &["LLEN jobs", "LLEN active"]), [":0", ":1"]);
+    // Without a majority, the client is sent away.
+    cluster.kill(other);
+    client.0.get_mut().write_all(b"BLPOP jobs 1\r\n").unwrap();
+    assert_eq!(std::io::read_to_string(client.0).unwrap(), "");
 }

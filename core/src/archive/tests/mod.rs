@@ -71,6 +71,14 @@ fn records((source, buckets): Sample) -> Vec<Record> {
 }
 
 #[test]
+fn a_reader_of_records_does_not_lose_a_collection_silently() {
+    use crate::collection::{Kind, Part};
+    let part = Part::new(crate::name::Key::new("jobs").unwrap(), Kind::List, vec![vec!["one".into()]]);
+    let archive = write(&(sample().0, vec![(bucket("default", None, None), vec![vec![part.to_entry()]])]));
+    assert!(matches!(read(&archive.concat()), Err(ArchiveError::Newer(_))));
+}
+
+#[test]
 fn an_archive_is_read_as_it_was_written() {
     let archive = write(&sample()).concat();
     assert_eq!(read(&archive).unwrap(), (sample().0, records(sample())));

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use drey_core::archive::{ArchiveError, Count, Reader, Record, Source};
+use drey_core::archive::{ArchiveError, Count, Part, Reader, Record, Source};
 use drey_service::text::duration;
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 use serde::Serialize;
@@ -39,7 +39,8 @@ impl Contents {
         let mut reader = Reader::new(input)?;
         let mut buckets = Vec::new();
         let mut current = None;
-        while let Some(record) = reader.next()? {
+        while let Some(part) = reader.next_part()? {
+            let Part::Record(record) = part else { continue };
             match record {
                 Record::Bucket(bucket) => current = Some(bucket.name.as_str().to_owned()),
                 Record::Entries { .. } => {}

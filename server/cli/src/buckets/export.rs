@@ -74,6 +74,13 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         let why = format!("it was of bucket `{}`", before.bucket);
         return Err(Failure::usage(&what, &why, "the same command without --resume"));
     }
+    // An earlier export must not give way to one that cannot succeed.
+    if format == RowFormat::Csv
+        && path.is_file()
+        && has_collections(context, &name).await.map_err(|error| failed(context, &name, &path, None, &error))?
+    {
+        return Err(not_for_csv(context, &name, format!("cannot export bucket `{name}`")));
+    }
     let mut scan = Scan::all().elements();
     if let Some(before) = &before {
         scan = scan.start([&before.last_key.0[..], b"\0"].concat());
@@ -99,11 +106,9 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
             Err(error) => break Err(error),
         };
         if format == RowFormat::Csv && !chunk.parts.is_empty() {
-            let next = context.suggest(&format!("export {0} {0}.jsonl", shell_word(name.as_bytes(), "BUCKET")));
-            let what = format!("the export of bucket `{name}` is incomplete");
-            return Err(Failure::new(Exit::Refused, what, "it has collections, which CSV cannot hold", next));
+            return Err(not_for_csv(context, &name, format!("the export of bucket `{name}` is incomplete")));
         }
-        state.rows += (chunk.entries.len() + chunk.parts.len()) as u64;
+        state.rows += (chunk.entries.len() + chunk.parts.iter().filter(|part| !part.more).count()) as u64;
         target.write(&format.chunk_lines(chunk)?).map_err(cannot_write)?;
         state.last_key = stream.last_key().cloned().map_or(state.last_key, json::Bytes);
         progress.set(state.rows);
@@ -134,6 +139,21 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         context.output.line(&format!("exported {rows} of bucket `{name}` in {seconds:.1}s ({rate}/s)"))?;
     }
     Ok(())
+}
+
+async fn has_collections(context: &Context, bucket: &str) -> Result<bool, Error> {
+    let mut keys = context.client.bucket(bucket).scan(Scan::all().keys_only(true)).await?;
+    while let Some(chunk) = keys.next_chunk().await? {
+        if chunk.entries.iter().any(|entry| entry.collection.is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn not_for_csv(context: &Context, bucket: &str, what: String) -> Failure {
+    let next = context.suggest(&format!("export {0} {0}.jsonl", shell_word(bucket.as_bytes(), "BUCKET")));
+    Failure::new(Exit::Refused, what, "it has collections, which CSV cannot hold", next)
 }
 
 /// Fails if the file is probably not the one that the user means.

@@ -139,10 +139,6 @@ impl<'a> EntryLine<'a> {
             ttl_ms: entry.ttl_ms,
         }
     }
-
-    pub(crate) fn value(&self) -> Option<&JsonBytes<'a>> {
-        self.value.as_ref()
-    }
 }
 
 /// An item of a list.

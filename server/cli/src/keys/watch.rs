@@ -84,7 +84,9 @@ pub(crate) struct ChangeLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     collection: Option<JsonCollection>,
     #[serde(skip)]
-    shown: Option<bytes::Bytes>,
+    shown: Option<Bytes>,
+    #[serde(skip)]
+    shown_previous: Option<Bytes>,
     pub(crate) version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
@@ -107,6 +109,7 @@ impl<'a> ChangeLine<'a> {
             value: entry.filter(|entry| entry.collection.is_none()).map(|entry| JsonBytes(&entry.value)),
             collection: entry.and_then(|entry| entry.collection.clone()).map(Into::into),
             shown: entry.map(shown_value),
+            shown_previous: change.previous.as_ref().map(shown_value),
             version: change.version,
             ttl_ms: entry.and_then(|entry| entry.ttl_ms),
             previous: change.previous.as_ref().map(|entry| EntryLine::new(entry, false)),
@@ -115,10 +118,10 @@ impl<'a> ChangeLine<'a> {
 
     /// Returns the change as a line of text. Long values are shortened for a terminal.
     fn text(&self, is_terminal: bool) -> String {
-        let value = |JsonBytes(value): &JsonBytes<'_>| if is_terminal { shortened(value) } else { printable(value) };
+        let value = |value: &Bytes| if is_terminal { shortened(value) } else { printable(value) };
         let key = self.key.as_ref().map(|JsonBytes(key)| printable(key)).unwrap_or_default();
-        let new = self.shown.as_ref().map(|new| format!("  {}", value(&JsonBytes(new)))).unwrap_or_default();
-        let previous = self.previous.as_ref().and_then(EntryLine::value);
+        let new = self.shown.as_ref().map(|new| format!("  {}", value(new))).unwrap_or_default();
+        let previous = self.shown_previous.as_ref();
         let previous = previous.map(|previous| format!("  (before: {})", value(previous))).unwrap_or_default();
         format!("{:>10}  {:<6}  {key}{new}{previous}", self.version, self.kind)
     }

@@ -64,7 +64,8 @@ impl Stream {
 /// Returns whether a command has a timeout of its own.
 fn may_block(words: &[Bytes]) -> bool {
     let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-    ["BL", "BR", "BZ", "XREAD"].iter().any(|start| name.starts_with(start.as_bytes()))
+    ["BL", "BR", "BZ"].iter().any(|start| name.starts_with(start.as_bytes()))
+        || (name.starts_with(b"XREAD") && words.iter().any(|word| word.eq_ignore_ascii_case(b"BLOCK")))
 }
 
 /// The system calls a socket's timeout "Resource temporarily unavailable".

@@ -5,12 +5,14 @@ use std::io::{self, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::time::UNIX_EPOCH;
 
+use bytes::Bytes;
 use drey_rows::{Notes, Row, Rows};
 use serde::{Deserialize, Serialize};
 
 use super::{ImportArgs, Source};
 use crate::Failure;
 use crate::buckets::checkpoint;
+use crate::output::printable;
 
 /// The progress of an import.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,6 +42,8 @@ pub(super) struct Input<'a> {
 pub(super) struct Pass<'a> {
     input: &'a Input<'a>,
     rows: Rows<'a>,
+    /// The key and the position of the part of a collection that must come next.
+    expected: Option<(Bytes, u64)>,
 }
 
 impl<'a> Input<'a> {
@@ -73,7 +77,7 @@ impl<'a> Input<'a> {
             (&self.file).seek(SeekFrom::Start(start)).map_err(|error| unreadable(self.args, &error))?;
         }
         let rows = Rows::open(&self.file, &self.args.options()).map_err(|error| self.invalid(&error))?;
-        Ok(Pass { input: self, rows })
+        Ok(Pass { input: self, rows, expected: None })
     }
 
     /// Returns how many rows of this file an interrupted import has written.
@@ -122,9 +126,28 @@ fn unreadable(args: &ImportArgs, error: &io::Error) -> Failure {
     Failure::usage(&format!("cannot read {}", args.file.display()), &error.to_string(), "drey import [BUCKET] FILE")
 }
 
+impl Pass<'_> {
+    /// Fails if a part of a collection is missing before this row, or before the end.
+    fn check_order(&mut self, row: Option<&Row>) -> Result<(), Failure> {
+        let found = row.map(|row| (&row.key, row.part.as_ref().map_or(0, |part| part.position)));
+        let missing = match self.expected.take() {
+            // A resumed export begins its last key again.
+            Some((key, position)) if found == Some((&key, position)) || found == Some((&key, 0)) => None,
+            None => found.filter(|(_, position)| *position > 0).map(|(key, _)| (key.clone(), 0)),
+            expected => expected,
+        };
+        self.expected = row.and_then(|row| row.part.as_ref()?.next().map(|position| (row.key.clone(), position)));
+        let Some((key, position)) = missing else { return Ok(()) };
+        let what = format!("cannot import {}", self.input.args.file.display());
+        let why = format!("the collection `{}` lacks its line with position {position}", printable(&key));
+        Err(Failure::usage(&what, &why, "a whole export, or the file without the lines of that key"))
+    }
+}
+
 impl Source for Pass<'_> {
     fn next_row(&mut self) -> Result<Option<Row>, Failure> {
-        self.rows.next_row().map_err(|error| self.input.invalid(&error))
+        let row = self.rows.next_row().map_err(|error| self.input.invalid(&error))?;
+        self.check_order(row.as_ref()).map(|()| row)
     }
 
     fn describe(&self) -> (String, &Notes) {

@@ -58,6 +58,8 @@ trait Source {
 struct Counted<'a> {
     source: &'a mut dyn Source,
     rows: u64,
+    /// Unlike `rows`, these count a collection once.
+    keys: u64,
     expiring: u64,
 }
 
@@ -105,7 +107,7 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
 
 /// Reads all rows, and writes none.
 fn check<'a>(bucket: &'a str, source: &mut dyn Source) -> Result<Summary<'a>, Failure> {
-    let mut rows = Counted { source, rows: 0, expiring: 0 };
+    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
     let (progress, mut batch) = (rows.progress("rows checked"), Vec::new());
     while rows.fill(&mut batch)? {
         batch.clear();
@@ -122,7 +124,7 @@ async fn copy<'a>(
     rows_done: u64,
 ) -> Result<Summary<'a>, Failure> {
     let all_expire = has_default_ttl(context, bucket).await?;
-    let mut rows = Counted { source, rows: 0, expiring: 0 };
+    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
     while rows.rows < rows_done && rows.next()?.is_some() {}
     let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
     let mut batches = Batches::new(client.bucket(bucket), rows.rows);
@@ -180,7 +182,10 @@ impl Counted<'_> {
     fn next(&mut self) -> Result<Option<Row>, Failure> {
         Ok(self.source.next_row()?.inspect(|row| {
             self.rows += 1;
-            self.expiring += u64::from(row.ttl_ms.is_some());
+            if row.part.as_ref().is_none_or(|part| !part.more && (part.position > 0 || !part.elements.is_empty())) {
+                self.keys += 1;
+                self.expiring += u64::from(row.ttl_ms.is_some());
+            }
         }))
     }
 
@@ -209,7 +214,7 @@ impl Counted<'_> {
 
     fn summary<'a>(&self, bucket: &'a str) -> Summary<'a> {
         let (recognized, notes) = self.source.describe();
-        Summary { bucket, rows: self.rows, expiring: self.expiring, recognized, notes: notes.lines(), dry_run: false }
+        Summary { bucket, rows: self.keys, expiring: self.expiring, recognized, notes: notes.lines(), dry_run: false }
     }
 }
 
