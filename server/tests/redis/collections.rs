@@ -122,7 +122,7 @@ fn an_import_needs_all_parts_of_a_collection() {
         import(&positions).failed(2, &["jobs", missing]);
     }
     assert_eq!(client.request("LRANGE jobs 0 -1"), "old");
-    assert!(import(&[0, 1, 0, 1, 2]).done().out.contains(r#""rows":1,"#));
+    assert!(String::from_utf8_lossy(&import(&[0, 1, 0, 1, 2]).done().out).contains(r#""rows":1,"#));
     assert_eq!(client.request("LRANGE jobs 0 -1"), "new new new");
 }
 
