@@ -249,8 +249,9 @@ fn small_flushes_are_only_compacted_with_each_other() {
         store.write(spread(20_000 + number)).unwrap();
         store.persist().unwrap();
     }
+    wait_until("the small tables are compacted", || tables(directory.path()).len() <= large.len() + 4);
     let all = tables(directory.path());
-    assert!(all.is_superset(&large) && all.len() <= large.len() + 4, "{large:?} became {all:?}");
+    assert!(all.is_superset(&large), "{large:?} became {all:?}");
     drop(store);
     let store = Lsm::open(directory.path()).unwrap();
     assert!(

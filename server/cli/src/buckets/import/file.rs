@@ -140,7 +140,7 @@ impl Pass<'_> {
         let Some((key, position)) = missing else { return Ok(()) };
         let what = format!("cannot import {}", self.input.args.file.display());
         let why = format!("the collection `{}` lacks its line with position {position}", printable(&key));
-        Err(Failure::usage(&what, &why, "a whole export, or the file without the lines of that key"))
+        Err(Failure::usage(&what, &why, "drey export again, or remove the lines of that key"))
     }
 }
 
