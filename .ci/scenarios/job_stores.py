@@ -26,6 +26,7 @@ class Drey:
         self.network, self.cluster, self.services = start_in_network(cleanup, directory, 3)
         self.nodes = {node.name: node for node in self.cluster.nodes}
         self.addresses = [node.address for node in self.cluster.nodes]
+        self.secret = directory / "secret"
         self.spared = "n1" if spares_workers else None
         self.worker_addresses = 3 * self.addresses[:1] if spares_workers else self.addresses
         self.description = f"drey, {ROUNDS} failovers, workers on {'a follower' if spares_workers else 'all nodes'}"
@@ -38,7 +39,7 @@ class Drey:
     def find_victim(self) -> bool:
         name = until_answered(lambda: self.services["n1"].leader("default"), SERVED_WITHIN_S, "n1 answers")
         if name and name == self.spared:
-            run([PROGRAM, "transfer", "n2", "--server", self.addresses[0]])
+            run([PROGRAM, "transfer", "n2", "--server", self.addresses[0], "--cluster-secret-file", self.secret])
         self.victim = self.nodes.get(name)
         return name not in (None, self.spared)
 

@@ -59,6 +59,10 @@ pub(super) fn false_members(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 /// More nodes join than a leader waits for. None of them starts, so all lose their places again.
 pub(super) fn many_joins(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let before = read_members(client)?.iter().count();
+    if before > client.world.member_hosts().len() {
+        // An earlier member has not come, and has one of the places.
+        return Err(Stop::Interrupted);
+    }
     client.host = client.world.leader_host(SYSTEM_GROUP).ok_or(Stop::Interrupted)?;
     let host = client.host;
     let join = |number| absent_join(host, number);
