@@ -39,8 +39,8 @@ DEPTH = 500
 
 def rate(system: System, words: str, count: int, options: str = "") -> float:
     # Its own seed can repeat, and ZADD would then change nothing.
-    seed = random.getrandbits(31)
-    command = [*tool("benchmark", system.nodes[0]), *f"-c 50 -n {count} --csv --seed {seed} {options} -- {words}".split()]
+    options += f" --seed {random.getrandbits(31)}"
+    command = [*tool("benchmark", system.nodes[0]), *f"-c 50 -n {count} --csv {options} -- {words}".split()]
     return float(next(csv.DictReader(run(*command).splitlines()))["rps"])
 
 
