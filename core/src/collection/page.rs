@@ -136,8 +136,11 @@ impl Page {
     fn open(record: Bytes, id: u64, totals: Totals) -> Decoded<Page> {
         let mut input = Fields { record: &record, position: 0 };
         let (height, len, start) = (input.byte()?, input.number()?, input.position);
-        if !matches!((height, len), (0, 0..=CELLS_MAX) | (1..=HEIGHT_MAX, 1..=LINKS_MAX)) || (height > 0 && start != 2)
-        {
+        let is_possible = match height {
+            0 => len <= CELLS_MAX,
+            _ => height <= HEIGHT_MAX && (1..=LINKS_MAX).contains(&len) && start == 2,
+        };
+        if !is_possible {
             return Err(IMPOSSIBLE);
         }
         Ok(Page { id, height, len: len as usize, totals, record, start, edited: Vec::new(), is_changed: false })

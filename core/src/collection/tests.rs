@@ -112,7 +112,9 @@ proptest! {
     }
 
     #[test]
-    fn any_edits_leave_a_readable_collection(edits in prop::collection::vec(prop::collection::vec(0..20_u8, 3..7), 0..200)) {
+    fn any_edits_leave_a_readable_collection(
+        edits in prop::collection::vec(prop::collection::vec(0..20_u8, 3..7), 0..200)
+    ) {
         let (stored, mut head) = (Stored::default(), Head::new(Kind::Stream));
         edits.into_iter().for_each(|edits| drop(head.repeat(&&stored, edits.into(), &mut Vec::new())));
         let stream = Collection::open(head, &stored);

@@ -104,7 +104,8 @@ fn is_postponed(error: &Error) -> bool {
 
 /// Returns whether no leader has answered.
 fn is_cut_off(error: &Error) -> bool {
-    matches!(error.plain(), Error::NoLeader | Error::NotReady(_) | Error::DeadlineExceeded | Error::OutcomeUnknown)
+    use Error::{DeadlineExceeded, NoLeader, NotReady, OutcomeUnknown};
+    matches!(error.plain(), NoLeader | NotReady(_) | DeadlineExceeded | OutcomeUnknown)
 }
 
 impl Blocked<'_> {
