@@ -2,6 +2,8 @@
 
 #![allow(unsafe_code)]
 
+mod thread_cache;
+
 use std::ffi::{c_int, c_long};
 use std::thread;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// Values move through the store: one thread allocates them, another frees them. The system's
 /// allocator does not return such memory to the operating system, mimalloc does.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: thread_cache::Cached = thread_cache::Cached;
 
 /// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(1);
