@@ -11,6 +11,7 @@ use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::MultiValue;
 
+use super::steps;
 use crate::commands::{Action, Command, Stop};
 use crate::doubles::redis_text;
 use crate::keyspace;
@@ -23,6 +24,7 @@ use crate::value::{Protocol, Value};
 const RUN_MAX: Duration = Duration::from_secs(2);
 /// A script that runs for longer gives way to others, and can be killed.
 const QUICK_MAX: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(1);
 /// The maximum memory of a script.
 pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
 
@@ -54,13 +56,17 @@ pub(super) struct Execution {
 
 impl Execution {
     pub(super) fn begin(view: Overlay, context: Context, is_read_only: bool) -> Execution {
+        steps::check_after(CHECK_EVERY);
         Execution { view, context, is_read_only, began: Some(Instant::now()), ..Execution::default() }
     }
 
     /// Fails once the script must stop, even if the script catches errors.
     pub(super) fn check(&mut self) -> mlua::Result<()> {
-        if let Some(took) = self.began.map(|began| began.elapsed()).filter(|took| *took >= QUICK_MAX) {
-            self.check_slow(took);
+        if self.stopped.is_none() && steps::is_check_due() {
+            steps::check_after(CHECK_EVERY);
+            if let Some(took) = self.began.map(|began| began.elapsed()).filter(|took| *took >= QUICK_MAX) {
+                self.check_slow(took);
+            }
         }
         self.stopped.as_ref().map_or(Ok(()), |why| Err(mlua::Error::runtime(why)))
     }
@@ -82,6 +88,7 @@ impl Execution {
 
     fn stop(&mut self, why: &'static str) {
         self.stopped.get_or_insert(Refusal::new(why));
+        steps::check_after(Duration::ZERO);
     }
 
     /// `redis.pcall`.

@@ -14,13 +14,13 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaOptions, LuaString, Mul
 
 use super::codecs::{json, msgpack};
 use super::execution::{Execution, MEMORY_BYTES_MAX};
+use super::memory::{self, KEPT_BYTES_MAX};
 use super::{Check, Name, Script, replies, sha1_hex, steps};
 use crate::refusal::Refusal;
 use crate::task::Context;
 use crate::value::{Protocol, Value};
 
-/// The memory and the number of compiled scripts with which an interpreter runs a further script.
-const KEPT_BYTES_MAX: usize = 12 << 20;
+/// The number of compiled scripts with which an interpreter runs a further script.
 const COMPILED_MAX: usize = 2_000;
 
 /// The ends of the errors with which Luau reports that a script has reached one of its limits.
@@ -78,7 +78,7 @@ struct Interpreter {
 impl Interpreter {
     fn new() -> mlua::Result<Interpreter> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::BIT, LuaOptions::new())?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX + KEPT_BYTES_MAX)?;
+        memory::limit(&lua)?;
         let (execution, is_retired) = (Rc::new(RefCell::new(Execution::default())), Rc::default());
         let checked = Rc::clone(&execution);
         lua.set_interrupt(move |_| checked.borrow_mut().check().map(|()| VmState::Continue));
@@ -106,7 +106,10 @@ impl Interpreter {
                 Err(refusal) => return Ok(Value::Error(refusal)),
             },
         };
-        let strings = |strings: &[Bytes]| lua.create_sequence_from(strings.iter().map(LuaString::wrap));
+        let strings = |strings: &[Bytes]| {
+            let bytes = strings.iter().map(|string| string.len() + 1).sum();
+            memory::convert(lua, bytes, || lua.create_sequence_from(strings.iter().map(LuaString::wrap)))
+        };
         let seed = RandomState::new().hash_one(()) as i32;
         let inputs = (&*function, lua.globals(), strings(script.keys)?, strings(script.arguments)?, seed);
         let (result, error): (mlua::Value, Option<LuaString>) = self.execute.call(inputs)?;
@@ -118,7 +121,8 @@ impl Interpreter {
             };
         }
         let protocol = self.execution.borrow().protocol;
-        replies::from_lua(&result, protocol, &|| self.execution.borrow_mut().check())
+        // This creates only the names of a few fields.
+        memory::convert(lua, 0, || replies::from_lua(&result, protocol, &|| self.execution.borrow_mut().check()))
     }
 
     fn can_continue(&self) -> bool {
@@ -134,7 +138,7 @@ fn host(lua: &Lua, execution: &Rc<RefCell<Execution>>, is_retired: &Rc<Cell<bool
     let call = move |lua: &Lua, arguments: MultiValue| {
         let reply = called.borrow_mut().call(&arguments)?;
         let protocol = called.borrow().protocol;
-        replies::to_lua(lua, reply, protocol)
+        memory::convert(lua, reply.bytes(), || replies::to_lua(lua, reply, protocol))
     };
     let use_resp3 = move |_: &Lua, is_resp3: bool| {
         changed.borrow_mut().protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
@@ -163,7 +167,7 @@ fn codecs(lua: &Lua, execution: &Rc<RefCell<Execution>>) -> mlua::Result<Table> 
     let unpack = native(lua, execution, |lua, (text, offset): (LuaString, usize), check| {
         let text = text.as_bytes();
         let mut rest = text.get(offset..).unwrap_or_default();
-        Ok((msgpack::unpack(lua, &mut rest, 0, check)?, text.len() - rest.len()))
+        Ok((memory::convert(lua, rest.len(), || msgpack::unpack(lua, &mut rest, 0, check))?, text.len() - rest.len()))
     })?;
     let (encode, pack) = (encoder(json::encode)?, encoder(msgpack::pack)?);
     lua.create_table_from([("encode", encode), ("decode", decode), ("pack", pack), ("unpack", unpack)])

@@ -1,13 +1,14 @@
 //! `EVAL`: scripts that are written for Lua 5.1, and run by Luau at the executor of their bucket.
 //!
 //! - [`lua`] is the interpreter, and [`execution`] the state of a running script;
-//! - [`steps`] and `library.lua` keep a script within its time;
+//! - [`steps`] and `library.lua` keep a script within its time, and [`memory`] within its space;
 //! - [`shebang`], [`numbers`], [`replies`], [`codecs`], `packages.lua` and `prelude.lua` give it
 //!   what it finds in Redis.
 
 mod codecs;
 mod execution;
 mod lua;
+mod memory;
 mod numbers;
 mod replies;
 mod shebang;

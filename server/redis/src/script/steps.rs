@@ -4,13 +4,25 @@
 //! it compares, joins or converts a huge string, and a script can have thousands of them in a row.
 //! Luau's hook for single steps closes this gap. It slows a script down, so it is only installed
 //! when the script has allocated something large enough.
+//!
+//! mlua's interrupt takes longer than most calls of a script. So it only runs once a check is due.
 
 #![allow(unsafe_code, reason = "mlua has no safe interface to these callbacks of Luau")]
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
+use std::time::Duration;
 
 use mlua::{Lua, ffi};
+use rustix::time::{ClockId, clock_gettime};
+
+type Interrupt = unsafe extern "C-unwind" fn(*mut ffi::lua_State, c_int);
+
+/// This clock moves in steps of at most 10 ms, and is read several times as fast as the exact one.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::MonotonicCoarse;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
 
 /// The bytes that a script may work through without a check: its size, times that of its largest
 /// string. They take a fraction of a second.
@@ -26,16 +38,33 @@ thread_local! {
     /// scripts without an allocation.
     static LARGEST_BYTES: Cell<usize> = const { Cell::new(0) };
     static STEPS: Cell<u32> = const { Cell::new(0) };
+    static CHECK: Cell<Option<Interrupt>> = const { Cell::new(None) };
+    static DUE_AT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Prepares a new interpreter of this thread.
+/// Lets the script of this thread run without checks for about this long.
+pub(super) fn check_after(pause: Duration) {
+    DUE_AT.set(now() + pause);
+}
+
+pub(super) fn is_check_due() -> bool {
+    now() >= DUE_AT.get()
+}
+
+fn now() -> Duration {
+    Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
+}
+
+/// Prepares a new interpreter of this thread, after its interrupt was set.
 pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
     LARGEST_BYTES.set(0);
-    // SAFETY: mlua passes its live state, which runs no script. It does not use this callback.
+    // SAFETY: mlua passes its live state, which runs no script. It does not use `onallocate`, and never
+    // reads `interrupt`.
     unsafe {
         lua.exec_raw((), |state| {
             ffi::lua_singlestep(state, 1);
             (*ffi::lua_callbacks(state)).onallocate = Some(allocated);
+            CHECK.set((*ffi::lua_callbacks(state)).interrupt.replace(interrupt));
         })
     }
 }
@@ -73,9 +102,12 @@ unsafe extern "C-unwind" fn step(state: *mut ffi::lua_State, _: *mut ffi::lua_De
     }
     // SAFETY: Luau has made room on the stack for a hook, which may raise an error. This frame has
     // nothing to drop. The argument -1 says that the collector is not the caller.
-    unsafe {
-        if let Some(interrupt) = (*ffi::lua_callbacks(state)).interrupt {
-            interrupt(state, -1);
-        }
+    unsafe { interrupt(state, -1) }
+}
+
+unsafe extern "C-unwind" fn interrupt(state: *mut ffi::lua_State, collector: c_int) {
+    if let Some(check) = CHECK.get().filter(|_| is_check_due()) {
+        // SAFETY: these are the arguments that it would get from Luau. This frame has nothing to drop.
+        unsafe { check(state, collector) }
     }
 }

@@ -1,0 +1,48 @@
+//! The memory limit of an interpreter.
+
+use mlua::Lua;
+
+use super::execution::MEMORY_BYTES_MAX;
+
+/// The most memory with which an interpreter runs a further script.
+pub(super) const KEPT_BYTES_MAX: usize = 12 << 20;
+/// As values of Lua, so many bytes take far less than [`KEPT_BYTES_MAX`].
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+pub(super) fn limit(lua: &Lua) -> mlua::Result<()> {
+    lua.set_memory_limit(MEMORY_BYTES_MAX + KEPT_BYTES_MAX).map(drop)
+}
+
+/// Lets `create` make values of an input with this size. It must run no code of the script.
+///
+/// Under a limit, mlua makes a protected call for each string and each field. So the limit is lifted
+/// while it cannot be reached.
+pub(super) fn convert<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> T) -> T {
+    let has_room = bytes <= SMALL_BYTES_MAX && lua.used_memory() <= MEMORY_BYTES_MAX;
+    let _lifted = (has_room && lua.set_memory_limit(0).is_ok()).then(|| Lifted(lua));
+    create()
+}
+
+struct Lifted<'a>(&'a Lua);
+
+impl Drop for Lifted<'_> {
+    fn drop(&mut self) {
+        limit(self.0).expect("the limit was set before");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_conversions_reach_the_limit() {
+        let (lua, mut kept) = (Lua::new(), Vec::new());
+        limit(&lua).unwrap();
+        let create = |number: usize| lua.create_string(number.to_be_bytes().repeat(SMALL_BYTES_MAX / 8));
+        let outcome = (0..10_000)
+            .try_for_each(|number| convert(&lua, SMALL_BYTES_MAX, || create(number)).map(|string| kept.push(string)));
+        assert!(matches!(outcome, Err(mlua::Error::MemoryError(_))), "{outcome:?}");
+        assert!(lua.used_memory() <= MEMORY_BYTES_MAX + KEPT_BYTES_MAX);
+    }
+}
