@@ -43,6 +43,7 @@ mod task;
 mod transaction;
 mod value;
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
@@ -98,9 +99,11 @@ pub fn serve(
 async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, stream: Socket) -> io::Result<()> {
     let connection = Connection::new(stream, client.limits().client_reply_bytes.max() as usize);
     let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
-    let mut serving = pin!(serve_requests(&call, &connection));
+    let has_waited = Cell::new(false);
+    let mut serving = pin!(serve_requests(&call, &connection, &has_waited));
     let mut outcome: Option<io::Result<()>> = None;
     poll_fn(|context| {
+        has_waited.set(true);
         loop {
             if outcome.is_none()
                 && let Poll::Ready(ended) = serving.as_mut().poll(context)
@@ -148,8 +151,9 @@ impl ParsedRequests {
     }
 }
 
-/// Runs the requests of the client, until it disconnects or must be disconnected.
-async fn serve_requests(call: &Call, connection: &Connection) -> io::Result<()> {
+/// Runs the requests of the client, until it disconnects or must be disconnected. Each poll of the
+/// connection sets `has_waited`.
+async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<bool>) -> io::Result<()> {
     let mut session = Session::new(call);
     let mut parser = Parser::new(call.client().limits().call_request_bytes.max() as usize);
     let mut memory = Memory::default();
@@ -186,8 +190,11 @@ async fn serve_requests(call: &Call, connection: &Connection) -> io::Result<()> 
             return Ok(());
         }
         // Let the replies be sent, and give other clients a turn, however fast this one sends.
-        runtime::yield_now().await;
+        if !has_waited.get() {
+            runtime::yield_now().await;
+        }
         let received = session.read(call, connection, parser.space()).await?;
+        has_waited.set(false);
         if received == 0 {
             return Ok(());
         }
