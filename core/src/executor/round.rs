@@ -20,6 +20,8 @@ use crate::types::{GroupId, NodeId, Term};
 
 /// The maximum number of tasks in a round.
 const TASKS_MAX: usize = 1_024;
+/// A smaller round does not repay its sync.
+const BALANCED_TASKS_MIN: usize = 16;
 /// The most bytes that a step or a comparison has in the log, in addition to its size.
 const STEP_HEADER_BYTES: usize = 16;
 
@@ -37,6 +39,15 @@ impl Default for RoundSize {
 impl RoundSize {
     pub fn won(&mut self) {
         self.0 = (self.0 + self.0.div_ceil(4)).min(TASKS_MAX);
+    }
+
+    /// Returns the size that makes the next round as large as the one after it.
+    ///
+    /// Clients that wait for their replies form two groups: one has its round while the other is on the
+    /// network. With unequal groups, little of this work overlaps, and nothing else evens them out.
+    pub fn balanced(self, answered: usize, waiting: usize) -> RoundSize {
+        let mean = (answered + waiting).div_ceil(2).max(BALANCED_TASKS_MIN);
+        if waiting > mean + mean / 8 { RoundSize(self.0.min(mean)) } else { self }
     }
 
     pub fn lost(&mut self, tasks: usize) {
@@ -218,5 +229,17 @@ fn within_limit(outcome: Outcome) -> Outcome {
             Outcome::Failed(Error::invalid(why))
         }
         outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clearly_unequal_groups_are_balanced() {
+        let size = |answered, waiting| RoundSize::default().balanced(answered, waiting).0.min(waiting);
+        assert_eq!([size(10, 40), size(23, 27), size(40, 10), size(1, 15)], [25, 27, 10, 15]);
+        assert_eq!(RoundSize(4).balanced(10, 40).0, 4);
     }
 }

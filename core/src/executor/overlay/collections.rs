@@ -21,10 +21,9 @@ use crate::types::Version;
 impl Overlay {
     /// Returns a copy of the collection at a key, if there is one. See [`Overlay::save`].
     pub fn collection(&mut self, key: &Key) -> Result<Option<Collection<ViewPages>>, Unread> {
-        self.get(key)?;
-        self.uses_collections |= self.head(key).is_some();
-        let pages = || self.source.as_ref()?.pages().ok();
-        Ok(self.head(key).and_then(|head| Some(Collection::open(head.clone(), pages()?))))
+        let head = if self.get(key)?.is_some() { self.head(key).cloned() } else { None };
+        self.uses_collections |= head.is_some();
+        Ok(head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?))))
     }
 
     /// Returns an empty collection. Fails if the bucket cannot have any.

@@ -6,6 +6,7 @@
 
 mod collections;
 
+use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -98,21 +99,24 @@ impl Overlay {
     /// meaningful only for a key that was not written.
     pub fn get(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
         // A key that was written is known, even if it was not read.
-        if self.pending.by_key.contains_key(key) {
-            return Ok(self.pending.by_key.get(key).and_then(|pending| pending.entry.as_ref()));
+        if let Some(pending) = self.pending.by_key.get(key) {
+            return Ok(pending.entry.as_ref());
         }
         if let Some(entry) = self.written.get(key) {
             return Ok(entry.as_ref());
         }
-        if let Some(source) = self.source.as_mut().filter(|_| !self.read.contains_key(key)) {
-            let (entry, head) = source.get(key)?.unzip();
-            self.read.insert(key.clone(), entry);
-            self.heads.extend(head.flatten().map(|head| (key.clone(), head)));
-            self.newly_read.push(key.clone());
-        }
-        let Some(entry) = self.read.get(key) else {
-            self.unread.insert(key.clone());
-            return Err(Unread);
+        let entry = match (self.read.entry(key.clone()), &mut self.source) {
+            (Occupied(known), _) => known.into_mut(),
+            (Vacant(place), Some(source)) => {
+                let (entry, head) = source.get(key)?.unzip();
+                self.heads.extend(head.flatten().map(|head| (key.clone(), head)));
+                self.newly_read.push(key.clone());
+                place.insert(entry)
+            }
+            (Vacant(_), None) => {
+                self.unread.insert(key.clone());
+                return Err(Unread);
+            }
         };
         if self.source.is_none() && !self.used.contains(key) {
             self.used.insert(key.clone());

@@ -39,6 +39,8 @@ const ROUNDS_BEFORE_REST: u32 = 64;
 const REST_MS: u64 = 20;
 /// The longest time for which a round waits for woken clients. Most return during the commit.
 const WOKEN_MS_MAX: u64 = 10;
+/// Rounds are balanced only if their commits take at most this long, because some tasks wait for one more.
+const BALANCED_COMMIT_MS_MAX: u64 = 4;
 
 const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
 
@@ -49,6 +51,8 @@ pub(super) struct Executor {
     waiting: Turns<Queued>,
     step: Step,
     size: RoundSize,
+    /// When the last write was proposed, and the number of its tasks.
+    proposed: Option<(u64, usize)>,
     /// Whether a read index was reached after all tasks of the round had arrived.
     is_confirmed: bool,
     /// The end of the round's fence, if it has one.
@@ -186,7 +190,9 @@ impl Shard {
             }
             let (tasks, clock_ms) = (mem::take(tasks), replica.clock_estimate_ms(now));
             executor.waiters.advance(now.mono_ms);
-            let (size, waiters) = (executor.size, mem::take(&mut executor.waiters));
+            let recent = executor.proposed.take().filter(|(at_ms, _)| now.mono_ms <= at_ms + BALANCED_COMMIT_MS_MAX);
+            let size = recent.map_or(executor.size, |(_, count)| executor.size.balanced(count, tasks.iter().count()));
+            let waiters = mem::take(&mut executor.waiters);
             self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks, size, waiters });
             executor.step = Step::Running;
         }
@@ -218,6 +224,7 @@ impl Shard {
             executor.run_again(ran, false);
         } else {
             let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
+            executor.proposed = Some((now.mono_ms, ran.len()));
             executor.step = Step::Committing(ran, write.receipts.iter().map(|receipt| receipt.id).collect());
             if let Err(error) = self.commit(now, &name, deadline_ms, write, out) {
                 self.executor_answered(now, &name, Err(error), out);
