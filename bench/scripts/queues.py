@@ -26,7 +26,7 @@ SMALL, LARGE = 100_000, 10_000_000
 LOADS = {
     "LPUSH list job": "RPUSH list {}",
     "RPOP list": "RPUSH list {}",
-    "HSET hash __rand_int__ value": "HSET hash {} value",
+    "HSET hash __rand_int__ __rand_int__": "HSET hash {0} {0}",
     "ZADD zset __rand_int__ __rand_int__": "ZADD zset {0} {0}",
     "ZPOPMIN zset": "ZADD zset {0} {0}",
     "XADD stream * field value": "XADD stream * field value",

@@ -7,6 +7,7 @@
 //! 2  replace: rank number | value
 //! 3  remove: rank number | count number
 //! 4  remove a key: key
+//! 5  a change that may be buffered
 //! ```
 
 use std::ops::Range;
@@ -14,11 +15,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::change::Change;
 use super::fields::{Fields, put_number, put_string};
 use super::head::Head;
 use super::page::{Cell, Subtree};
-use super::tree::Target;
-use super::{ELEMENTS, Pages, check_cell};
+use super::tree::{Editor, Target};
+use super::{Pages, check_cell};
 use crate::error::Error;
 use crate::machine::DecodeError;
 
@@ -28,36 +30,42 @@ const INSERT: u8 = 1;
 const REPLACE: u8 = 2;
 const REMOVE: u8 = 3;
 const REMOVE_KEY: u8 = 4;
+const CHANGE: u8 = 5;
 
-pub(super) enum Edit {
+pub(super) enum Edit<'a> {
     Put(Target, Cell),
     Remove(Range<u64>),
-    RemoveKey(Bytes),
+    RemoveKey(&'a [u8]),
+    Change(Change<'a>),
 }
 
-impl Edit {
+impl<'a> Edit<'a> {
     pub fn encode(&self, table: usize, out: &mut Vec<u8>) {
-        let (kind, number) = match self {
-            Edit::Put(Target::Key, cell) => (SET, cell.key.len() as u64),
-            Edit::Put(Target::Before(rank), _) => (INSERT, *rank),
-            Edit::Put(Target::At(rank), _) => (REPLACE, *rank),
-            Edit::Remove(ranks) => (REMOVE, ranks.start),
-            Edit::RemoveKey(key) => (REMOVE_KEY, key.len() as u64),
+        let kind = match self {
+            Edit::Put(Target::Key, _) => SET,
+            Edit::Put(Target::Before(_), _) => INSERT,
+            Edit::Put(Target::At(_), _) => REPLACE,
+            Edit::Remove(_) => REMOVE,
+            Edit::RemoveKey(_) => REMOVE_KEY,
+            Edit::Change(_) => CHANGE,
         };
         out.reserve(64);
         out.push(TABLES_MAX * kind + table as u8);
-        put_number(number, out);
         match self {
-            Edit::Put(_, Cell { key, value }) => {
-                out.extend_from_slice(key);
-                put_string(value, out);
+            Edit::Put(Target::Key, cell) => [&cell.key, &cell.value].iter().for_each(|string| put_string(string, out)),
+            Edit::Put(Target::Before(rank) | Target::At(rank), cell) => {
+                put_number(*rank, out);
+                put_string(&cell.value, out);
             }
-            Edit::Remove(ranks) => put_number(ranks.end - ranks.start, out),
-            Edit::RemoveKey(key) => out.extend_from_slice(key),
+            Edit::Remove(Range { start, end }) => {
+                [*start, end - start].iter().for_each(|field| put_number(*field, out))
+            }
+            Edit::RemoveKey(key) => put_string(key, out),
+            Edit::Change(change) => change.encode(out),
         }
     }
 
-    fn decode(edits: &Bytes, input: &mut Fields) -> Result<(usize, Edit), DecodeError> {
+    fn decode(edits: &Bytes, input: &mut Fields<'a>) -> Result<(usize, Edit<'a>), DecodeError> {
         let tag = input.byte()?;
         let table = usize::from(tag % TABLES_MAX);
         let (target, key) = match tag / TABLES_MAX {
@@ -68,7 +76,8 @@ impl Edit {
                 let first = input.number()?;
                 return Ok((table, Edit::Remove(first..first + input.number()?)));
             }
-            REMOVE_KEY => return Ok((table, Edit::RemoveKey(edits.slice_ref(input.string()?)))),
+            REMOVE_KEY => return Ok((table, Edit::RemoveKey(input.string()?))),
+            CHANGE => return Ok((table, Edit::Change(Change::decode(input)?))),
             _ => return Err(DecodeError("unknown kind of edit")),
         };
         Ok((table, Edit::Put(target, Cell { key, value: edits.slice_ref(input.string()?) })))
@@ -77,7 +86,7 @@ impl Edit {
     /// Returns how many cells its table must have.
     fn count_min(&self) -> u64 {
         match self {
-            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) => 0,
+            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) | Edit::Change(_) => 0,
             Edit::Put(Target::Before(rank), _) => *rank,
             Edit::Put(Target::At(rank), _) => rank + 1,
             Edit::Remove(ranks) => ranks.end,
@@ -94,16 +103,19 @@ impl Head {
         edit: Edit,
         unused: &mut Vec<Subtree>,
     ) -> super::Result<Option<Bytes>> {
-        if table == ELEMENTS {
-            self.catch_up(pages)?;
-        }
         let root = self.tables.get_mut(table).filter(|root| edit.count_min() <= root.totals.count);
         let root = Arc::make_mut(root.ok_or_else(|| Error::invalid("an edit is outside of its collection"))?);
+        let (editor, mut replaced) = (&mut Editor::new(pages, unused), None);
         match edit {
-            Edit::Put(target, cell) => check_cell(&cell).and_then(|()| root.put(pages, target, &cell)),
-            Edit::RemoveKey(key) => root.remove_key(pages, &key, unused).map(|()| None),
-            Edit::Remove(ranks) => root.remove(pages, ranks, unused).map(|()| None),
+            Edit::Put(target, cell) => replaced = check_cell(&cell).and_then(|()| root.put(editor, target, &cell))?,
+            Edit::Remove(ranks) => root.remove(editor, ranks)?,
+            Edit::RemoveKey(key) => {
+                let (rank, value) = root.find(pages, key)?;
+                root.remove(editor, rank..rank + u64::from(value.is_some()))?;
+            }
+            Edit::Change(change) => root.change(editor, change)?,
         }
+        root.adjust_height(editor).map(|()| replaced)
     }
 
     /// Repeats the edits of a [`Collection`](super::Collection).

@@ -5,6 +5,8 @@
 //! string  length number | bytes
 //! ```
 
+use std::cmp::Ordering;
+
 use crate::machine::DecodeError;
 
 const TRUNCATED: DecodeError = DecodeError("it ends within a field");
@@ -42,8 +44,18 @@ impl<'a> Fields<'a> {
     }
 
     #[inline(always)]
+    pub fn length(&mut self) -> Result<usize, DecodeError> {
+        Ok(usize::try_from(self.number()?).unwrap_or(usize::MAX))
+    }
+
+    #[inline(always)]
     pub fn string(&mut self) -> Result<&'a [u8], DecodeError> {
-        let len = usize::try_from(self.number()?).unwrap_or(usize::MAX);
+        let len = self.length()?;
+        self.bytes(len)
+    }
+
+    #[inline(always)]
+    pub fn bytes(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let string = self.record[self.position..].get(..len).ok_or(TRUNCATED)?;
         self.position += len;
         Ok(string)
@@ -63,4 +75,18 @@ pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
 pub(super) fn put_string(string: &[u8], out: &mut Vec<u8>) {
     put_number(string.len() as u64, out);
     out.extend_from_slice(string);
+}
+
+/// Like `one.cmp(other)`. Most keys are too short to repay its call of `memcmp`.
+#[inline(always)]
+pub(super) fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    let common = one.len().min(other.len());
+    let words = |key: &[u8]| Some((u64::from_be_bytes(*key.first_chunk()?), u64::from_be_bytes(*key.last_chunk()?)));
+    match (words(&one[..common]), words(&other[..common])) {
+        (Some(of_one), Some(of_other)) if common <= 16 || of_one.0 != of_other.0 => {
+            (of_one, one.len()).cmp(&(of_other, other.len()))
+        }
+        (None, _) => one.iter().cmp(other),
+        _ => one.cmp(other),
+    }
 }

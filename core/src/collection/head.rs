@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::deferred::Deferred;
-use super::page::{Page, Subtree, Totals};
-use super::sorted_set::SCORES;
+use super::page::{Page, Subtree};
 use super::summary::FIELDS_BYTES;
 use super::{ELEMENTS, Kind, Summary};
 use crate::machine::DecodeError;
@@ -19,7 +17,6 @@ use crate::machine::DecodeError;
 pub(crate) struct Head {
     pub kind: Kind,
     pub(super) tables: Vec<Arc<Page>>,
-    pub(super) deferred: Option<Arc<Deferred>>,
 }
 
 impl Kind {
@@ -34,16 +31,11 @@ impl Kind {
 
 impl Head {
     pub fn new(kind: Kind) -> Head {
-        Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect(), deferred: None }
+        Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect() }
     }
 
     pub fn len(&self) -> u64 {
-        self.totals(ELEMENTS).count
-    }
-
-    fn totals(&self, table: usize) -> Totals {
-        // Both tables of a sorted set have the same totals.
-        self.tables[if self.deferred.is_some() { SCORES } else { table }].totals
+        self.tables[ELEMENTS].totals.count
     }
 
     /// Returns whether its key exists. Only a stream outlives its last element.
@@ -53,11 +45,11 @@ impl Head {
 
     /// Returns its size without a stream's pending entries, which may grow while a full bucket drains.
     pub fn user_bytes(&self) -> u64 {
-        (0..self.tables.len()).take(super::stream::PENDING).map(|table| self.totals(table).bytes).sum()
+        self.tables.iter().take(super::stream::PENDING).map(|root| root.totals.bytes).sum()
     }
 
     pub fn summary(&self) -> Summary {
-        Summary::new(self.kind, self.len(), (0..self.tables.len()).map(|table| self.totals(table).bytes).sum())
+        Summary::new(self.kind, self.len(), self.tables.iter().map(|root| root.totals.bytes).sum())
     }
 
     /// Returns all its stored pages.
@@ -69,7 +61,6 @@ impl Head {
 
     /// Passes on the changed pages, and returns the bytes of the head.
     pub fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
-        debug_assert!(self.deferred.is_none());
         let mut out = Vec::with_capacity(64 + self.tables.iter().map(|root| root.record.len()).sum::<usize>());
         self.summary().put_fields(&mut out);
         for root in &mut self.tables {
@@ -83,6 +74,6 @@ impl Head {
         let kind = Summary::of_head(&bytes).ok_or(DecodeError("a head without a type and a size"))?.kind;
         let mut input = bytes.slice(FIELDS_BYTES..);
         let tables = (0..kind.tables()).map(|_| Page::take(&mut input).map(Arc::new)).collect::<Result<_, _>>()?;
-        input.is_empty().then_some(Head { kind, tables, deferred: None }).ok_or(DecodeError("bytes follow the head"))
+        input.is_empty().then_some(Head { kind, tables }).ok_or(DecodeError("bytes follow the head"))
     }
 }

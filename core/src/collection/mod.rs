@@ -9,13 +9,13 @@
 //! condition that the head still has its version. Each replica repeats them with the same code.
 //!
 //! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms.
-//!   A task leaves some edits `deferred`;
+//!   A `change` is an edit that can wait in an inner page;
 //! - `sorted_set`, [`stream`] and `bitmap` give the tables their meaning. The other types have one
 //!   table: fields and values, members without values, or the values of a list without keys;
 //! - a [`Summary`] is what a plain read sees, and [`Part`]s are what exports have.
 
 mod bitmap;
-mod deferred;
+mod change;
 mod edit;
 mod fields;
 pub(crate) mod head;
@@ -37,6 +37,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, ELEMENTS_PER_COMMAND_MAX, MEMBER_BYTES_MAX, VALUE_BYTES_MAX};
 pub use crate::machine::Failure;
+use change::Change;
 use edit::Edit;
 use head::Head;
 pub use page::Cell;
@@ -49,6 +50,9 @@ pub use write::Edits;
 
 /// The table with the elements, in their order.
 const ELEMENTS: usize = 0;
+
+/// After so many bytes of edits, a command buffers no more: other edits take less room in the log.
+const BUFFERED_EDIT_BYTES_MAX: usize = 16 << 10;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -120,7 +124,11 @@ impl<P: Pages> Collection<P> {
     /// Sets a field. Returns whether it is new.
     pub fn set(&mut self, field: Bytes, value: Bytes) -> Result<bool> {
         check_size("field or member", &field, MEMBER_BYTES_MAX)?;
-        Ok(self.set_in(ELEMENTS, field, value)?.is_none())
+        if !self.can_buffer(ELEMENTS, Change { key: &field, former: None, value: Some(&value) }) {
+            return Ok(self.set_in(ELEMENTS, field, value)?.is_none());
+        }
+        let former = self.get(&field)?;
+        self.change(ELEMENTS, &field, former.as_deref(), Some(&value)).map(|()| former.is_none())
     }
 
     /// Removes a field. Returns whether it existed.
@@ -158,7 +166,7 @@ impl<P: Pages> Collection<P> {
         reverse: bool,
         mut visit: impl FnMut(u64, &Cell) -> ControlFlow<()>,
     ) -> Result<()> {
-        self.root(ELEMENTS)?.visit(&self.pages, 0, &ranks, reverse, &mut visit).map(drop)
+        self.root(ELEMENTS).visit(&self.pages, 0, &ranks, reverse, &mut visit).map(drop)
     }
 
     /// Returns at most `count` fields or members from this one on, in their order and with about
@@ -176,7 +184,7 @@ impl<P: Pages> Collection<P> {
             ControlFlow::Continue(())
         };
         let ranks = self.rank_in(table, from)?..u64::MAX;
-        self.root(table)?.visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
+        self.root(table).visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
     }
 
     /// Removes the elements of a list or a set with these ranks, which must differ.
@@ -190,21 +198,21 @@ impl<P: Pages> Collection<P> {
         runs.rev().try_for_each(|run| self.remove_ranks_from(table, run[0]..run[0] + run.len() as u64))
     }
 
-    fn root(&self, table: usize) -> Result<&Page> {
-        Ok(self.head.root(&self.pages, table)?)
+    fn root(&self, table: usize) -> &Page {
+        &self.head.tables[table]
     }
 
     fn get_in(&self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.root(table)?.find(&self.pages, key)?.1)
+        Ok(self.root(table).find(&self.pages, key)?.1)
     }
 
     /// Returns the number of cells with lower keys.
     fn rank_in(&self, table: usize, key: &[u8]) -> Result<u64> {
-        Ok(self.root(table)?.find(&self.pages, key)?.0)
+        Ok(self.root(table).find(&self.pages, key)?.0)
     }
 
     fn cells_of(&self, table: usize, ranks: Range<u64>) -> Result<Vec<Cell>> {
-        let root = self.root(table)?;
+        let root = self.root(table);
         let count = ranks.end.min(root.totals.count).saturating_sub(ranks.start);
         check_count(count)?;
         let mut cells = Vec::with_capacity(count as usize);
@@ -220,8 +228,33 @@ impl<P: Pages> Collection<P> {
     }
 
     fn remove_from(&mut self, table: usize, key: &[u8]) -> Result<Option<Bytes>> {
-        let (rank, value) = self.root(table)?.find(&self.pages, key)?;
-        self.remove_ranks_from(table, rank..rank + u64::from(value.is_some())).map(|()| value)
+        let (rank, value) = self.root(table).find(&self.pages, key)?;
+        let Some(value) = value else { return Ok(None) };
+        let change = Change { key, former: Some(value.len()), value: None };
+        let edit = if self.can_buffer(table, change) { Edit::Change(change) } else { Edit::Remove(rank..rank + 1) };
+        self.edit(table, edit).map(|_| Some(value))
+    }
+
+    /// Sets or removes a key whose `former` value is known.
+    fn change(&mut self, table: usize, key: &Bytes, former: Option<&[u8]>, value: Option<&Bytes>) -> Result<()> {
+        let change = Change { key, former: former.map(<[u8]>::len), value: value.map(|value| &value[..]) };
+        match value {
+            // It still counts as a write.
+            _ if change.value == former => self.edit(table, Edit::Remove(0..0)),
+            _ if self.can_buffer(table, change) => self.edit(table, Edit::Change(change)),
+            Some(value) => self.set_in(table, key.clone(), value.clone()),
+            None => self.remove_from(table, key),
+        }
+        .map(drop)
+    }
+
+    /// Buffers serve changes at random places. Streams and imports write in order.
+    fn can_buffer(&self, table: usize, change: Change) -> bool {
+        matches!(self.kind(), Kind::Hash | Kind::Set | Kind::SortedSet)
+            && self.pages.are_drafts()
+            && self.root(table).height > 0
+            && change.is_small()
+            && self.edits.len() < BUFFERED_EDIT_BYTES_MAX
     }
 
     fn remove_ranks_from(&mut self, table: usize, ranks: Range<u64>) -> Result<()> {
@@ -229,11 +262,6 @@ impl<P: Pages> Collection<P> {
     }
 
     fn edit(&mut self, table: usize, edit: Edit) -> Result<Option<Bytes>> {
-        self.record(table, &edit)?;
-        self.head.apply(&self.pages, table, edit, &mut self.unused)
-    }
-
-    fn record(&mut self, table: usize, edit: &Edit) -> Result<()> {
         edit.encode(table, &mut self.edits);
         if self.edits.len() > self.edit_bytes_max {
             return Err(Error::invalid(format!(
@@ -241,7 +269,7 @@ impl<P: Pages> Collection<P> {
             ))
             .into());
         }
-        Ok(())
+        self.head.apply(&self.pages, table, edit, &mut self.unused)
     }
 }
 

@@ -3,7 +3,8 @@
 //! ```text
 //! page    height u8 | count number | count x (cell, or link if the height is above 0)
 //! cell    key | value
-//! link    separator | id number | cells number | bytes number
+//! link    separator | id number | buffer, unless it is empty | cells number | bytes number
+//! buffer  0 u8 | string of changes
 //! ```
 //!
 //! A command uses one item of each page on its path. So a page is searched and changed in its stored
@@ -15,7 +16,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::fields::{Fields, put_number, put_string};
+use super::change::Change;
+use super::fields::{Fields, compare, put_number, put_string};
 use super::{Pages, Result};
 use crate::machine::DecodeError;
 use crate::store::StoreError;
@@ -26,7 +28,6 @@ const OVERHEAD_BYTES: usize = 8;
 const HEIGHT_MAX: u8 = 64;
 const TOTAL_MAX: u64 = 1 << 50;
 const CELLS_MAX: u64 = 1 << 10;
-/// The count of an inner page has one byte, so its links keep their places when later ones go.
 const LINKS_MAX: u64 = 100;
 
 const IMPOSSIBLE: DecodeError = DecodeError("a page that is not possible");
@@ -60,6 +61,25 @@ pub(crate) struct Page {
     pub(super) edited: Vec<(usize, Arc<Page>)>,
     /// Whether it differs from the stored page.
     is_changed: bool,
+    /// Where it has last grown, until its size is checked.
+    pub(super) growth: Option<Growth>,
+    finger: Finger,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Growth {
+    FirstCell,
+    LastCell,
+    Other,
+}
+
+/// An item at which a search can begin. A page keeps that of its last edit, because a queue returns there.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Finger {
+    position: usize,
+    rank: u64,
+    /// From the first item.
+    offset: usize,
 }
 
 /// A cell or a link in its page.
@@ -68,6 +88,7 @@ pub(super) struct Item<'a> {
     pub place: Place,
     /// In a link: no key below it is lower. It is empty in the first link.
     pub key: &'a [u8],
+    /// In a link: its buffer, with the changes that its page lacks. The totals include them.
     pub value: &'a [u8],
     pub id: u64,
     pub totals: Totals,
@@ -104,6 +125,17 @@ impl Cell {
     }
 }
 
+impl Finger {
+    pub const FIRST: Finger = Finger { position: 0, rank: 0, offset: 0 };
+}
+
+impl Totals {
+    /// Returns those of a cell whose key and value have these bytes.
+    pub fn of_cell(bytes: usize) -> Totals {
+        Totals { count: 1, bytes: (bytes + OVERHEAD_BYTES) as u64 }
+    }
+}
+
 impl Add for Totals {
     type Output = Totals;
 
@@ -128,8 +160,8 @@ impl Item<'_> {
 
 impl Page {
     pub(super) fn new(height: u8) -> Page {
-        let (record, totals) = (vec![height, 0].into(), Totals::default());
-        Page { id: 0, height, len: 0, totals, record, start: 2, edited: Vec::new(), is_changed: true }
+        let (record, (totals, edited, growth, finger)) = (vec![height, 0].into(), Default::default());
+        Page { id: 0, height, len: 0, totals, record, start: 2, edited, is_changed: true, growth, finger }
     }
 
     /// Reads only the header of a record.
@@ -138,19 +170,20 @@ impl Page {
         let (height, len, start) = (input.byte()?, input.number()?, input.position);
         let is_possible = match height {
             0 => len <= CELLS_MAX,
-            _ => height <= HEIGHT_MAX && (1..=LINKS_MAX).contains(&len) && start == 2,
+            _ => height <= HEIGHT_MAX && (1..=LINKS_MAX).contains(&len),
         };
         if !is_possible {
             return Err(IMPOSSIBLE);
         }
-        Ok(Page { id, height, len: len as usize, totals, record, start, edited: Vec::new(), is_changed: false })
+        let (edited, growth, finger) = Default::default();
+        Ok(Page { id, height, len: len as usize, totals, record, start, edited, is_changed: false, growth, finger })
     }
 
     /// Checks the page at the beginning of these bytes, and takes it from them.
     pub fn take(bytes: &mut Bytes) -> Decoded<Page> {
         let page = Page::open(bytes.clone(), 0, Totals::default())?;
         let (mut totals, mut end) = (Totals::default(), page.start);
-        let impossible = page.decode_until(|item| {
+        let impossible = page.decode_until(Finger::FIRST, |item| {
             (totals, end) = (totals + item.totals, item.place.end);
             page.height > 0 && item.id == 0
         })?;
@@ -161,13 +194,41 @@ impl Page {
         Ok(Page::take(&mut pages.read(id)?).map_err(|error| damaged(id, error))?)
     }
 
-    /// Reads the page of one of its links.
+    /// Reads the page of one of its links, without the changes in its buffer.
     pub(super) fn load_below(&self, pages: &dyn Pages, link: &Item) -> Result<Page> {
-        let page = Page::open(pages.read(link.id)?, link.id, link.totals).map_err(|error| damaged(link.id, error))?;
-        if page.height + 1 != self.height || (page.height == 0 && page.len as u64 != link.totals.count) {
+        let (mut removed, mut added) = <(Totals, Totals)>::default();
+        for change in self.changes(link.value) {
+            (removed, added) = change.map(|change| (removed + change.removed(), added + change.added()))?;
+        }
+        let totals = link.totals + removed - added;
+        let page = Page::open(pages.read(link.id)?, link.id, totals).map_err(|error| damaged(link.id, error))?;
+        if page.height + 1 != self.height || (page.height == 0 && page.len as u64 != totals.count) {
             return Err(damaged(link.id, MISDESCRIBED).into());
         }
         Ok(page)
+    }
+
+    /// Decodes the buffer of one of its links.
+    pub(super) fn changes<'a>(&self, buffer: &'a [u8]) -> impl Iterator<Item = Result<Change<'a>>> + use<'a> {
+        let id = self.id;
+        Change::all(buffer).map(move |change| Ok(change.map_err(|error| damaged(id, error))?))
+    }
+
+    /// Returns where to begin the search for a rank.
+    pub(super) fn near_rank(&self, rank: u64) -> Finger {
+        if self.finger.position < self.len && self.finger.rank <= rank { self.finger } else { Finger::FIRST }
+    }
+
+    /// Returns where to begin the search for a key.
+    pub(super) fn near_key(&self, key: &[u8]) -> Finger {
+        let is_before = self.key_at(self.start + self.finger.offset).is_some_and(|found| compare(found, key).is_le());
+        if is_before { self.finger } else { Finger::FIRST }
+    }
+
+    /// Moves its finger to a place, and returns it.
+    pub(super) fn point_at(&mut self, Place { position, rank, start, .. }: Place) -> Finger {
+        self.finger = Finger { position, rank, offset: start - self.start };
+        self.finger
     }
 
     /// Searches [`Page::edited`].
@@ -176,15 +237,22 @@ impl Page {
     }
 
     #[inline(always)]
-    fn decode_until<'a>(&'a self, mut is_wanted: impl FnMut(&Item<'a>) -> bool) -> Decoded<Option<Item<'a>>> {
-        let (mut input, mut rank) = (Fields { record: &self.record, position: self.start }, 0);
-        for position in 0..self.len {
+    fn decode_until<'a>(
+        &'a self,
+        from: Finger,
+        mut is_wanted: impl FnMut(&Item<'a>) -> bool,
+    ) -> Decoded<Option<Item<'a>>> {
+        let (mut input, mut rank) = (Fields { record: &self.record, position: self.start + from.offset }, from.rank);
+        for position in from.position..self.len {
             let (start, key, after_key) = (input.position, input.string()?, input.position);
             let (value, id, count, bytes) = if self.height == 0 {
                 let value = input.string()?;
                 (value, 0, 1, (key.len() + value.len() + OVERHEAD_BYTES) as u64)
             } else {
-                (&[][..], input.number()?, input.number()?, input.number()?)
+                match (input.number()?, input.number()?) {
+                    (id, 0) => (input.string()?, id, input.number()?, input.number()?),
+                    (id, count) => (&[][..], id, count, input.number()?),
+                }
             };
             if count == 0 || count.max(bytes) > TOTAL_MAX {
                 return Err(IMPOSSIBLE);
@@ -201,20 +269,24 @@ impl Page {
 
     /// Returns the first item that is wanted.
     #[inline(always)]
-    pub(super) fn search<'a>(&'a self, is_wanted: impl FnMut(&Item<'a>) -> bool) -> Result<Option<Item<'a>>> {
-        Ok(self.decode_until(is_wanted).map_err(|error| damaged(self.id, error))?)
+    pub(super) fn search<'a>(
+        &'a self,
+        from: Finger,
+        is_wanted: impl FnMut(&Item<'a>) -> bool,
+    ) -> Result<Option<Item<'a>>> {
+        Ok(self.decode_until(from, is_wanted).map_err(|error| damaged(self.id, error))?)
     }
 
     /// Like [`Page::search`], for an item that must exist.
     #[inline(always)]
-    pub(super) fn item<'a>(&'a self, is_wanted: impl FnMut(&Item<'a>) -> bool) -> Result<Item<'a>> {
-        Ok(self.search(is_wanted)?.ok_or_else(|| damaged(self.id, MISDESCRIBED))?)
+    pub(super) fn item<'a>(&'a self, from: Finger, is_wanted: impl FnMut(&Item<'a>) -> bool) -> Result<Item<'a>> {
+        Ok(self.search(from, is_wanted)?.ok_or_else(|| damaged(self.id, MISDESCRIBED))?)
     }
 
     /// Returns the items that have any of these ranks.
     pub(super) fn items(&self, ranks: &Range<u64>) -> Result<Vec<Item<'_>>> {
         let mut items = Vec::new();
-        self.search(|item| {
+        self.search(self.near_rank(ranks.start), |item| {
             if item.place.rank.max(ranks.start) < item.ranks().end.min(ranks.end) {
                 items.push(*item);
             }
@@ -223,10 +295,10 @@ impl Page {
         Ok(items)
     }
 
-    /// Returns the key of the item that follows a place.
+    /// Returns the key of the item that begins at an offset.
     #[inline(always)]
-    pub(super) fn key_after(&self, place: &Place) -> Option<&[u8]> {
-        Fields { record: &self.record, position: place.end }.string().ok()
+    pub(super) fn key_at(&self, offset: usize) -> Option<&[u8]> {
+        Fields { record: &self.record, position: offset }.string().ok()
     }
 
     /// Returns the place after the last item.
@@ -235,7 +307,7 @@ impl Page {
         Place { position: self.len, rank: self.totals.count, start: end, after_key: end, end }
     }
 
-    /// Returns about the length of its bytes.
+    /// Returns about the length of its bytes, without buffers.
     pub(super) fn size(&self) -> Result<usize> {
         if self.height == 0 {
             return Ok(self.totals.bytes as usize);
@@ -253,37 +325,32 @@ impl Page {
         self.len = self.len + count - positions.len();
         let mut len = Vec::new();
         put_number(self.len as u64, &mut len);
+        let finger = self.finger;
         self.splice(1..self.start, &len);
-        self.start = 1 + len.len();
+        (self.start, self.finger) = (1 + len.len(), finger);
     }
 
     /// Adds a link to a new page, at a position and its offset. Returns the offset of the next one.
     pub(super) fn insert_link(&mut self, position: usize, offset: usize, separator: &[u8], page: Page) -> usize {
         let mut link = Vec::new();
         put_string(separator, &mut link);
-        link.extend(page.link_fields());
+        put_link_fields(page.id, &[], page.totals, &mut link);
         let following = self.record.len() - offset;
         self.replace(position..position, offset..offset, 1, &link);
         self.edited.insert(self.find_edited(position).unwrap_or_else(|at| at), (position, Arc::new(page)));
         self.record.len() - following
     }
 
-    /// Lets a link describe `self.edited[at]` again. Returns the offset of the next link.
-    pub(super) fn update_link(&mut self, link: Place, at: usize) -> usize {
-        let fields = self.edited[at].1.link_fields();
+    /// Replaces all but the separator of a link. Returns the offset of the next link.
+    pub(super) fn update_link(&mut self, link: Place, id: u64, buffer: &[u8], totals: Totals) -> usize {
+        let mut fields = Vec::with_capacity(buffer.len() + 3 * OVERHEAD_BYTES);
+        put_link_fields(id, buffer, totals, &mut fields);
         self.splice(link.after_key..link.end, &fields);
         link.after_key + fields.len()
     }
 
-    /// Returns what a link to it has after its separator.
-    fn link_fields(&self) -> Vec<u8> {
-        let mut fields = Vec::with_capacity(2 * OVERHEAD_BYTES);
-        [self.id, self.totals.count, self.totals.bytes].into_iter().for_each(|number| put_number(number, &mut fields));
-        fields
-    }
-
     pub(super) fn clear_first_separator(&mut self) -> Result<()> {
-        if let Some(Item { place, .. }) = self.search(|_| true)?.filter(|_| self.height > 0) {
+        if let Some(Item { place, .. }) = self.search(Finger::FIRST, |_| true)?.filter(|_| self.height > 0) {
             self.splice(place.start..place.after_key, &[0]);
         }
         Ok(())
@@ -294,13 +361,20 @@ impl Page {
             return;
         }
         self.is_changed = true;
+        if range.start < self.start + self.finger.offset {
+            self.finger = Finger::FIRST;
+        }
         if !self.record.is_unique() {
             self.record = [&self.record[..range.start], with, &self.record[range.end..]].concat().into();
             return;
         }
         let mut record = Vec::from(mem::take(&mut self.record));
         record.reserve_exact(with.len().saturating_sub(range.len()));
-        record.splice(range, with.iter().copied());
+        let (former_len, len) = (record.len(), record.len() - range.len() + with.len());
+        record.resize(len.max(former_len), 0);
+        record.copy_within(range.end..former_len, range.start + with.len());
+        record[range.start..][..with.len()].copy_from_slice(with);
+        record.truncate(len);
         self.record = record.into_boxed_slice().into();
     }
 
@@ -331,13 +405,25 @@ impl Page {
                 store(page.id, mem::take(&mut page.record));
             }
             if is_new {
-                let link =
-                    self.item(|link| link.place.position == position).expect("an edit has read the page up to here");
-                self.update_link(link.place, at);
+                let link = self.item(Finger::FIRST, |link| link.place.position == position);
+                let Item { place, value, totals, .. } = link.expect("an edit has read the page up to here");
+                let buffer = value.to_vec();
+                self.update_link(place, *last_id, &buffer, totals);
             }
         }
         self.edited.clear();
     }
+}
+
+/// Writes what a link has after its separator.
+fn put_link_fields(id: u64, buffer: &[u8], totals: Totals, out: &mut Vec<u8>) {
+    put_number(id, out);
+    if !buffer.is_empty() {
+        out.push(0);
+        put_string(buffer, out);
+    }
+    put_number(totals.count, out);
+    put_number(totals.bytes, out);
 }
 
 pub(crate) fn damaged(id: u64, error: DecodeError) -> StoreError {

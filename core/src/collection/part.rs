@@ -178,7 +178,7 @@ impl<P: Pages> Collection<P> {
         let last = if self.kind() == Kind::Stream { stream::PENDING } else { ELEMENTS };
         let (mut elements, mut bytes) = (Vec::new(), 0);
         for table in 0..=last {
-            let root = self.root(table)?;
+            let root = self.root(table);
             let mut collect = |_, cell: &Cell| {
                 let element = element_of(self.kind(), table, cell.clone());
                 bytes += Part::size_of(&element);

@@ -5,14 +5,10 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
-use super::edit::Edit;
-use super::tree::Target;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, check_size};
 use crate::limits::MEMBER_BYTES_MAX;
 
 pub(super) const SCORES: usize = 1;
-/// A longer member is removed by its rank, which takes less room in the log.
-const SHORT_MEMBER_BYTES_MAX: usize = 64;
 const SIGN: u64 = 1 << 63;
 
 /// A member with its score.
@@ -46,24 +42,26 @@ impl<P: Pages> Collection<P> {
 
     /// Adds or moves a member. The score must be a number.
     pub fn set_score(&mut self, member: Bytes, score: f64) -> Result<()> {
+        self.update_score(member, |_| Some(score))
+    }
+
+    /// Like [`Collection::set_score`], if `update` returns a score for the present one.
+    pub fn update_score(&mut self, member: Bytes, update: impl FnOnce(Option<f64>) -> Option<f64>) -> Result<()> {
+        let former = self.get_in(SCORES, &member)?;
+        let Some(score) = update(former.clone().as_mut().map(take_score)) else { return Ok(()) };
         check_size("member", &member, MEMBER_BYTES_MAX)?;
         let key = key_of(score, &member);
-        let former = self.set_in(SCORES, member.clone(), key.slice(..size_of::<u64>()))?;
-        let former = former.map(|score| Bytes::from([&score[..], &member].concat()));
-        let put = Edit::Put(Target::Key, Cell { key, value: Bytes::new() });
-        if !self.pages.are_drafts() || member.len() > SHORT_MEMBER_BYTES_MAX {
-            former.map(|former| self.remove(&former)).transpose()?;
-            return self.edit(ELEMENTS, put).map(drop);
+        self.change(SCORES, &member, former.as_deref(), Some(&key.slice(..size_of::<u64>())))?;
+        if let Some(former) = former {
+            self.change(ELEMENTS, &[former, member].concat().into(), Some(&[]), None)?;
         }
-        let start = self.edits.len();
-        former.map(Edit::RemoveKey).iter().chain([&put]).try_for_each(|edit| self.record(ELEMENTS, edit))?;
-        self.head.defer(&self.pages, &self.edits[start..])
+        self.change(ELEMENTS, &key, None, Some(&Bytes::new()))
     }
 
     /// Removes a member with its score. Returns whether it existed.
     pub fn remove_scored(&mut self, member: &[u8]) -> Result<bool> {
         let Some(score) = self.remove_from(SCORES, member)? else { return Ok(false) };
-        self.remove(&[&score, member].concat())
+        self.change(ELEMENTS, &[&score, member].concat().into(), Some(&[]), None).map(|()| true)
     }
 
     /// Returns the number of members that come before this one with this score.
@@ -86,6 +84,9 @@ impl<P: Pages> Collection<P> {
             return self.remove_ranks_from(SCORES, ranks);
         }
         let members = self.scored(ranks)?;
+        if let [(member, score)] = &members[..] {
+            return self.change(SCORES, member, Some(&sortable(*score).to_be_bytes()), None);
+        }
         let ranks = members.iter().map(|(member, _)| self.rank_in(SCORES, member)).collect::<Result<_>>()?;
         self.remove_each_from(SCORES, ranks)
     }

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::page::Page;
 use super::*;
@@ -10,6 +11,7 @@ struct Stored {
     pages: BTreeMap<u64, Bytes>,
     last_id: u64,
     reads: std::cell::Cell<usize>,
+    is_replica: std::cell::Cell<bool>,
 }
 
 impl Pages for &Stored {
@@ -19,7 +21,7 @@ impl Pages for &Stored {
     }
 
     fn are_drafts(&self) -> bool {
-        true
+        !self.is_replica.get()
     }
 }
 
@@ -29,13 +31,19 @@ impl Stored {
         let (mut collection, mut unused) = (Collection::open(head.clone(), &*self), Vec::new());
         change(&mut collection);
         let drafted = (collection.head.summary(), collection.cells(0..u64::MAX).unwrap());
+        self.is_replica.set(true);
         head.repeat(&&*self, collection.edits.into(), &mut unused).unwrap();
-        let bytes = head.clone().store(&mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)));
-        assert!(bytes.len() < 3_000, "a head is small");
-        *head = Head::decode(bytes).unwrap();
-        self.remove(unused);
+        self.is_replica.set(false);
+        *head = self.store(head.clone(), unused);
         assert_eq!(drafted, (head.summary(), Collection::open(head.clone(), &*self).cells(0..u64::MAX).unwrap()));
         self.reads.set(0);
+    }
+
+    fn store(&mut self, head: Head, unused: Vec<Subtree>) -> Head {
+        let bytes = head.store(&mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)));
+        assert!(bytes.len() < 16_000, "a head is small");
+        self.remove(unused);
+        Head::decode(bytes).unwrap()
     }
 
     fn remove(&mut self, mut unused: Vec<Subtree>) {
@@ -52,6 +60,16 @@ impl Stored {
 fn strings() -> impl Strategy<Value = Bytes> {
     (prop::sample::select(&[0, 0, 30, 300, 1_500][..]), 0..40_u8)
         .prop_map(|(len, last)| [vec![7; len], vec![last]].concat().into())
+}
+
+fn field(number: u64) -> Bytes {
+    format!("{number:030}").into()
+}
+
+fn hash_of(len: u64) -> (Stored, Head) {
+    let (mut stored, mut head) = (Stored::default(), Head::new(Kind::Hash));
+    stored.change(&mut head, |hash| (0..len).for_each(|number| assert!(hash.set(field(number), "v".into()).unwrap())));
+    (stored, head)
 }
 
 fn rounds() -> impl Strategy<Value = Vec<Vec<(u8, usize, Bytes)>>> {
@@ -112,8 +130,33 @@ proptest! {
     }
 
     #[test]
+    fn keys_compare_as_bytes(common in 0..24_usize, ends in prop::array::uniform2(prop::collection::vec(0..2_u8, 0..12))) {
+        let [one, other] = ends.map(|end| [vec![1; common], end].concat());
+        prop_assert_eq!(fields::compare(&one, &other), one.cmp(&other));
+    }
+
+    #[test]
+    fn untrue_changes_are_never_taken_for_damage(
+        changes in prop::collection::vec((0..40_u64, prop::option::of(0..3_usize), any::<bool>()), 1..80)
+    ) {
+        let (mut stored, mut head) = hash_of(500);
+        stored.is_replica.set(true);
+        for (number, former, has_value) in changes {
+            let (mut changed, mut unused) = (head.clone(), Vec::new());
+            let edit = Edit::Change(Change { key: &field(number), former, value: has_value.then_some(b"w") });
+            if Failure::split(changed.apply(&&stored, ELEMENTS, edit, &mut unused)).unwrap().is_ok() {
+                head = stored.store(changed, unused);
+            }
+            let hash = Collection::open(head.clone(), &stored);
+            prop_assert!(hash.get(&field(number)).is_ok() && Failure::split(hash.cells(0..50)).is_ok());
+        }
+        stored.remove(head.subtrees());
+        prop_assert!(stored.pages.is_empty());
+    }
+
+    #[test]
     fn any_edits_leave_a_readable_collection(
-        edits in prop::collection::vec(prop::collection::vec(0..20_u8, 3..7), 0..200)
+        edits in prop::collection::vec(prop::collection::vec(0..24_u8, 3..7), 0..200)
     ) {
         let (stored, mut head) = (Stored::default(), Head::new(Kind::Stream));
         edits.into_iter().for_each(|edits| drop(head.repeat(&&stored, edits.into(), &mut Vec::new())));
@@ -129,4 +172,54 @@ fn a_trim_reads_only_the_pages_at_its_ends() {
     assert!(stored.pages.len() < 2_100, "the leaves of a queue are full");
     Collection::open(head, &stored).remove_ranks(5..19_995).unwrap();
     assert!(stored.reads.get() <= 6);
+}
+
+#[test]
+fn a_high_tree_with_buffers_behaves_like_a_map_until_it_is_empty() {
+    const FIELDS: u64 = 8_000;
+    let ((mut stored, mut head), mut draws) = (hash_of(FIELDS), 0_u64);
+    let mut model: Vec<_> = (0..FIELDS).map(|number| Cell { key: field(number), value: "v".into() }).collect();
+    let mut below = |end: u64| {
+        draws += 1;
+        xxh3_64(&draws.to_le_bytes()) % end
+    };
+    assert_eq!(head.tables[ELEMENTS].height, 3);
+    for round in 0..300 {
+        stored.change(&mut head, |hash| {
+            for _ in 0..below(300) {
+                let choice = below(if round < 150 { 200 } else { 90 });
+                let existing = model.get(below(model.len() as u64 + 1) as usize).filter(|_| choice < 60);
+                let key = existing.map_or_else(|| field(below(2 * FIELDS)), |cell| cell.key.clone());
+                let found @ (Ok(at) | Err(at)) = model.binary_search_by(|cell| cell.key.cmp(&key));
+                let former = found.is_ok().then(|| model.remove(at).value);
+                assert_eq!((hash.rank_in(ELEMENTS, &key).unwrap(), hash.get(&key).unwrap()), (at as u64, former));
+                if choice >= 90 {
+                    let value = Bytes::from(vec![choice as u8; [0, 1, 1, 5, 5, 9, 100][below(7) as usize]]);
+                    assert_eq!(hash.set(key.clone(), value.clone()).unwrap(), found.is_err());
+                    model.insert(at, Cell { key, value });
+                    continue;
+                }
+                assert_eq!(hash.remove(&key).unwrap(), found.is_ok());
+                let end = if choice == 0 { model.len().min(at + below(80) as usize) } else { at };
+                hash.remove_ranks(at as u64..end as u64).unwrap();
+                model.drain(at..end);
+            }
+            assert_eq!(hash.cells(0..u64::MAX).unwrap(), model);
+        });
+        assert_eq!(head.user_bytes(), model.iter().map(Cell::size).sum::<usize>() as u64);
+    }
+    assert!(model.is_empty() && stored.pages.is_empty());
+}
+
+#[test]
+fn changes_at_random_places_share_their_pages() {
+    let ((mut stored, mut head), mut reads) = (hash_of(3_000), 0);
+    stored.is_replica.set(true);
+    for number in 0..3_000 {
+        let change = Change { key: &field(number * 1_117 % 3_000), former: Some(1), value: Some(b"new") };
+        head.apply(&&stored, ELEMENTS, Edit::Change(change), &mut Vec::new()).unwrap();
+        head = stored.store(head, Vec::new());
+        reads += stored.reads.take();
+    }
+    assert!(head.tables[ELEMENTS].height == 2 && reads < 1_500, "{reads} reads");
 }

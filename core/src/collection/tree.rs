@@ -1,20 +1,30 @@
 //! The B+tree of a table. Pages split when they are full, and go when they are empty.
 //!
+//! A small [`Change`] waits in the buffer of a link until that is full, or until another edit passes.
+//! So several changes at random places share the read and the write of each page.
+//!
 //! Replicas compare their pages, so a change of these rules needs a new format of the cluster.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::mem;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::fields::put_string;
-use super::page::{Cell, Item, Page, Place, Subtree, Totals};
+use super::change::Change;
+use super::fields::{compare, put_string};
+use super::page::{Cell, Finger, Growth, Item, Page, Place, Subtree, Totals};
 use super::{Pages, Result};
+use crate::error::Error;
+use crate::mutation::{Mutation, is_on};
 
 /// A change rewrites one page of each level, so pages are small. A larger cell gets its own.
 const PAGE_BYTES_MAX: usize = 1_024;
+const BUFFER_BYTES_MAX: usize = 192;
+/// Most rounds end before a buffer has this size, and so read no page to change it.
+const DRAFT_BUFFER_BYTES_MAX: usize = 1_024;
 
 /// The place for a cell.
 #[derive(Clone, Copy, Debug)]
@@ -27,13 +37,19 @@ pub(super) enum Target {
     At(u64),
 }
 
-/// The result of a put.
-struct Put {
-    replaced: Option<Bytes>,
-    /// The position of the cell in its leaf.
-    position: usize,
-    /// Whether the page is a leaf, or has got links.
-    may_be_full: bool,
+/// The pages around an edit.
+pub(super) struct Editor<'a> {
+    pages: &'a dyn Pages,
+    /// Those that the table no longer uses.
+    unused: &'a mut Vec<Subtree>,
+    buffer_bytes_max: usize,
+}
+
+impl<'a> Editor<'a> {
+    pub fn new(pages: &'a dyn Pages, unused: &'a mut Vec<Subtree>) -> Editor<'a> {
+        let buffer_bytes_max = if pages.are_drafts() { DRAFT_BUFFER_BYTES_MAX } else { BUFFER_BYTES_MAX };
+        Editor { pages, unused, buffer_bytes_max }
+    }
 }
 
 /// New pages, each with its separator.
@@ -47,7 +63,16 @@ impl Page {
             return Ok((place.rank, found.map(|cell| self.record.slice_ref(cell.value))));
         }
         let link = self.link_for(Target::Key, key)?;
-        self.below(pages, &link)?.find(pages, key).map(|(rank, value)| (link.place.rank.saturating_add(rank), value))
+        let (mut rank, mut value) = self.below(pages, &link)?.find(pages, key)?;
+        for change in self.changes(link.value) {
+            let change = change?;
+            match compare(change.key, key) {
+                Ordering::Less => rank = (rank + change.added().count).saturating_sub(change.removed().count),
+                Ordering::Equal => value = change.value.map(|value| self.record.slice_ref(value)),
+                Ordering::Greater => {}
+            }
+        }
+        Ok((link.place.rank + rank.min(link.totals.count), value))
     }
 
     /// Visits the cells with these ranks. The page begins at the rank `first`.
@@ -67,7 +92,7 @@ impl Page {
                     rank,
                     &Cell { key: self.record.slice_ref(item.key), value: self.record.slice_ref(item.value) },
                 ),
-                _ => self.below(pages, &item)?.visit(pages, rank, ranks, reverse, visit)?,
+                _ => self.current_below(pages, &item)?.visit(pages, rank, ranks, reverse, visit)?,
             };
             if flow.is_break() {
                 return Ok(flow);
@@ -76,61 +101,166 @@ impl Page {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Puts a cell into the table with this root. Returns the value that it replaces.
-    pub(super) fn put(&mut self, pages: &dyn Pages, target: Target, cell: &Cell) -> Result<Option<Bytes>> {
-        let Put { replaced, position, may_be_full } = self.put_below(pages, target, cell)?;
+    /// Puts a cell in or below this page. Returns the value that it replaces.
+    pub(super) fn put(&mut self, editor: &mut Editor, mut target: Target, cell: &Cell) -> Result<Option<Bytes>> {
+        if self.height == 0 {
+            let (place, found) = self.cell_for(target, &cell.key)?;
+            let replaced = found.map(|found| self.record.slice_ref(found.value));
+            self.set_cell(place, found.map(|found| found.totals), &cell.key, Some(&cell.value));
+            return Ok(replaced);
+        }
+        let link = self.link_for(target, &cell.key)?.place;
+        if let Target::Before(rank) | Target::At(rank) = &mut target {
+            *rank -= link.rank;
+        }
+        self.edit_below(editor, link, |below, editor| below.put(editor, target, cell))
+    }
+
+    /// Makes a change in a leaf, or adds it to the buffer of a link.
+    pub(super) fn change(&mut self, editor: &mut Editor, change: Change) -> Result<()> {
+        // Only a faulty leader can have written such a change, and it must stop no replica.
+        let mismatch = || Err(Error::DataLoss("a change does not match the elements of its collection".into()).into());
+        if self.height == 0 {
+            let (place, found) = self.cell_for(Target::Key, change.key)?;
+            if found.map(|found| found.value.len()) != change.former {
+                return mismatch();
+            }
+            self.set_cell(place, found.map(|found| found.totals), change.key, change.value);
+            return Ok(());
+        }
+        let link = self.link_for(Target::Key, change.key)?;
+        let (Item { place, id, .. }, totals) = (link, link.totals + change.added() - change.removed());
+        if link.totals.bytes < change.removed().bytes || (totals.count == 0 && totals.bytes > 0) {
+            return mismatch();
+        }
+        if totals.count == 0 {
+            return self.remove_items(&[detached(&link)], editor.unused);
+        }
+        let mut buffer = Vec::with_capacity(link.value.len() + BUFFER_BYTES_MAX);
+        buffer.extend_from_slice(link.value);
+        change.encode(&mut buffer);
+        if buffer.len() > editor.buffer_bytes_max {
+            return self.edit_below(editor, place, |below, editor| below.change(editor, change));
+        }
+        self.totals = self.totals + change.added() - change.removed();
+        self.point_at(place);
+        self.update_link(place, id, &buffer, totals);
+        Ok(())
+    }
+
+    /// Removes cells. It reads only the pages at both ends of the range, and those of their buffers.
+    pub(super) fn remove(&mut self, editor: &mut Editor, mut ranks: Range<u64>) -> Result<()> {
+        // From the end, so that the ranks of the others stay.
+        while !ranks.is_empty() {
+            let items: Vec<_> = self.items(&ranks)?.into_iter().map(|item| detached(&item)).collect();
+            let is_within = |item: &Item| ranks.start <= item.place.rank && item.ranks().end <= ranks.end;
+            let Some(run) = items.chunk_by(|one, next| is_within(one) && is_within(next)).next_back() else { break };
+            match run {
+                [link] if !is_within(link) => self.edit_below(editor, link.place, |below, editor| {
+                    below.remove(editor, below.own_ranks(&ranks, link.place.rank))
+                })?,
+                _ => self.remove_items(run, editor.unused)?,
+            }
+            ranks.end = run[0].place.rank;
+        }
+        Ok(())
+    }
+
+    /// Adds or removes levels after an edit of a root.
+    pub(super) fn adjust_height(&mut self, editor: &mut Editor) -> Result<()> {
         // The head stays small, also with one large cell or separator.
-        while may_be_full && self.size()? > PAGE_BYTES_MAX {
+        while let Some(growth) = self.growth.take()
+            && self.size()? > PAGE_BYTES_MAX
+        {
             let mut former = mem::replace(self, Page::new(self.height + 1));
-            self.totals = former.totals;
-            let siblings = former.split(Some(position))?;
+            (self.totals, self.growth) = (former.totals, Some(Growth::Other));
+            let siblings = former.split(growth)?;
             for (separator, page) in [(Bytes::new(), former)].into_iter().chain(siblings) {
                 self.insert_link(self.len, self.record.len(), &separator, page);
             }
         }
-        Ok(replaced)
+        while self.len == 1
+            && (self.height > 1 || (self.height == 1 && self.totals.bytes <= PAGE_BYTES_MAX as u64))
+            && let link @ Item { value: [], .. } = self.item(Finger::FIRST, |_| true)?
+            && let mut below = self.below(editor.pages, &link)?.into_owned()
+            && below.size()? <= PAGE_BYTES_MAX
+        {
+            let id = mem::take(&mut below.id);
+            editor.unused.extend((id != 0).then_some(Subtree { id, has_links: false }));
+            *self = below;
+        }
+        if self.len == 0 {
+            *self = Page::new(0);
+        }
+        Ok(())
     }
 
-    fn put_below(&mut self, pages: &dyn Pages, mut target: Target, cell: &Cell) -> Result<Put> {
-        if self.height == 0 {
-            return self.put_into_leaf(target, cell);
+    /// Passes the buffer of a link on to its page, and edits that. It must keep a cell.
+    fn edit_below<T>(
+        &mut self,
+        editor: &mut Editor,
+        place: Place,
+        edit: impl FnOnce(&mut Page, &mut Editor) -> Result<T>,
+    ) -> Result<T> {
+        let (finger, found) = (self.point_at(place), self.find_edited(place.position));
+        let (link, Ok(at) | Err(at)) = (self.item(finger, |_| true)?, found);
+        let (former, buffer) = (link.totals, link.value.to_vec());
+        if found.is_err() {
+            let page = Arc::new(self.load_below(editor.pages, &link)?);
+            self.edited.insert(at, (place.position, page));
         }
-        let link = detached(&self.link_for(target, &cell.key)?);
-        if let Target::Before(rank) | Target::At(rank) = &mut target {
-            *rank -= link.place.rank;
+        let (mut changes, below) = (self.changes(&buffer), Arc::make_mut(&mut self.edited[at].1));
+        changes.try_for_each(|change| below.change(editor, change?))?;
+        let result = edit(below, editor)?;
+        self.totals = self.totals + below.totals - former;
+        let siblings = below.growth.take().map_or(Ok(Vec::new()), |growth| below.split(growth))?;
+        let Page { id, totals, .. } = *below;
+        let mut offset = self.update_link(place, id, &[], totals);
+        for (position, (separator, page)) in (place.position + 1..).zip(siblings) {
+            (offset, self.growth) = (self.insert_link(position, offset, &separator, page), Some(Growth::Other));
         }
-        let (at, below) = self.edit_below(pages, &link)?;
-        let (put, totals) = (below.put_below(pages, target, cell)?, below.totals);
-        let siblings = if put.may_be_full { below.split(Some(put.position))? } else { Vec::new() };
-        self.totals = self.totals + totals - link.totals;
-        let (mut offset, may_be_full) = (self.update_link(link.place, at), !siblings.is_empty());
-        for (position, (separator, page)) in (link.place.position + 1..).zip(siblings) {
-            offset = self.insert_link(position, offset, &separator, page);
-        }
-        Ok(Put { may_be_full, ..put })
+        Ok(result)
     }
 
-    fn put_into_leaf(&mut self, target: Target, cell: &Cell) -> Result<Put> {
-        let (Place { position, start, .. }, found) = self.cell_for(target, &cell.key)?;
-        let replaced = found.map(|found| self.record.slice_ref(found.value));
-        let (end, former) = found.map_or((start, Totals::default()), |found| (found.place.end, found.totals));
-        let mut item = Vec::with_capacity(cell.size());
-        put_string(&cell.key, &mut item);
-        put_string(&cell.value, &mut item);
-        self.replace(position..position + former.count as usize, start..end, 1, &item);
-        self.totals = self.totals + Totals { count: 1, bytes: cell.size() as u64 } - former;
-        Ok(Put { replaced, position, may_be_full: true })
+    /// Removes the `former` cell from a place of a leaf, and adds a cell if there is a value.
+    fn set_cell(&mut self, place: Place, former: Option<Totals>, key: &[u8], value: Option<&[u8]>) {
+        let (Place { position, start, end, .. }, mut item) = (place, Vec::new());
+        let (next, end) = if former.is_some() { (position + 1, end) } else { (position, start) };
+        self.totals = self.totals - former.unwrap_or_default();
+        if let Some(value) = value {
+            let added = Totals::of_cell(key.len() + value.len());
+            item.reserve_exact(added.bytes as usize);
+            put_string(key, &mut item);
+            put_string(value, &mut item);
+            self.totals = self.totals + added;
+            self.growth = Some(match position {
+                0 => Growth::FirstCell,
+                _ if next == self.len => Growth::LastCell,
+                _ => Growth::Other,
+            });
+        }
+        self.point_at(place);
+        self.replace(position..next, start..end, value.is_some().into(), &item);
     }
 
-    /// Returns new pages with the end of this one, if it is too large. A cell that was `put` at an end
-    /// of a leaf begins a page, so that a queue leaves full pages behind.
-    fn split(&mut self, put: Option<usize>) -> Result<Siblings> {
+    /// Returns new pages with the end of this one, if it is too large. A leaf that grows at one end
+    /// stays full at the other, so that a queue leaves full pages behind.
+    fn split(&mut self, growth: Growth) -> Result<Siblings> {
         let is_leaf = self.height == 0;
         if self.len < (if is_leaf { 2 } else { 4 }) || self.size()? <= PAGE_BYTES_MAX {
             return Ok(Vec::new());
         }
-        let at = put.filter(|at| is_leaf && [0, self.len - 1].contains(at)).unwrap_or(self.len / 2).max(1);
-        let items = self.items(&(0..u64::MAX))?;
+        let (items, mut bytes) = (self.items(&(0..u64::MAX))?, 0);
+        let fits = |item: &&Item| {
+            bytes += item.totals.bytes;
+            bytes <= PAGE_BYTES_MAX as u64
+        };
+        let at = match growth {
+            Growth::FirstCell => self.len - items.iter().rev().take_while(fits).count(),
+            Growth::LastCell => items.iter().take_while(fits).count(),
+            Growth::Other => self.len / 2,
+        };
+        let at = at.clamp(1, self.len - 1);
         let Item { key, place, .. } = items[at];
         let separator = if is_leaf { separator(items[at - 1].key, key) } else { Bytes::copy_from_slice(key) };
         let mut right = Page::new(self.height);
@@ -140,79 +270,8 @@ impl Page {
         let moved = self.edited.extract_if(.., |(position, _)| *position >= at);
         right.edited = moved.map(|(position, page)| (position - at, page)).collect();
         self.replace(at..self.len, place.start..self.record.len(), 0, &[]);
-        let (before, after) = (self.split(None)?, right.split(None)?);
+        let (before, after) = (self.split(Growth::Other)?, right.split(Growth::Other)?);
         Ok(before.into_iter().chain([(separator, right)]).chain(after).collect())
-    }
-
-    /// Removes cells from the table with this root. It reads only the pages at both ends of the range.
-    pub(super) fn remove(&mut self, pages: &dyn Pages, ranks: Range<u64>, unused: &mut Vec<Subtree>) -> Result<()> {
-        self.remove_below(pages, &ranks, unused)?;
-        self.shrink(pages, unused)
-    }
-
-    /// Removes the cell with a key from the table with this root.
-    pub(super) fn remove_key(&mut self, pages: &dyn Pages, key: &[u8], unused: &mut Vec<Subtree>) -> Result<()> {
-        self.remove_key_below(pages, key, unused)?;
-        self.shrink(pages, unused)
-    }
-
-    /// Replaces a root that has one link with the page of that link.
-    fn shrink(&mut self, pages: &dyn Pages, unused: &mut Vec<Subtree>) -> Result<()> {
-        while self.len == 1
-            && (self.height > 1 || (self.height == 1 && self.totals.bytes <= PAGE_BYTES_MAX as u64))
-            && let mut below = self.below(pages, &self.item(|_| true)?)?.into_owned()
-            && below.size()? <= PAGE_BYTES_MAX
-        {
-            let id = mem::take(&mut below.id);
-            unused.extend((id != 0).then_some(Subtree { id, has_links: false }));
-            *self = below;
-        }
-        if self.len == 0 {
-            *self = Page::new(0);
-        }
-        Ok(())
-    }
-
-    fn remove_below(&mut self, pages: &dyn Pages, ranks: &Range<u64>, unused: &mut Vec<Subtree>) -> Result<()> {
-        let items: Vec<_> = self.items(ranks)?.into_iter().map(|item| detached(&item)).collect();
-        let is_within = |item: &Item| ranks.start <= item.place.rank && item.ranks().end <= ranks.end;
-        // From the end, so that the places of the others stay.
-        for run in items.chunk_by(|one, next| is_within(one) && is_within(next)).rev() {
-            match run {
-                [link] if !is_within(link) => self.remove_at(pages, link, unused, |below, unused| {
-                    below.remove_below(pages, &below.own_ranks(ranks, link.place.rank), unused)
-                })?,
-                _ => self.remove_items(run, unused)?,
-            }
-        }
-        Ok(())
-    }
-
-    fn remove_key_below(&mut self, pages: &dyn Pages, key: &[u8], unused: &mut Vec<Subtree>) -> Result<()> {
-        if self.height == 0 {
-            let found = self.cell_for(Target::Key, key)?.1.as_ref().map(detached);
-            return self.remove_items(found.as_slice(), unused);
-        }
-        let link = detached(&self.link_for(Target::Key, key)?);
-        self.remove_at(pages, &link, unused, |below, unused| below.remove_key_below(pages, key, unused))
-    }
-
-    /// Removes cells from the page of a link, and the link if none is left.
-    fn remove_at(
-        &mut self,
-        pages: &dyn Pages,
-        link: &Item,
-        unused: &mut Vec<Subtree>,
-        remove: impl FnOnce(&mut Page, &mut Vec<Subtree>) -> Result<()>,
-    ) -> Result<()> {
-        let (at, below) = self.edit_below(pages, link)?;
-        remove(below, unused)?;
-        if below.len == 0 {
-            return self.remove_items(&[*link], unused);
-        }
-        self.totals = below.totals + self.totals - link.totals;
-        self.update_link(link.place, at);
-        Ok(())
     }
 
     /// Removes consecutive items, with all that is below them.
@@ -232,9 +291,11 @@ impl Page {
     /// Returns the place for a cell in a leaf, and the cell that it would replace.
     fn cell_for(&self, target: Target, key: &[u8]) -> Result<(Place, Option<Item<'_>>)> {
         let found = match target {
-            Target::Key => self.search(|cell| cell.key >= key)?,
+            Target::Key => self.search(self.near_key(key), |cell| compare(cell.key, key).is_ge())?,
             Target::Before(rank) if rank >= self.totals.count => None,
-            Target::Before(rank) | Target::At(rank) => self.search(|cell| cell.place.rank == rank)?,
+            Target::Before(rank) | Target::At(rank) => {
+                self.search(self.near_rank(rank), |cell| cell.place.rank == rank)?
+            }
         };
         let is_replaced =
             |cell: &Item| matches!(target, Target::At(_)) || (matches!(target, Target::Key) && cell.key == key);
@@ -243,13 +304,16 @@ impl Page {
 
     fn link_for(&self, target: Target, key: &[u8]) -> Result<Item<'_>> {
         match target {
-            Target::Key => self.item(|link| self.key_after(&link.place).is_none_or(|next| key < next)),
+            Target::Key => self.item(self.near_key(key), |link| {
+                self.key_at(link.place.end).is_none_or(|next| compare(key, next).is_lt())
+            }),
             Target::Before(rank) | Target::At(rank) => {
-                self.item(|link| rank < link.ranks().end || link.place.position + 1 == self.len)
+                self.item(self.near_rank(rank), |link| rank < link.ranks().end || link.place.position + 1 == self.len)
             }
         }
     }
 
+    /// Returns the page of a link, without the changes in its buffer.
     fn below(&self, pages: &dyn Pages, link: &Item) -> Result<Cow<'_, Page>> {
         match self.find_edited(link.place.position) {
             Ok(at) => Ok(Cow::Borrowed(&self.edited[at].1)),
@@ -257,14 +321,15 @@ impl Page {
         }
     }
 
-    /// Returns the page of a link, with its index in [`Page::edited`].
-    fn edit_below(&mut self, pages: &dyn Pages, link: &Item) -> Result<(usize, &mut Page)> {
-        let found = self.find_edited(link.place.position);
-        let (Ok(at) | Err(at)) = found;
-        if found.is_err() {
-            self.edited.insert(at, (link.place.position, Arc::new(self.load_below(pages, link)?)));
+    /// Returns the page of a link, with the changes in its buffer.
+    fn current_below(&self, pages: &dyn Pages, link: &Item) -> Result<Cow<'_, Page>> {
+        let mut below = self.below(pages, link)?;
+        if is_on(Mutation::BufferNotRead) {
+            return Ok(below);
         }
-        Ok((at, Arc::make_mut(&mut self.edited[at].1)))
+        let editor = &mut Editor { pages, unused: &mut Vec::new(), buffer_bytes_max: usize::MAX };
+        self.changes(link.value).try_for_each(|change| below.to_mut().change(editor, change?))?;
+        Ok(below)
     }
 }
 

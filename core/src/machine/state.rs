@@ -9,7 +9,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Error;
-use crate::machine::collections::Heap;
+use crate::machine::collections::{Heap, Prepared};
 use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Histories, History};
 use crate::machine::idempotency::IdempotencyKeys;
@@ -55,6 +55,7 @@ pub struct Machine {
     pub(super) sizes: Sizes,
     /// By data version.
     pub(super) heaps: BTreeMap<Version, Heap>,
+    pub(super) prepared: Vec<Prepared>,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
@@ -105,6 +106,7 @@ impl Machine {
             due: NextExpiries::default(),
             sizes: Sizes::default(),
             heaps: BTreeMap::new(),
+            prepared: Vec::new(),
             recent_changes: RecentChanges::default(),
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
@@ -363,6 +365,7 @@ impl Machine {
         self.histories = Arc::default();
         self.watched_histories.clear();
         self.heaps.clear();
+        self.forget_prepared();
         self.key_counts = KeyCounts::default();
         self.former_names = None;
         self.purge = PurgePosition::at_start();

@@ -6,6 +6,7 @@
 //!
 //! - `worker` does the jobs: applying entries, purges, receiving snapshots.
 //! - `inline` applies entries that need no disk, for a shard that does not want to wait.
+//! - `preparation` edits the pages of an entry before it is committed.
 //! - `view` is the state that the worker publishes, and `reader` answers reads from it.
 //! - `background` has the jobs whose reads another thread can do.
 //! - `watches` has the reads that wait for a change, and `history_watches` those of histories.
@@ -20,6 +21,7 @@ mod divergent_data;
 mod event_watches;
 mod history_watches;
 mod inline;
+mod preparation;
 mod reader;
 mod scans;
 mod snapshot_reader;
@@ -38,6 +40,7 @@ use bytes::Bytes;
 pub use background::BackgroundRead;
 pub(crate) use chunk::is_chunk_of;
 pub use divergent_data::{DivergentData, visit_divergent_data};
+pub use preparation::Preparation;
 pub use reader::{FinishedRead, Reader, SlowRead, Started};
 pub use view::StateView;
 pub use worker::StorageWorker;

@@ -106,6 +106,8 @@ impl<S: Store> StorageWorker<S> {
 
     /// Calls [`Store::maintain`].
     pub fn maintain(&mut self) -> Result<(), StoreError> {
+        // Their entries may never be committed.
+        self.machines.values_mut().for_each(Machine::forget_prepared);
         self.guarded(|worker| worker.store.maintain())
     }
 

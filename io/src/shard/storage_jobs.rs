@@ -11,7 +11,7 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 use drey_core::executor::Round;
 use drey_core::limits::REQUESTS_PENDING_MAX;
-use drey_core::storage_jobs::{FinishedRead, StorageDone, StorageJob};
+use drey_core::storage_jobs::{FinishedRead, Preparation, StorageDone, StorageJob};
 use drey_core::store::StoreError;
 use drey_core::{GroupId, Input};
 
@@ -40,6 +40,8 @@ pub(crate) enum ToThread {
     Job(StorageJob),
     /// Answered by [`Stored::View`].
     Publish,
+    /// It gets no answer.
+    Prepare(Preparation),
 }
 
 /// A result from another thread.
@@ -61,6 +63,7 @@ pub(crate) struct StorageJobs {
     admitted_reads: usize,
     /// The rounds of tasks that wait for a view.
     rounds: Vec<Round>,
+    preparations: Vec<Preparation>,
     has_asked_for_view: bool,
     ordered: OrderedJobs,
 }
@@ -83,6 +86,7 @@ impl StorageJobs {
             admitted: VecDeque::new(),
             admitted_reads: 0,
             rounds: Vec::new(),
+            preparations: Vec::new(),
             has_asked_for_view: false,
             ordered,
         }
@@ -108,9 +112,12 @@ impl StorageJobs {
         self.rounds.push(round);
     }
 
-    /// Fetches the keys that an entry will read, if that is likely to help.
+    /// Prepares an entry, or fetches the keys that it will read, if that is likely to help.
     pub fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
-        if self.ordered.worker.wants_prefetch(now_ms)
+        if let Some(preparation) = Preparation::of(group, &commands) {
+            // A busy thread gains nothing, and may lack the entries before this one.
+            self.preparations.extend((self.ordered.in_thread == 0).then_some(preparation));
+        } else if self.ordered.worker.wants_prefetch(now_ms)
             && let Some(latest) = self.view(User::Read)
         {
             self.reads.prefetch(&latest, group, commands);
@@ -131,6 +138,7 @@ impl StorageJobs {
         }
         self.reads.flush(now_ms, handle);
         self.ordered.flush(|done| handle.push(Input::Storage(done)));
+        self.preparations.drain(..).for_each(|entry| self.ordered.send(ToThread::Prepare(entry)));
     }
 
     /// Passes a result from another thread on to the shard.
@@ -187,7 +195,7 @@ impl OrderedJobs {
     }
 
     fn send(&mut self, request: ToThread) {
-        self.in_thread += 1;
+        self.in_thread += usize::from(!matches!(request, ToThread::Prepare(_)));
         // The storage thread ends before the executor only when the node stops.
         let _ = self.thread.send(request);
     }

@@ -111,16 +111,23 @@ impl<S: Store<View: Sync>> Storage<S> {
 
     /// Does the requests that wait. Returns whether the shard still listens.
     fn answer(&self, requests: impl Iterator<Item = ToThread>) -> bool {
-        let (mut finished, mut count, mut wants_view) = (Vec::new(), 0, false);
+        let (mut finished, mut count, mut other) = (Vec::new(), 0, None);
         for request in requests.take(DONE_PER_MESSAGE_MAX) {
             let ToThread::Job(job) = request else {
-                wants_view = true;
+                other = Some(request);
                 break;
             };
             finished.extend(self.run(job));
             count += 1;
         }
-        (count == 0 || self.report(Stored::Jobs(finished, count))) && (!wants_view || self.report(self.publish()))
+        let is_heard = count == 0 || self.report(Stored::Jobs(finished, count));
+        match other.filter(|_| is_heard) {
+            Some(ToThread::Publish) => return self.report(self.publish()),
+            // The job that applies the entry meets the same panic, and reports it.
+            Some(ToThread::Prepare(entry)) => drop(without_panic(|| self.worker().prepare(entry))),
+            Some(ToThread::Job(_)) | None => {}
+        }
+        is_heard
     }
 
     fn publish(&self) -> Stored {

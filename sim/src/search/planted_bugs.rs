@@ -74,6 +74,8 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReplacedCollectionStays, "each page belongs to a collection", 3),
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 3),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 3),
+    bug(Mutation::PreparedOnOldHead, "equal states at equal indexes", 3),
+    bug(Mutation::BufferNotRead, "a collection has the elements of its model", 3),
 ];
 
 #[cfg(test)]
@@ -121,7 +123,6 @@ mod tests {
             "a gap: no known seed of a planted bug breaks it before any other invariant",
             &[
                 "a calm cluster keeps its leaders",
-                "a collection has the elements of its model",
                 "a disk that works is not taken for one that hangs",
                 "a full bucket lets go of what it has",
                 "a member that came keeps its place",

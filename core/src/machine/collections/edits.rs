@@ -1,10 +1,11 @@
 //! The writes that change collections: the edits of a round, and the parts of an import.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
 use super::Heap;
+use super::prepared::Edited;
 use crate::collection::head::Head;
 use crate::collection::page::Subtree;
 use crate::collection::write::{Expected, Step};
@@ -22,6 +23,8 @@ struct Opened {
     store_key: Bytes,
     head: Head,
     unused: Vec<Subtree>,
+    /// Those after the next steps, if the head has their edits already.
+    summaries: VecDeque<Summary>,
     /// Whether its heap does not count it yet.
     is_new: bool,
     old_expiry_ms: Option<u64>,
@@ -33,13 +36,13 @@ struct Opened {
 impl Applier<'_> {
     pub(in crate::machine) fn apply_edits(&mut self, name: &BucketName, edits: Edits) -> Outcome {
         let target = self.target(name)?;
-        let mut succeeded = true;
+        let (prepared, mut succeeded) = (self.machine.take_prepared(target.data_version, &edits), true);
         for Expected { key, version } in &edits.compare {
             let record = self.existing(&target, key)?.record;
             succeeded &= record.map(|record| record.version).unwrap_or_default() == *version;
         }
         if succeeded {
-            self.atomically(&target, |applier| applier.apply_steps(&target, edits.steps))?;
+            self.atomically(&target, |applier| applier.apply_steps(&target, edits.steps, prepared))?;
         }
         Ok(Reply::Txn { succeeded, version: self.version_of(&target), results: Vec::new() })
     }
@@ -68,7 +71,12 @@ impl Applier<'_> {
         write(self).inspect(|()| self.commit()).inspect_err(|_| self.roll_back())
     }
 
-    fn apply_steps(&mut self, target: &TargetBucket, steps: Vec<Step>) -> Result<(), Failure> {
+    fn apply_steps(
+        &mut self,
+        target: &TargetBucket,
+        steps: Vec<Step>,
+        mut prepared: BTreeMap<Key, Edited>,
+    ) -> Result<(), Failure> {
         let (version, mut open) = (self.next_version(), BTreeMap::<Key, Opened>::new());
         let mut batch = self.start_batch(target);
         for step in steps {
@@ -81,24 +89,25 @@ impl Applier<'_> {
                             self.open(target, &key, new, version)?
                         }
                     };
-                    opened.head.repeat(&self.pages(target.data_version), edits, &mut opened.unused)?;
+                    if let Some(Edited { head, unused, summaries }) = prepared.remove(&key) {
+                        opened = Opened { head, unused, summaries, ..opened };
+                    }
+                    if opened.summaries.is_empty() {
+                        opened.head.repeat(&self.pages(target.data_version), edits, &mut opened.unused)?;
+                    }
                     self.note_event(target, &opened, event)?;
+                    opened.summaries.pop_front();
                     open.insert(key, opened);
                 }
                 Step::Rename { from, to } => {
                     self.close(target, [open.remove(&from), open.remove(&to)].into_iter().flatten());
                     self.rename_collection(target, &from, &to, version)?;
                 }
-                Step::Op(
-                    ref op @ (BatchOp::Put { ref key, .. }
-                    | BatchOp::Replace { ref key, .. }
-                    | BatchOp::Delete { ref key }
-                    | BatchOp::Expire { ref key, .. }),
-                ) => {
+                Step::Op(op) => {
+                    let key = key_of(&op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
                     self.close(target, open.remove(key));
-                    self.apply_op(&mut batch, op)?;
+                    self.apply_op(&mut batch, &op)?;
                 }
-                Step::Op(_) => return Err(Error::invalid("a round has no such operation").into()),
             }
         }
         // Nothing can fail from here on, so the pages need no undo.
@@ -175,13 +184,14 @@ impl Applier<'_> {
             }
         };
         let (unused, is_new, old_expiry_ms) = (Vec::new(), new.is_some(), existing.expiry_ms);
-        Ok(Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version })
+        Ok(Opened { store_key, head, unused, summaries: VecDeque::new(), is_new, old_expiry_ms, expiry_ms, version })
     }
 
     /// Keeps a change of elements for watchers.
     fn note_event(&mut self, target: &TargetBucket, opened: &Opened, event: Bytes) -> Result<(), Failure> {
         let Opened { store_key, head, expiry_ms, version, .. } = opened;
-        let shown = ValueRecord::plain(*version, *expiry_ms, Summary { event, ..head.summary() }.to_value());
+        let summary = opened.summaries.front().cloned().unwrap_or_else(|| head.summary());
+        let shown = ValueRecord::plain(*version, *expiry_ms, Summary { event, ..summary }.to_value());
         self.note_change(target, store_key, NewValue::Put(&shown), *version)?;
         if !head.exists() {
             self.note_change(target, store_key, NewValue::Delete, *version)?;
@@ -190,7 +200,7 @@ impl Applier<'_> {
     }
 
     fn close(&mut self, target: &TargetBucket, opened: impl IntoIterator<Item = Opened>) {
-        for Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version } in opened {
+        for Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version, .. } in opened {
             let (mut heap, prefix) =
                 (self.heap(target.data_version), self.machine.generation().heap(target.data_version));
             let collections = (heap.collections + u64::from(is_new)).saturating_sub((!head.exists()).into());
@@ -201,5 +211,14 @@ impl Applier<'_> {
             self.store_value(target, store_key, old_expiry_ms, record.as_ref(), Lineage::first(version));
             self.put_heap(target.data_version, Heap { collections, ..heap }, &unused);
         }
+    }
+}
+
+/// Returns the key of an operation that a round can have.
+pub(super) fn key_of(op: &BatchOp) -> Option<&Key> {
+    use BatchOp::{Delete, Expire, Put, Replace};
+    match op {
+        Put { key, .. } | Replace { key, .. } | Delete { key } | Expire { key, .. } => Some(key),
+        _ => None,
     }
 }

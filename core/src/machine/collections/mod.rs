@@ -11,6 +11,7 @@
 mod check;
 mod edits;
 mod garbage;
+mod prepared;
 mod scan;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use crate::machine::state::Machine;
 use crate::operation::codec::{Codec, codec};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
+pub(super) use prepared::Prepared;
 pub(crate) use scan::{ElementScan, visit_parts};
 
 const GARBAGE: u8 = b'g';
@@ -81,6 +83,7 @@ impl Machine {
 
     pub(super) fn load_heaps(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         self.heaps.clear();
+        self.forget_prepared();
         for data_version in self.buckets.values().map(|bucket| bucket.data_version()) {
             let key = self.generation().heap(data_version).key(&[]);
             if let Some(record) = reader.get(&key)? {

@@ -425,13 +425,14 @@ impl Process {
                 submitted: Vec::new(),
                 carried: &mut self.carried,
             };
-            let mut effects =
-                KeepingReads { runner: &mut runner, is_store_stalled, admitted: Vec::new(), rounds: Vec::new() };
+            let (admitted, rounds, preparations) = Default::default();
+            let mut effects = KeepingReads { runner: &mut runner, is_store_stalled, admitted, rounds, preparations };
             turn(shard, now, inbox, &mut self.outputs, &mut effects);
-            let KeepingReads { admitted, rounds, .. } = effects;
+            let KeepingReads { admitted, rounds, preparations, .. } = effects;
             let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
             admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
             rounds.into_iter().for_each(|round| self.run_round(number, round, shared));
+            preparations.into_iter().for_each(|entry| self.shards[number].worker.prepare(entry));
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }

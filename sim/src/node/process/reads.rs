@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use drey_core::executor::Round;
-use drey_core::storage_jobs::{BackgroundRead, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead};
+use drey_core::storage_jobs::{
+    BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
+};
 use drey_core::wire::Notice;
 use drey_core::{Effects, GroupId, LogIndex, NodeId, Output};
 
@@ -47,6 +50,7 @@ pub(super) struct KeepingReads<'a, 'b> {
     pub is_store_stalled: bool,
     pub admitted: Vec<Admitted>,
     pub rounds: Vec<Round>,
+    pub preparations: Vec<Preparation>,
 }
 
 impl Effects for KeepingReads<'_, '_> {
@@ -56,6 +60,11 @@ impl Effects for KeepingReads<'_, '_> {
             shared.trace.event_hashed_as(&(peer, &notice), format_args!("n{node}.{number} -> n{peer} {notice:?}"));
             links.send_notice(peer, *number, &notice);
         }
+    }
+
+    fn announce(&mut self, group: GroupId, commands: Bytes) {
+        // Some nodes never prepare, and must still get the same pages.
+        self.preparations.extend(Preparation::of(group, &commands).filter(|_| self.runner.node.0 % 3 != 2));
     }
 
     fn run_round(&mut self, round: Round) {

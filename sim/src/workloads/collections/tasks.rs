@@ -107,7 +107,7 @@ fn change(view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
             return Ok(());
         }
         4 if kind == Kind::Stream => drop(pair.real.remove_group(&string(0))?),
-        4..10 => drop(pair.remove(rng.between(0, pair.real.len()), rng.between(1, 30))?),
+        4..10 => drop(pair.remove(rng.between(0, pair.real.len()), *rng.pick(&[1, 1, 4, 12, 30, 30]))?),
         _ => (0..*rng.pick(&[1, 1, 3, 10, 30])).try_for_each(|_| pair.add(rng))?,
     }
     Ok(pair.save(view)?)

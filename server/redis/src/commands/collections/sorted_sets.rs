@@ -202,12 +202,14 @@ fn add(arguments: &[Bytes], view: &mut Overlay, mut flags: Flags) -> Answer {
     let (members, mut set) = (flags.parse(&arguments[1..])?, open(view, &arguments[0], Kind::SortedSet)?);
     let (mut counted, mut last) = (0, None);
     for (member, given) in members {
-        let before = set.score(&member)?;
-        last = flags.score(before, given)?;
-        if let Some(score) = last.filter(|score| Some(*score) != before) {
-            set.set_score(member, score)?;
+        let mut outcome = Ok(None);
+        set.update_score(member, |before| {
+            outcome = flags.score(before, given);
+            let score = outcome.as_ref().ok()?.filter(|score| Some(*score) != before)?;
             counted += u64::from(before.is_none() || flags.counts_changes);
-        }
+            Some(score)
+        })?;
+        last = outcome?;
     }
     set.save(view, if flags.increments { "zincr" } else { "zadd" })?;
     Ok(if flags.increments { last.map_or(Value::Null, double) } else { number(counted) })

@@ -1,0 +1,96 @@
+//! Repeats the edits of a round in memory while its entry is synced and replicated. Applying the entry
+//! then only stores the pages.
+//!
+//! The version of a head determines all its pages. So the result holds if the comparisons of the
+//! same edits succeed, whatever was applied in between.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::StoredPages;
+use super::edits::key_of;
+use crate::collection::head::Head;
+use crate::collection::page::Subtree;
+use crate::collection::write::{Expected, Step};
+use crate::collection::{Edits, Summary};
+use crate::machine::entry::EntryCommands;
+use crate::machine::record::ValueRecord;
+use crate::machine::state::Machine;
+use crate::mutation::{Mutation, is_on};
+use crate::name::Key;
+use crate::operation::{Command, ExtendedWrite};
+use crate::store::Read;
+use crate::types::Version;
+
+/// A round that is not applied yet.
+#[derive(Clone, Debug)]
+pub(in crate::machine) struct Prepared {
+    data_version: Version,
+    edits: Edits,
+    collections: BTreeMap<Key, Edited>,
+}
+
+/// A collection after all its steps.
+#[derive(Clone, Debug)]
+pub(super) struct Edited {
+    pub head: Head,
+    pub unused: Vec<Subtree>,
+    /// One after each step.
+    pub summaries: VecDeque<Summary>,
+}
+
+impl Machine {
+    /// Prepares the rounds of an entry, in place of those of any other. It leaves all errors to the applier.
+    pub(crate) fn prepare(&mut self, reader: &dyn Read, commands: Bytes) {
+        let commands = EntryCommands::new(commands).into_iter().flatten().flatten();
+        self.prepared = commands.filter_map(|command| self.prepare_round(reader, &command)).collect();
+    }
+
+    pub(crate) fn forget_prepared(&mut self) {
+        self.prepared.clear();
+    }
+
+    pub(super) fn take_prepared(&mut self, data_version: Version, edits: &Edits) -> BTreeMap<Key, Edited> {
+        let is_same = |round: &mut Prepared| round.data_version == data_version && round.edits == *edits;
+        self.prepared.extract_if(.., is_same).next().map(|round| round.collections).unwrap_or_default()
+    }
+
+    fn prepare_round(&self, reader: &dyn Read, command: &Command) -> Option<Prepared> {
+        let ExtendedWrite::Edits(edits) = command.write.extended()?.ok()? else { return None };
+        let data_version = self.buckets.get(&command.bucket)?.data_version();
+        let (mut by_key, pages) =
+            (only_edited(&edits.steps)?, StoredPages { reader, heap: self.generation().heap(data_version) });
+        let edit = |Expected { key, version }: &Expected| {
+            let steps = by_key.remove(key)??;
+            let store_key = self.generation().data(data_version).key(key.as_bytes());
+            let record = ValueRecord::decode(reader.get(&store_key).ok()??).ok()?;
+            let is_current = record.version == *version || is_on(Mutation::PreparedOnOldHead);
+            let head = record.head(&store_key).ok()?.filter(|_| is_current)?;
+            let mut edited = Edited { head, unused: Vec::new(), summaries: VecDeque::with_capacity(steps.len()) };
+            for edits in steps {
+                edited.head.repeat(&pages, edits.clone(), &mut edited.unused).ok().filter(|()| edited.head.exists())?;
+                edited.summaries.push_back(edited.head.summary());
+            }
+            Some((key.clone(), edited))
+        };
+        let collections = edits.compare.iter().filter_map(edit).collect();
+        Some(Prepared { data_version, edits, collections })
+    }
+}
+
+/// Returns the edits of each key, or None for a key that also has other steps.
+fn only_edited(steps: &[Step]) -> Option<BTreeMap<&Key, Option<Vec<&Bytes>>>> {
+    let mut by_key = BTreeMap::new();
+    for step in steps {
+        match step {
+            Step::Edit { key, new: None, edits, .. } => {
+                by_key.entry(key).or_insert(Some(Vec::new())).iter_mut().for_each(|all| all.push(edits));
+            }
+            Step::Edit { key, .. } => _ = by_key.insert(key, None),
+            Step::Rename { from, to } => by_key.extend([(from, None), (to, None)]),
+            Step::Op(op) => _ = by_key.insert(key_of(op)?, None),
+        }
+    }
+    Some(by_key)
+}
