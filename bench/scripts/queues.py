@@ -22,6 +22,7 @@ from hot_key import tool
 from speed import Benchmark, System, run, table, wait_until_quiet
 
 SMALL, LARGE = 100_000, 10_000_000
+CHANGED = LARGE // 5
 # Each command with the one that fills its key, for an element with this number.
 LOADS = {
     "LPUSH list job": "RPUSH list {}",
@@ -101,6 +102,10 @@ class QueueBenchmark(Benchmark):
             table("commands a second", f"{SMALL:,} elements", f"{LARGE:,}")
             for template in dict.fromkeys(LOADS.values()):
                 client.fill(template, LARGE)
+                name, key, element = template.format("__rand_int__").split(maxsplit=2)
+                if name in ("HSET", "ZADD"):
+                    # The buffers of a new collection are empty, which would hide the cost of its writes.
+                    rate(large, f"{name} {key}" + f" {element}" * 100, CHANGED // 100, f"-r {LARGE}")
                 wait_until_quiet(large.nodes[0])
                 for words in (words for words in LOADS if LOADS[words] == template):
                     pair = partial(self.measure, small, words, SMALL), partial(self.measure, large, words, LARGE)

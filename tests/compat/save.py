@@ -130,6 +130,9 @@ def write_collections(scene: Scene) -> dict[str, str]:
         text = number * 20
         client.pipeline([("HSET", "hash", number, text), ("LPUSH", "list", text), ("SADD", "set", text),
                          ("ZADD", "zset", number, text), ("XADD", "stream", "*", "text", text)])
+    # Small changes stay in the buffers of pages.
+    for number in map(str, range(0, KEYS, 3)):
+        client.pipeline([("HSET", "hash", f"{number}.", "short"), ("ZADD", "zset", number, "moved")])
     for line in ("SETBIT bitmap 1000000 1", "LTRIM list 1 -2", "XGROUP CREATE stream all 0",
                  "XREADGROUP GROUP all one COUNT 3 STREAMS stream >"):
         client.call(*line.split())

@@ -6,8 +6,8 @@
 //! 1  insert: rank number | value
 //! 2  replace: rank number | value
 //! 3  remove: rank number | count number
-//! 4  remove a key: key
-//! 5  a change that may be buffered
+//! 4  remove a key: key; only in entries from before format 16
+//! 5  a change that may be buffered; since format 16
 //! ```
 
 use std::ops::Range;
@@ -105,9 +105,13 @@ impl Head {
     ) -> super::Result<Option<Bytes>> {
         let root = self.tables.get_mut(table).filter(|root| edit.count_min() <= root.totals.count);
         let root = Arc::make_mut(root.ok_or_else(|| Error::invalid("an edit is outside of its collection"))?);
-        let (editor, mut replaced) = (&mut Editor::new(pages, unused), None);
+        let editor = &mut Editor::new(pages, unused);
         match edit {
-            Edit::Put(target, cell) => replaced = check_cell(&cell).and_then(|()| root.put(editor, target, &cell))?,
+            Edit::Put(target, cell) => {
+                check_cell(&cell)?;
+                let replaced = root.put(editor, target, &cell)?;
+                return root.grow().map(|()| replaced);
+            }
             Edit::Remove(ranks) => root.remove(editor, ranks)?,
             Edit::RemoveKey(key) => {
                 let (rank, value) = root.find(pages, key)?;
@@ -115,7 +119,9 @@ impl Head {
             }
             Edit::Change(change) => root.change(editor, change)?,
         }
-        root.adjust_height(editor).map(|()| replaced)
+        // Also a removal can pass buffers on, and so split pages.
+        root.grow()?;
+        root.shrink(editor).map(|()| None)
     }
 
     /// Repeats the edits of a [`Collection`](super::Collection).

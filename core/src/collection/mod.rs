@@ -51,9 +51,6 @@ pub use write::Edits;
 /// The table with the elements, in their order.
 const ELEMENTS: usize = 0;
 
-/// After so many bytes of edits, a command buffers no more: other edits take less room in the log.
-const BUFFERED_EDIT_BYTES_MAX: usize = 16 << 10;
-
 type Result<T> = std::result::Result<T, Failure>;
 
 /// The stored pages of a bucket.
@@ -76,6 +73,8 @@ pub struct Collection<P> {
     pub(crate) bytes_before: Option<u64>,
     pub(crate) edits: Vec<u8>,
     pub(crate) edit_bytes_max: usize,
+    /// The size of its edits up to which they may be buffered.
+    pub(crate) buffered_bytes_max: usize,
     /// The stored pages that it no longer uses.
     pub(crate) unused: Vec<Subtree>,
 }
@@ -88,6 +87,7 @@ impl<P: Pages> Collection<P> {
             pages,
             edits: Vec::new(),
             edit_bytes_max: BATCH_BYTES_MAX,
+            buffered_bytes_max: 0,
             unused: Vec::new(),
         }
     }
@@ -248,13 +248,12 @@ impl<P: Pages> Collection<P> {
         .map(drop)
     }
 
-    /// Buffers serve changes at random places. Streams and imports write in order.
+    /// Buffers serve changes at random places. Streams write in order.
     fn can_buffer(&self, table: usize, change: Change) -> bool {
         matches!(self.kind(), Kind::Hash | Kind::Set | Kind::SortedSet)
-            && self.pages.are_drafts()
             && self.root(table).height > 0
             && change.is_small()
-            && self.edits.len() < BUFFERED_EDIT_BYTES_MAX
+            && self.edits.len() < self.buffered_bytes_max
     }
 
     fn remove_ranks_from(&mut self, table: usize, ranks: Range<u64>) -> Result<()> {

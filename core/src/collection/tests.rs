@@ -29,6 +29,7 @@ impl Stored {
     /// Makes changes as a task does, and stores them as a replica does.
     fn change(&mut self, head: &mut Head, change: impl FnOnce(&mut Collection<&Stored>)) {
         let (mut collection, mut unused) = (Collection::open(head.clone(), &*self), Vec::new());
+        collection.buffered_bytes_max = 16 << 10;
         change(&mut collection);
         let drafted = (collection.head.summary(), collection.cells(0..u64::MAX).unwrap());
         self.is_replica.set(true);

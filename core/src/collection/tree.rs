@@ -166,8 +166,8 @@ impl Page {
         Ok(())
     }
 
-    /// Adds or removes levels after an edit of a root.
-    pub(super) fn adjust_height(&mut self, editor: &mut Editor) -> Result<()> {
+    /// Adds levels above a root that is too large.
+    pub(super) fn grow(&mut self) -> Result<()> {
         // The head stays small, also with one large cell or separator.
         while let Some(growth) = self.growth.take()
             && self.size()? > PAGE_BYTES_MAX
@@ -179,6 +179,11 @@ impl Page {
                 self.insert_link(self.len, self.record.len(), &separator, page);
             }
         }
+        Ok(())
+    }
+
+    /// Replaces a root that has one link with the page of that link.
+    pub(super) fn shrink(&mut self, editor: &mut Editor) -> Result<()> {
         while self.len == 1
             && (self.height > 1 || (self.height == 1 && self.totals.bytes <= PAGE_BYTES_MAX as u64))
             && let link @ Item { value: [], .. } = self.item(Finger::FIRST, |_| true)?

@@ -86,6 +86,7 @@ pub struct Round {
     pub(crate) clock_ms: u64,
     pub(crate) tasks: Turns<Queued>,
     pub(crate) size: RoundSize,
+    pub(crate) may_buffer: bool,
     pub(crate) waiters: Waiters,
 }
 
@@ -144,8 +145,8 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, clock_ms, tasks, size, waiters } = self;
-        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms), waiters);
+        let Round { executor, group, clock_ms, tasks, size, may_buffer, waiters } = self;
+        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms), waiters, may_buffer);
         let (ran, write, failure, waiters, woken) = Default::default();
         let mut round = FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken };
         round.failure = round.run_tasks(size, &mut overlay, interpreter).err();

@@ -17,6 +17,7 @@
 //! | 13 | buckets with history: [`crate::operation::ExtendedWrite`] and [`crate::operation::ExtendedRead`] |
 //! | 14 | [keyspaces](crate::operation::keyspace) with their leases, and values above 1 MiB |
 //! | 15 | [collections](crate::collection), and the tasks of blocked clients |
+//! | 16 | buffers in the pages of collections |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -29,7 +30,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 15;
+pub const FORMAT: u16 = 16;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -58,5 +59,7 @@ pub const FORMAT_WITH_KEYSPACES: u16 = 14;
 
 /// The format that introduced collections.
 pub const FORMAT_WITH_COLLECTIONS: u16 = 15;
+/// The format that introduced buffers in the pages of collections.
+pub const FORMAT_WITH_BUFFERS: u16 = 16;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

@@ -177,3 +177,17 @@ async fn blocked_clients_are_served_in_order_and_outlast_their_leader() {
     client.0.get_mut().write_all(b"BLPOP jobs 1\r\n").unwrap();
     assert_eq!(std::io::read_to_string(client.0).unwrap(), "");
 }
+
+#[test]
+fn a_transaction_removes_more_members_than_its_write_could_name() {
+    let (_cluster, mut client) = single();
+    let members = |part: usize| (0..100).map(|number| format!(" {part:032}{number:032}")).collect::<String>();
+    for part in 0..170 {
+        assert_eq!(client.request(&format!("ZADD set{}", members(part).replace(' ', " 1 "))), ":100");
+    }
+    client.request("MULTI");
+    for part in 1..170 {
+        client.request(&format!("ZREM set{}", members(part)));
+    }
+    assert_eq!(run_all(&mut client, &["EXEC", "ZCARD set"])[1], ":100");
+}

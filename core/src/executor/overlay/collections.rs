@@ -18,12 +18,19 @@ use crate::operation::{Entry, Owner};
 use crate::store::StoreError;
 use crate::types::Version;
 
+/// A task that has written so much buffers no more changes: a removal by rank takes less room in the log.
+const BUFFERED_BYTES_MAX: usize = 64 << 10;
+
 impl Overlay {
     /// Returns a copy of the collection at a key, if there is one. See [`Overlay::save`].
     pub fn collection(&mut self, key: &Key) -> Result<Option<Collection<ViewPages>>, Unread> {
         let head = if self.get(key)?.is_some() { self.head(key).cloned() } else { None };
         self.uses_collections |= head.is_some();
-        Ok(head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?))))
+        let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
+        if let Some(found) = found.as_mut().filter(|_| self.may_buffer) {
+            found.buffered_bytes_max = BUFFERED_BYTES_MAX.saturating_sub(self.pending.bytes);
+        }
+        Ok(found)
     }
 
     /// Returns an empty collection. Fails if the bucket cannot have any.

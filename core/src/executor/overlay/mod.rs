@@ -68,6 +68,8 @@ pub struct Overlay {
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
+    /// Whether all members know buffered changes.
+    may_buffer: bool,
     pub(super) waiters: Waiters,
     /// Those of the current task.
     owner: Option<Owner>,
@@ -91,8 +93,8 @@ impl Pending {
 }
 
 impl Overlay {
-    pub(super) fn on(source: Source, waiters: Waiters) -> Overlay {
-        Overlay { source: Some(source), waiters, ..Overlay::default() }
+    pub(super) fn on(source: Source, waiters: Waiters, may_buffer: bool) -> Overlay {
+        Overlay { source: Some(source), waiters, may_buffer, ..Overlay::default() }
     }
 
     /// Returns the value and the time to live of a key, including the writes so far. The version is

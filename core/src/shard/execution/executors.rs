@@ -24,7 +24,7 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES};
+use crate::wire::format::{FORMAT_WITH_BUFFERS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES};
 
 /// The longest time for which a fence holds writes.
 const FENCE_MS_MAX: u64 = 3_000;
@@ -179,6 +179,7 @@ impl Shard {
 
     /// Starts the rounds that wait for nothing. The writes of this turn are proposed by now.
     pub(in crate::shard) fn start_rounds(&mut self, now: Tick) {
+        let may_buffer = self.cluster_format() >= FORMAT_WITH_BUFFERS;
         for (name, executor) in &mut self.execution.executors {
             let Step::Ready(tasks, index) = &mut executor.step else { continue };
             let group = group_of(&name.bucket, self.config.groups);
@@ -193,7 +194,8 @@ impl Shard {
             let recent = executor.proposed.take().filter(|(at_ms, _)| now.mono_ms <= at_ms + BALANCED_COMMIT_MS_MAX);
             let size = recent.map_or(executor.size, |(_, count)| executor.size.balanced(count, tasks.iter().count()));
             let waiters = mem::take(&mut executor.waiters);
-            self.execution.rounds.push(Round { executor: name.clone(), group, clock_ms, tasks, size, waiters });
+            let round = Round { executor: name.clone(), group, clock_ms, tasks, size, may_buffer, waiters };
+            self.execution.rounds.push(round);
             executor.step = Step::Running;
         }
     }
