@@ -20,7 +20,6 @@ mod options;
 mod server;
 mod strings;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -30,6 +29,7 @@ use drey_core::store::StoreError;
 use drey_service::Overlay;
 use drey_service::collections::Failure;
 use drey_service::overlay::Unread;
+use rustc_hash::FxHashMap;
 
 use crate::refusal::Refusal;
 use crate::task::Wait;
@@ -221,7 +221,7 @@ impl Command {
 
     /// Returns the command with this name, which is case-insensitive.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
-        static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Command>> =
+        static BY_NAME: LazyLock<FxHashMap<&'static [u8], &'static Command>> =
             LazyLock::new(|| Command::all().map(|command| (command.name.as_bytes(), command)).collect());
         let mut capitals = [0; NAME_BYTES_MAX];
         let capitals = capitals.get_mut(..name.len())?;

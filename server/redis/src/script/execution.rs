@@ -9,7 +9,7 @@ use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
-use mlua::MultiValue;
+use mlua::{BorrowedBytes, MultiValue};
 
 use super::steps;
 use crate::commands::{Action, Command, Stop};
@@ -27,6 +27,8 @@ const QUICK_MAX: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(1);
 /// The maximum memory of a script.
 pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
+/// The arguments of a command share a buffer up to this size. A key that was read keeps all of it.
+const SHARED_BYTES_MAX: usize = 256;
 
 /// The scripts of this process that have become slow, with their owners.
 static SLOW: Mutex<Vec<(u64, Weak<AtomicBool>)>> = Mutex::new(Vec::new());
@@ -147,15 +149,38 @@ impl Execution {
 /// Copies the arguments of a command. They are measured first, because Lua can pass one large string
 /// thousands of times.
 fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
-    let bytes: usize = arguments.iter().filter_map(mlua::Value::as_string).map(|text| text.as_bytes().len()).sum();
+    let text = |argument: &mlua::Value| match argument {
+        mlua::Value::String(string) => Ok(Text::Lua(string.as_bytes())),
+        mlua::Value::Integer(number) => Ok(Text::Number(redis_text(*number as f64))),
+        mlua::Value::Number(number) => Ok(Text::Number(redis_text(*number))),
+        _ => Err(Refusal::new("ERR Lua redis lib command arguments must be strings or integers")),
+    };
+    let mut texts = Vec::with_capacity(arguments.len());
+    arguments.iter().try_for_each(|argument| text(argument).map(|text| texts.push(text)))?;
+    let parts = || texts.iter().map(Text::as_bytes);
+    let bytes: usize = parts().map(<[u8]>::len).sum();
     if bytes > REQUEST_BYTES_MAX {
         return Err(Refusal::error(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
     }
-    let string = |argument: &mlua::Value| match argument {
-        mlua::Value::String(string) => Ok(Bytes::copy_from_slice(&string.as_bytes())),
-        mlua::Value::Integer(number) => Ok(redis_text(*number as f64).into()),
-        mlua::Value::Number(number) => Ok(redis_text(*number).into()),
-        _ => Err(Refusal::new("ERR Lua redis lib command arguments must be strings or integers")),
-    };
-    arguments.iter().map(string).collect()
+    if bytes > SHARED_BYTES_MAX {
+        return Ok(parts().map(Bytes::copy_from_slice).collect());
+    }
+    let mut shared = Vec::with_capacity(bytes);
+    parts().for_each(|part| shared.extend_from_slice(part));
+    let mut shared = Bytes::from(shared);
+    Ok(parts().map(|part| shared.split_to(part.len())).collect())
+}
+
+enum Text {
+    Lua(BorrowedBytes),
+    Number(String),
+}
+
+impl Text {
+    fn as_bytes(&self) -> &[u8] {
+        match self {
+            Text::Lua(bytes) => bytes,
+            Text::Number(text) => text.as_bytes(),
+        }
+    }
 }

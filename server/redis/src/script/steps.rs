@@ -28,6 +28,9 @@ const CLOCK: ClockId = ClockId::Monotonic;
 /// string. They take a fraction of a second.
 const UNCHECKED_BYTES_MAX: usize = 1 << 28;
 
+/// A value in a table or on the stack has this size, and counts as one byte of a string.
+const VALUE_BYTES: usize = 16;
+
 /// The number of instructions from one check to the next.
 const STEPS_PER_CHECK: u32 = 8;
 
@@ -85,9 +88,10 @@ unsafe extern "C-unwind" fn allocated(
     _former_bytes: usize,
     bytes: usize,
     _category: u8,
-    _kind: c_int,
+    kind: c_int,
     _tag: c_int,
 ) {
+    let bytes = if kind == ffi::LUA_TSTRING { bytes } else { bytes / VALUE_BYTES };
     LARGEST_BYTES.set(LARGEST_BYTES.get().max(bytes));
     if bytes >= LARGE_BYTES.get() {
         // SAFETY: Luau passes its live state on its own thread, and reads the hook before each step.
