@@ -85,7 +85,6 @@ mutations! {
     ReplacedCollectionStays = 140, "the pages of a deleted or replaced collection stay in the store";
     TurnsIgnored = 141, "a blocked client takes the element that is kept for an earlier one";
     WaitersNotWoken = 142, "a push wakes no blocked client";
-    PreparedOnOldHead = 143, "a replica prepares the edits of a round on an older head";
     BufferNotRead = 144, "a read of elements ignores the changes that wait in a link";
 }
 

@@ -74,7 +74,6 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReplacedCollectionStays, "each page belongs to a collection", 3),
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 3),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 3),
-    bug(Mutation::PreparedOnOldHead, "equal states at equal indexes", 3),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 3),
 ];
 

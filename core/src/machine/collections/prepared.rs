@@ -17,7 +17,6 @@ use crate::collection::{Edits, Summary};
 use crate::machine::entry::EntryCommands;
 use crate::machine::record::ValueRecord;
 use crate::machine::state::Machine;
-use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
 use crate::operation::{Command, ExtendedWrite};
 use crate::store::Read;
@@ -65,8 +64,7 @@ impl Machine {
             let steps = by_key.remove(key)??;
             let store_key = self.generation().data(data_version).key(key.as_bytes());
             let record = ValueRecord::decode(reader.get(&store_key).ok()??).ok()?;
-            let is_current = record.version == *version || is_on(Mutation::PreparedOnOldHead);
-            let head = record.head(&store_key).ok()?.filter(|_| is_current)?;
+            let head = record.head(&store_key).ok()?.filter(|_| record.version == *version)?;
             let mut edited = Edited { head, unused: Vec::new(), summaries: VecDeque::with_capacity(steps.len()) };
             for edits in steps {
                 edited.head.repeat(&pages, edits.clone(), &mut edited.unused).ok().filter(|()| edited.head.exists())?;
