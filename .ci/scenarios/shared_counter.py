@@ -4,6 +4,7 @@ import collections
 import threading
 import time
 
+from harness import note
 from resp import Connection
 from service import NOT_APPLIED, error_code, grpc
 
@@ -42,6 +43,8 @@ class Adder(threading.Thread):
             lost, self.connection = self.connection, None
             return "disconnected" if lost else "unreachable"
         kind, content = content[0] if kind == "*" else (kind, content)
+        if kind == "-" and content.startswith(b"ERR"):
+            note(f"{self.kind} at {self.node.name} ({self.node.program}): {content.decode()}")
         return content.split()[0].decode() if kind == "-" else int(content)
 
     def add_by_grpc(self):

@@ -28,6 +28,8 @@ pub(crate) const DATABASES: u8 = 16;
 
 /// The commands that clients can use before they are authenticated.
 const BEFORE_LOGIN: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
+/// The commands without which later ones would have other effects.
+const RELIED_ON: [&str; 3] = ["MULTI", "SELECT", "WATCH"];
 
 /// The state of a connection.
 pub(crate) struct Session {
@@ -65,6 +67,10 @@ impl Session {
             if needs_login()
                 && let Err(error) = call.authenticate()
             {
+                // The node may be ready for the next command, which the client has sent already.
+                let is_relied_on = self.transaction.is_some() || RELIED_ON.iter().any(|name| is(&requests[0][0], name));
+                self.has_ended = is_relied_on && matches!(error, Error::NotReady(_));
+                self.transaction.iter_mut().for_each(|transaction| transaction.is_broken = true);
                 connection.reply(call, self.protocol, [&Value::Error(error.into())]);
                 return 1;
             }

@@ -119,3 +119,27 @@ async fn a_subscriber_that_does_not_read_is_disconnected() {
     assert!((32..200).contains(&delivered.count()));
     subscriber.0.read_to_end(&mut Vec::new()).unwrap();
 }
+
+#[tokio::test]
+async fn nothing_follows_a_transaction_or_selection_that_a_starting_node_refuses() {
+    let mut cluster = start().await;
+    cluster.command(0, &["token", "create", "root", "--admin"]);
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    while !connect(&cluster, 0).request("PING").starts_with("-NOAUTH") {
+        assert!(std::time::Instant::now() < deadline);
+    }
+    // Alone, the node never learns whether its tokens are current.
+    (0..3).for_each(|node| cluster.stop(node));
+    cluster.start_node(0);
+    while TcpStream::connect(cluster.address(0)).is_err() {
+        assert!(std::time::Instant::now() < deadline + TIMEOUT);
+        thread::sleep(std::time::Duration::from_millis(10));
+    }
+    for first in ["MULTI", "SELECT 1", "WATCH a"] {
+        let (mut client, mut replies) = (connect(&cluster, 0), String::new());
+        assert!(client.request("PING").starts_with("-CLUSTERDOWN"));
+        client.0.get_mut().write_all(format!("{first}\r\nINCR a\r\n").as_bytes()).unwrap();
+        client.0.read_to_string(&mut replies).unwrap();
+        assert!(replies.starts_with("-CLUSTERDOWN") && replies.lines().count() == 1, "{replies}");
+    }
+}
