@@ -131,10 +131,7 @@ async fn nothing_follows_a_transaction_or_selection_that_a_starting_node_refuses
     // Alone, the node never learns whether its tokens are current.
     (0..3).for_each(|node| cluster.stop(node));
     cluster.start_node(0);
-    while TcpStream::connect(cluster.address(0)).is_err() {
-        assert!(std::time::Instant::now() < deadline + TIMEOUT);
-        thread::sleep(std::time::Duration::from_millis(10));
-    }
+    cluster.wait_until_listening(0);
     for first in ["MULTI", "SELECT 1", "WATCH a"] {
         let (mut client, mut replies) = (connect(&cluster, 0), String::new());
         assert!(client.request("PING").starts_with("-CLUSTERDOWN"));

@@ -116,7 +116,7 @@ impl Cluster {
 
     /// Waits until a node that was started accepts connections, or has exited. Commands give up at
     /// once if nothing listens.
-    fn wait_until_listening(&self, node: usize) {
+    pub fn wait_until_listening(&self, node: usize) {
         let Some(process) = &self.processes[node] else { return };
         let exits = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let is_running = || matches!(waitid(WaitId::Pid(Pid::from_child(process)), exits), Ok(None));
