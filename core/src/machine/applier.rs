@@ -71,6 +71,8 @@ pub(super) struct Applier<'a> {
     /// The index and the term of the entry that is being applied.
     pub(super) index: LogIndex,
     pub(super) term: Term,
+    /// The format of that entry. It selects the rules: see [`crate::wire::format`].
+    pub(super) format: u16,
     /// The changes of this entry, for watchers.
     pub(super) changes: Vec<RecentChange>,
     /// The size of all changes of this entry. Above [`CHANGES_APPLIED_BYTES_MAX`], none are kept.
@@ -153,7 +155,7 @@ pub(super) struct StoredValue {
 impl<'a> Applier<'a> {
     pub(super) fn new(machine: &'a mut Machine, reader: &'a dyn Read) -> Applier<'a> {
         let (writes, index, term, changes, recorder) = Default::default();
-        Applier { machine, reader, writes, index, term, changes, changes_bytes: 0, recorder, undo: None }
+        Applier { machine, reader, writes, index, term, format: 0, changes, changes_bytes: 0, recorder, undo: None }
     }
 
     /// Returns the version of the next write that changes something. Refused conditions, deletes

@@ -68,6 +68,7 @@ impl Machine {
             }
             assert_eq!(entry.index.0, applied.0 + 1, "an entry is missing in group {}", applier.machine.group);
             (applier.index, applier.term) = (entry.index, entry.term);
+            applier.format = format_of(&entry.commands);
             applier.recorder = Recorder::of_entry(entry.commands.len());
             let answers = applier.apply_entry(entry)?;
             replaced_bytes += applier.recorder.bytes as usize;
@@ -100,7 +101,7 @@ impl Machine {
 
 impl Applier<'_> {
     fn apply_entry(&mut self, entry: &Committed) -> Result<Vec<Result<Reply, Error>>, StoreError> {
-        let (known, format) = (self.machine.format, format_of(&entry.commands));
+        let (known, format) = (self.machine.format, self.format);
         if format > known {
             // If this replica skipped the entry, it would differ from those that can read it.
             let (group, index) = (self.machine.group, entry.index);

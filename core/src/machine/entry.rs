@@ -11,15 +11,19 @@
 //! If a later format of the cluster ([`crate::wire::format`]) brought one of the commands, the
 //! entry has the number of that format instead of 3. So an older program notices that it cannot
 //! read the entry. From format 12 on, a command can have receipts in front: see `machine::receipts`.
+//!
+//! From format 17 on, each entry has the cluster's format, whatever its commands are. It selects
+//! the rules by which the entry is applied.
 
 use bytes::Bytes;
 
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::receipts::{self, Receipt};
+use crate::machine::writes::may_be_extended;
 use crate::operation::Command;
 use crate::types::Term;
-use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_TASKS};
+use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_TASKS};
 
 const FORMAT: u8 = 3;
 const FORMAT_WITHOUT_TERM: u8 = 2;
@@ -111,6 +115,15 @@ impl EntryBuilder {
         self.count as usize
     }
 
+    /// Returns this entry for a cluster with this format, by whose rules it is then applied.
+    #[must_use]
+    pub fn in_cluster_of(mut self, format: u16) -> EntryBuilder {
+        if format >= FORMAT_WITH_BOUNDS {
+            self.bytes[0] = self.bytes[0].max(format.min(FORMAT_MAX) as u8);
+        }
+        self
+    }
+
     /// Returns the payload with the cluster's epoch and the stamp of the group's clock.
     pub fn finish(mut self, epoch: u64, stamp: Stamp) -> Vec<u8> {
         self.bytes[EPOCH_AT..CLOCK_AT].copy_from_slice(&epoch.to_le_bytes());
@@ -187,7 +200,16 @@ impl EntryCommands {
         Ok(EntryCommands { epoch, stamp, receipts, format, input, remaining })
     }
 
-    fn command(&mut self) -> Result<Command, DecodeError> {
+    /// Returns whether a command changes collections. It decodes no plain write.
+    pub(crate) fn has_collections(mut self) -> bool {
+        let is_of_collections = |bytes: Bytes| {
+            may_be_extended(&bytes) && Command::decode(bytes).is_ok_and(|command| command.write.is_of_collections())
+        };
+        u16::from(self.format) >= FORMAT_WITH_COLLECTIONS
+            && (0..self.remaining).any(|_| self.command_bytes().is_ok_and(is_of_collections))
+    }
+
+    fn command_bytes(&mut self) -> Result<Bytes, DecodeError> {
         let framed = self.input.u32().and_then(|len| self.input.take(len as usize));
         if framed.is_err() {
             // Behind a bad length, the beginning of the next command is unknown. All remaining
@@ -198,7 +220,7 @@ impl EntryCommands {
         if u16::from(self.format) >= FORMAT_WITH_TASKS {
             (self.receipts, bytes) = receipts::split_off(bytes)?;
         }
-        Command::decode(bytes)
+        Ok(bytes)
     }
 }
 
@@ -207,7 +229,7 @@ impl Iterator for EntryCommands {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.remaining = self.remaining.checked_sub(1)?;
-        let command = self.command();
+        let command = self.command_bytes().and_then(Command::decode);
         if self.remaining == 0 && self.input.remaining() > 0 {
             return Some(Err(DecodeError("an entry with bytes behind its end")));
         }

@@ -163,7 +163,7 @@ impl Replica {
             return;
         }
         // If Raft refuses the entry, the next turn tries again.
-        if let Ok((_, index)) = self.raft.propose(EntryBuilder::new().finish(turn.config.epoch, stamp)) {
+        if let Ok((_, index)) = self.raft.propose(turn.payload(EntryBuilder::new(), stamp)) {
             self.stamps.proposed_bare(index);
         }
     }

@@ -111,8 +111,7 @@ impl Replica {
             Some((proposed_in, index)) if proposed_in == term => self.raft.committed() >= index,
             _ => {
                 let stamp = self.clock.stamp(turn.now);
-                let proposed =
-                    stamp.map(|stamp| self.raft.propose(EntryBuilder::new().finish(turn.config.epoch, stamp)));
+                let proposed = stamp.map(|stamp| self.raft.propose(turn.payload(EntryBuilder::new(), stamp)));
                 self.membership.confirmation.entry = proposed.and_then(Result::ok);
                 false
             }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
-use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder, Stamp};
+use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::receipts::{self, Receipt};
 use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Reply};
@@ -95,17 +95,15 @@ impl Proposals {
         self.gathered.iter().map(|gathered| gathered.entry.len()).sum()
     }
 
-    /// Passes each gathered entry to `propose`, stamped with the group's clock. If that fails, its
-    /// error answers the writes in the entry.
+    /// Passes each gathered entry to `propose`. If that fails, its error answers the writes in the entry.
     pub fn flush(
         &mut self,
-        (epoch, stamp): (u64, Stamp),
-        mut propose: impl FnMut(Vec<u8>) -> Result<(Term, LogIndex), Error>,
+        mut propose: impl FnMut(EntryBuilder) -> Result<(Term, LogIndex), Error>,
         answers: &mut Vec<Answer>,
     ) {
         for gathered in self.gathered.drain(..) {
             let waiters = gathered.waiters;
-            match propose(gathered.entry.finish(epoch, stamp)) {
+            match propose(gathered.entry) {
                 Ok((term, index)) => self.proposed.push_back(ProposedEntry { index, term, waiters }),
                 Err(error) => answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone())))),
             }
@@ -173,7 +171,7 @@ impl Replica {
         }
         let Some(stamp) = self.clock.stamp(turn.now) else { return };
         let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
-        let propose = |entry| match raft.propose(entry) {
+        let propose = |entry| match raft.propose(turn.payload(entry, stamp)) {
             Ok((term, index)) => {
                 stamps.proposed(index);
                 Ok((term, index))
@@ -184,6 +182,8 @@ impl Replica {
                 Err(Error::Overloaded("too many writes are waiting for a majority of the members".into()))
             }
         };
-        self.proposals.flush((turn.config.epoch, stamp), propose, turn.answers);
+        let mut refusals = Vec::new();
+        self.proposals.flush(propose, &mut refusals);
+        turn.answers.append(&mut refusals);
     }
 }

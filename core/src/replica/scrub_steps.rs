@@ -56,7 +56,7 @@ impl Replica {
             return false;
         }
         let Some(stamp) = self.clock.stamp(turn.now) else { return false };
-        let entry = EntryBuilder::new().finish(turn.config.epoch, stamp);
+        let entry = turn.payload(EntryBuilder::new(), stamp);
         let Ok((term, index)) = self.raft.propose(entry) else { return false };
         self.stamps.proposed_bare(index);
         let members = [self.raft.voters(), self.raft.learners()].concat();

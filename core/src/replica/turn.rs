@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
+use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::output::{Output, ReadRound};
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
@@ -17,6 +18,8 @@ use crate::types::{GroupId, NodeId, Tick, Ticket};
 pub(crate) struct Turn<'a> {
     pub now: Tick,
     pub config: &'a Config,
+    /// The format of the cluster, as far as this node knows.
+    pub cluster_format: u16,
     /// The peers that this node has a link to.
     pub peers_up: &'a BTreeSet<NodeId>,
     /// The format of the link to each of them.
@@ -43,6 +46,11 @@ impl Turn<'_> {
     pub fn ticket(&mut self) -> Ticket {
         *self.tickets += 1;
         Ticket(*self.tickets)
+    }
+
+    /// Returns the payload of an entry that is proposed now.
+    pub fn payload(&self, entry: EntryBuilder, stamp: Stamp) -> Vec<u8> {
+        entry.in_cluster_of(self.cluster_format).finish(self.config.epoch, stamp)
     }
 
     /// Returns whether the log's disk has stalled for so long that this node should not lead.

@@ -223,6 +223,7 @@ impl Shard {
         let turn = Turn {
             now,
             config: &self.config,
+            cluster_format: self.cluster_format(),
             peers_up: &self.peers_up,
             formats: &self.formats,
             log: &mut self.log,

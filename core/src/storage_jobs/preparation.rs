@@ -4,11 +4,10 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use crate::machine::entry::format_of;
+use crate::machine::entry::EntryCommands;
 use crate::storage_jobs::StorageWorker;
 use crate::store::Store;
 use crate::types::GroupId;
-use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 
 /// A smaller entry does not repay waking the storage thread. A larger one would delay other jobs,
 /// perhaps for nothing.
@@ -24,7 +23,8 @@ pub struct Preparation {
 impl Preparation {
     /// Returns that of an entry, if it is worth one.
     pub fn of(group: GroupId, commands: &Bytes) -> Option<Preparation> {
-        (format_of(commands) >= FORMAT_WITH_COLLECTIONS && ENTRY_BYTES.contains(&commands.len()))
+        let has_collections = || EntryCommands::new(commands.clone()).is_ok_and(EntryCommands::has_collections);
+        (ENTRY_BYTES.contains(&commands.len()) && has_collections())
             .then(|| Preparation { group, commands: commands.clone() })
     }
 }

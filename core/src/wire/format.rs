@@ -18,6 +18,7 @@
 //! | 14 | [keyspaces](crate::operation::keyspace) with their leases, and values above 1 MiB |
 //! | 15 | [collections](crate::collection), and the tasks of blocked clients |
 //! | 16 | buffers in the pages of collections |
+//! | 17 | further bounds on what applying an entry does; each entry has the cluster's format |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -30,7 +31,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 16;
+pub const FORMAT: u16 = 17;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -61,5 +62,8 @@ pub const FORMAT_WITH_KEYSPACES: u16 = 14;
 pub const FORMAT_WITH_COLLECTIONS: u16 = 15;
 /// The format that introduced buffers in the pages of collections.
 pub const FORMAT_WITH_BUFFERS: u16 = 16;
+/// The format that introduced further bounds on what applying an entry does. From it on, the leader
+/// gives each entry the cluster's format, so that all replicas apply it by the same rules.
+pub const FORMAT_WITH_BOUNDS: u16 = 17;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

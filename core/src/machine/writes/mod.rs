@@ -294,6 +294,11 @@ impl Command {
     }
 }
 
+/// Returns whether the bytes of a command have the kind of an extended write.
+pub(super) fn may_be_extended(command: &[u8]) -> bool {
+    command.get(KIND_AT) == Some(&EXTENDED)
+}
+
 /// Returns the flags that a kind of command can have.
 fn flags_of(kind: u8) -> Result<u8, DecodeError> {
     let own = match kind {
