@@ -38,6 +38,15 @@ pub const IDENTITIES_BYTES_MAX: usize = 256 << 10;
 pub const BATCH_OPS_MAX: usize = 4096;
 /// The maximum size of the keys and values in a batch, and of an encoded command, in bytes.
 pub const BATCH_BYTES_MAX: usize = 2 << 20;
+/// The maximum size of the values that one batch or transaction stores. An append, or a new time to
+/// live, stores the whole value again.
+pub const WRITE_STORED_BYTES_MAX: usize = 64 << 20;
+/// The size of the replies to a log entry above which it refuses further writes to the buckets that
+/// have had large replies.
+pub const ENTRY_REPLY_BYTES_MAX: usize = 64 << 20;
+/// The size of the replies to entries that are applied together above which further large replies
+/// are dropped.
+pub const APPLIED_REPLY_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of ranges that one batch deletes.
 pub const BATCH_RANGES_MAX: usize = 4;
 /// The maximum number of keys that one range delete removes, unless it empties a bucket.
@@ -129,19 +138,22 @@ pub const LEASES_MAX: u64 = 4_000_000;
 pub const LEASE_MS_MAX: u64 = 9_000_000_000_000;
 /// How long no lease expires after a change of the leader, so that their holders can renew them.
 pub const LEASE_GRACE_MS: u64 = 2_000;
-/// The maximum number of sessions of a group. Above it, the least recently used sessions expire.
+/// The maximum number of sessions of a group. Above it, those of the tenant that has most expire.
 pub const SESSIONS_PER_GROUP_MAX: usize = 4096;
+/// After this time without a write, a session expires before all others, in milliseconds.
+pub const SESSION_IDLE_MS_MIN: u64 = 3_600_000;
 /// The maximum number of writes in a session whose replies the client has not acknowledged.
 pub const SESSION_REPLIES_MAX: u64 = 1024;
-/// The maximum size of the replies that a group keeps for its sessions. Above it, the least
-/// recently used sessions expire.
+/// The maximum size of the replies that a group keeps for its sessions. Above it, the tenant that
+/// has most loses replies or sessions.
 pub const SESSION_REPLY_BYTES_PER_GROUP_MAX: usize = 32 << 20;
 /// How long a group remembers the reply to a write with an idempotency key, in milliseconds.
 pub const IDEMPOTENCY_KEY_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
-/// The maximum number of idempotency keys that a group remembers. Above it, it forgets the oldest.
+/// The maximum number of idempotency keys that a group remembers. Above it, it forgets the oldest
+/// of the tenant that has most.
 pub const IDEMPOTENCY_KEYS_MAX: usize = 10_000;
 /// The maximum size of the replies that a group keeps for idempotency keys. Above it, it forgets
-/// the oldest.
+/// the oldest of the tenant that has most.
 pub const IDEMPOTENCY_REPLY_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of the commands in a Raft entry. A turn with more commands makes several
 /// entries.
