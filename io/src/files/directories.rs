@@ -6,7 +6,8 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use super::identity::Identity;
+use super::foreign_data::{self, ForeignData};
+use super::identity::{Identity, REPAIR_FILE};
 use super::lock::{DirectoryLock, LOCK_FILE};
 use super::{ballast, io_errors, leftovers};
 use super::{disk_space, private_files};
@@ -18,7 +19,7 @@ const PROBE_FILE: &str = "probe.new";
 /// Why a directory cannot hold a node's files.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// It cannot be created, or files cannot be written there.
+    /// It cannot be created, files cannot be written there, or it has the data of another server.
     #[error("{option} {} cannot be used: {}", .path.display(), explain(.source))]
     Unusable {
         /// The option that sets the directory.
@@ -53,9 +54,21 @@ impl DirectoryError {
             DirectoryError::TooSmall { .. } => false,
         }
     }
+
+    /// Returns whether the directory has the data of etcd, Redis or Valkey.
+    pub fn has_foreign_data(&self) -> bool {
+        matches!(self, DirectoryError::Unusable { source, .. } if is_foreign_data(source))
+    }
+}
+
+fn is_foreign_data(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<ForeignData>())
 }
 
 fn explain(error: &io::Error) -> String {
+    if is_foreign_data(error) {
+        return error.to_string();
+    }
     let cause = match error.kind() {
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists => "part of the path is a file or a broken link",
         ErrorKind::PermissionDenied => "this user has no permission to write there",
@@ -72,6 +85,7 @@ pub fn prepare(config: &Config) -> Result<(), DirectoryError> {
     if config.in_memory {
         return Ok(());
     }
+    refuse_foreign_data(config)?;
     make_room(config);
     prepare_one("--data-dir", &config.data_dir, config.min_free_disk)?;
     match &config.log_dir {
@@ -82,6 +96,21 @@ pub fn prepare(config: &Config) -> Result<(), DirectoryError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Fails if a new node would start next to the data of another server. Writes nothing.
+fn refuse_foreign_data(config: &Config) -> Result<(), DirectoryError> {
+    // A member that repairs itself has no identity for a while.
+    if !matches!(Identity::of(&config.data_dir), Ok(None)) || config.data_dir.join(REPAIR_FILE).exists() {
+        return Ok(());
+    }
+    let log_dir = config.log_dir.as_ref().map(|path| ("--log-dir", path));
+    for (option, path) in std::iter::once(("--data-dir", &config.data_dir)).chain(log_dir) {
+        if let Some(found) = foreign_data::find(path) {
+            return Err(DirectoryError::Unusable { option, path: path.clone(), source: io::Error::other(found) });
+        }
+    }
+    Ok(())
 }
 
 /// Warns about each directory of a node that other users can read.

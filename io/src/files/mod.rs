@@ -5,6 +5,7 @@ pub(crate) mod ballast;
 pub(crate) mod damaged_store;
 pub mod directories;
 pub(crate) mod disk_space;
+mod foreign_data;
 pub(crate) mod identity;
 pub(crate) mod io_errors;
 pub(crate) mod leftovers;

@@ -23,6 +23,9 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
         StartError::Secret(_) => {
             (Exit::Usage, "drey start --cluster-secret-file FILE, with the same file as the other members".to_owned())
         }
+        StartError::Directory(error) if error.has_foreign_data() => {
+            (Exit::Refused, "drey start --data-dir NEW, then drey import --help".to_owned())
+        }
         StartError::Directory(_) => {
             let elsewhere = "drey start --data-dir DIR, with a writable directory on a local disk";
             (Exit::Refused, error.remedy().map_or(elsewhere.to_owned(), |remedy| format!("{remedy}; or {elsewhere}")))

@@ -1,9 +1,12 @@
 //! Tests that an unusable data directory is an error at startup, whatever free space its file
 //! system reports.
 
+use std::fs;
 use std::process::Stdio;
+use std::time::Duration;
 
 use super::node::{command, wait};
+use crate::support::processes::Cluster;
 
 #[test]
 fn an_unusable_directory_is_refused_at_startup() {
@@ -33,4 +36,45 @@ fn an_unusable_directory_is_refused_at_startup() {
             assert!(printed.contains("\n  try: drey start"), "{printed}");
         }
     }
+}
+
+#[test]
+fn a_new_node_refuses_the_data_of_etcd_and_redis() {
+    const SEGMENT: &str = "0000000000000000-00000000000000a1.wal";
+    let layouts = [
+        ("--data-dir", "member/snap/db", "", "etcd"),
+        ("--data-dir", &format!("default/member/wal/{SEGMENT}"), "", "etcd"),
+        ("--data-dir", "snap/db", "", "etcd"),
+        ("--log-dir", SEGMENT, "", "etcd"),
+        ("--data-dir", "dump.rdb", "", "redis"),
+        ("--data-dir", "6379/sessions.db", "REDIS0011", "redis"),
+        ("--data-dir", "cache", "VALKEY080", "redis"),
+        ("--data-dir", "appendonly.aof", "", "redis"),
+        ("--data-dir", "appendonlydir/appendonly.aof.manifest", "", "redis"),
+    ];
+    for (option, file, content, scheme) in layouts {
+        let directory = tempfile::tempdir().unwrap();
+        let foreign = directory.path().join("foreign");
+        fs::create_dir_all(foreign.join(file).parent().unwrap()).unwrap();
+        fs::write(foreign.join(file), content).unwrap();
+        let other = if option == "--log-dir" { "--data-dir" } else { "--log-dir" };
+        let mut start = command(":");
+        start.args(["start", "--listen", "127.0.0.1:0", option]).arg(&foreign).arg(other);
+        let mut process = start.arg(directory.path().join("new")).stderr(Stdio::piped()).spawn().unwrap();
+        let status = wait(&mut process);
+        let printed = std::io::read_to_string(process.stderr.take().unwrap()).unwrap();
+        assert_eq!(status.code(), Some(5), "{file}: {printed}");
+        assert!(printed.contains(&format!("drey import {scheme}://")), "{file}: {printed}");
+        assert_eq!(fs::read_dir(&foreign).unwrap().count(), 1, "{file}: nothing is added");
+    }
+}
+
+#[tokio::test]
+async fn an_existing_node_starts_next_to_the_data_of_another_server() {
+    let mut cluster = Cluster::start_single();
+    cluster.wait_until_settled(0, 1, Duration::from_secs(30)).await;
+    cluster.stop(0);
+    fs::write(cluster.data_dir(0).join("dump.rdb"), "REDIS0011").unwrap();
+    cluster.start_node(0);
+    cluster.wait_until_settled(0, 1, Duration::from_secs(30)).await;
 }
