@@ -1,8 +1,8 @@
 //! Writes the report of a run: an HTML page that needs no other file.
 
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::Write as _;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::chart::{self, Axis, Chart, Line, axis};
@@ -13,23 +13,49 @@ use crate::generator::summary::{Latency, Summary};
 
 const PAGE: &str = include_str!("report.html");
 
-/// The file of a report that is not written yet.
+/// The file of a report that is not written yet. An earlier report stays until this one is complete.
 pub(crate) struct Report {
     path: PathBuf,
+    /// The name of the file until then. Devices and pipes have no draft.
+    draft: Option<PathBuf>,
     file: File,
 }
 
 impl Report {
     /// Creates the file before the run, so that a wrong path fails at once.
     pub(crate) fn create(path: &Path) -> Result<Report, Error> {
-        let file = File::create(path).map_err(|source| Error::io(format!("creating {path:?}"), source))?;
-        Ok(Report { path: path.to_owned(), file })
+        // A link stays a link.
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let draft = (path.is_file() || !path.exists()).then(|| path.with_added_extension("new"));
+        let file = File::create(draft.as_ref().unwrap_or(&path));
+        let file = file.map_err(|source| Error::io(format!("creating {path:?}"), source))?;
+        Ok(Report { path, draft, file })
     }
 
     /// Writes the page.
     pub(crate) fn write(mut self, summary: &Summary, chart_data: &ChartData) -> Result<(), Error> {
-        let written = self.file.write_all(page(summary, chart_data).as_bytes());
+        let written = self.file.write_all(page(summary, chart_data).as_bytes()).and_then(|()| self.rename());
         written.map_err(|source| Error::io(format!("writing {:?}", self.path), source))
+    }
+
+    fn rename(&mut self) -> io::Result<()> {
+        let Some(draft) = &self.draft else { return Ok(()) };
+        if let Ok(earlier) = self.path.metadata() {
+            // Some file systems have no modes.
+            drop(self.file.set_permissions(earlier.permissions()));
+        }
+        self.file.sync_all()?;
+        fs::rename(draft, &self.path)?;
+        self.draft = None;
+        Ok(())
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        if let Some(draft) = &self.draft {
+            drop(fs::remove_file(draft));
+        }
     }
 }
 

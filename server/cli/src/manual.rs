@@ -88,7 +88,11 @@ fn write_pages(command: &Command, directory: &Path) -> std::io::Result<u64> {
     let mut page = Vec::new();
     Man::new(command.clone().name(name.clone())).render(&mut page)?;
     std::fs::create_dir_all(directory)?;
-    std::fs::write(directory.join(format!("{name}.1")), lay_out_examples(&String::from_utf8_lossy(&page)))?;
+    // Everybody reads man pages, so this draft is not private.
+    let path = drey_io::private_files::follow_links(&directory.join(format!("{name}.1")))?;
+    let draft = path.with_added_extension("new");
+    std::fs::write(&draft, lay_out_examples(&String::from_utf8_lossy(&page)))?;
+    std::fs::rename(draft, path)?;
     let parts = command.get_subcommands().filter(|part| !part.is_hide_set());
     parts.map(|part| write_pages(part, directory)).try_fold(1, |sum, pages| Ok(sum + pages?))
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::support::command_line::{Home, drey};
 use crate::support::fake::{Cluster, Fault};
+use crate::support::ports::reserve_address;
 
 /// Returns the entries of a bucket, without versions.
 fn rows(cluster: &Cluster, bucket: &str) -> String {
@@ -59,20 +60,47 @@ fn an_interrupted_export_continues() {
     let cluster = Cluster::of(1);
     cluster.put_all((0..7).map(|number| (format!("key-{number}"), "v".to_owned())));
     let directory = tempfile::tempdir().unwrap();
-    for name in ["all.jsonl", "all.jsonl.gz"] {
+    for name in ["all.jsonl", "all.jsonl.gz", "all.csv", "all.csv.gz"] {
         let file = directory.path().join(name);
+        std::fs::write(&file, "earlier").unwrap();
         let line = format!("export default {} --timeout 1s", file.display());
         cluster.nodes[0].fail_next(Fault::HangAfterFirstChunk);
         drey(&cluster, &line).failed(4, &["after 2 rows", "--resume"]);
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "earlier");
         // Rows that were written after the progress was saved are written again.
-        let half = std::fs::read(&file).unwrap();
-        std::fs::write(&file, [&half[..], b"half a li"].concat()).unwrap();
+        let draft = file.with_added_extension("new");
+        let half = std::fs::read(&draft).unwrap();
+        std::fs::write(&draft, [&half[..], b"half a li"].concat()).unwrap();
         assert_eq!(drey(&cluster, &format!("{line} --resume")).done().json()["rows"], 7);
         drey(&cluster, "create copy").done();
         drey(&cluster, &format!("import copy {}", file.display())).done();
         assert_eq!(rows(&cluster, "copy"), rows(&cluster, "default"), "{name}");
         drey(&cluster, "drop copy").done();
     }
+    assert_eq!(files(directory.path()), 4, "no draft and no progress is left");
+}
+
+#[test]
+fn an_export_continues_in_the_file_that_an_earlier_version_has_begun() {
+    let (cluster, home) = (Cluster::of(1), Home::new());
+    cluster.put_all(["a", "b"].map(|key| (key.to_owned(), "v".to_owned())));
+    let all = rows(&cluster, "default");
+    let first = all.split_inclusive('\n').next().unwrap();
+    home.write("rows", first.as_bytes());
+    let progress = serde_json::json!({"bucket": "default", "rows": 1, "bytes": first.len(), "last_key": "a"});
+    home.write("rows.progress", progress.to_string().as_bytes());
+    home.drey(&format!("export default rows --resume --server {}", cluster.servers())).done();
+    assert_eq!(std::fs::read_to_string(home.path("rows")).unwrap(), all);
+}
+
+#[test]
+fn a_failed_benchmark_keeps_the_earlier_report() {
+    let home = Home::new();
+    home.write("report.html", b"earlier");
+    let failed = home.drey(&format!("bench --report report.html --endpoints {}", reserve_address()));
+    failed.failed(4, &["cannot run the benchmark"]);
+    assert_eq!(std::fs::read_to_string(home.path("report.html")).unwrap(), "earlier");
+    assert!(!home.path("report.html.new").exists());
 }
 
 #[test]

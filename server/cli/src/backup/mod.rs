@@ -4,9 +4,8 @@ pub(crate) mod archive;
 pub(crate) mod snapshot;
 
 use std::collections::HashMap;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
@@ -17,15 +16,13 @@ use clap::{Args, Subcommand};
 use drey_client::proto::{Member, RestoreOptions, RestoreResponse, member::Role};
 use drey_client::{Client, Code, Error};
 use drey_core::archive::ArchiveError;
-use drey_io::private_files;
 use drey_service::text::numbers::{format_bytes, format_quantity};
 use drey_service::text::size;
 use futures_lite::stream;
 use serde::Serialize;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 use crate::offline::recovered::RecoveredFile;
+use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
@@ -148,7 +145,8 @@ async fn save(context: &mut Context, args: SaveArgs) -> Result<(), Failure> {
 
     let started = Instant::now();
     let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
-    let mut target = Target::create(&path).map_err(cannot_write)?;
+    let mut target = OutputFile::create(&path).map_err(cannot_write)?;
+    target.discard_after_signal().map_err(cannot_write)?;
     let (parts, verified) = verify_parts();
     let progress = Progress::new(true, None, "MiB", 0);
     let mut bytes = 0;
@@ -235,82 +233,6 @@ fn verify_parts() -> (mpsc::SyncSender<Bytes>, thread::JoinHandle<Result<Content
     }
     let (sender, parts) = mpsc::sync_channel(PARTS_WAITING_MAX);
     (sender, thread::spawn(move || Contents::read(Parts(parts, Bytes::new()))))
-}
-
-/// The output file. It has a temporary name until it is complete.
-struct Target {
-    file: File,
-    /// The temporary and the final name. None for stdout, devices and pipes.
-    names: Option<(PathBuf, PathBuf)>,
-}
-
-impl Target {
-    fn create(path: &Path) -> io::Result<Target> {
-        if path.as_os_str() == "-" {
-            let file = File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?);
-            return Ok(Target { file, names: None });
-        }
-        // Write directly to a device or a pipe, which must not be replaced by a file.
-        if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-            return Ok(Target { file: File::options().write(true).open(path)?, names: None });
-        }
-        let path = private_files::follow_links(path)?;
-        let mut unfinished = path.as_os_str().to_owned();
-        unfinished.push(".new");
-        let unfinished = PathBuf::from(unfinished);
-        let file = create_alone(&unfinished)?;
-        let target = Target { file, names: Some((unfinished.clone(), path)) };
-        remove_after_signal(unfinished)?;
-        Ok(target)
-    }
-
-    fn complete(mut self) -> io::Result<()> {
-        let Some((unfinished, path)) = self.names.take() else { return Ok(()) };
-        private_files::keep_permissions(&self.file, &path);
-        self.file.sync_all()?;
-        std::fs::rename(unfinished, path)
-    }
-}
-
-/// Creates a file. Fails while another process writes to it. A file that a killed process has left
-/// is removed first, because others may have access to it.
-fn create_alone(path: &Path) -> io::Result<File> {
-    let busy = || io::Error::other(format!("another process is writing {}", path.display()));
-    let lock = |file: File| {
-        // Some file systems have no locks.
-        let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        // The other process may have renamed the file to its final name in the meantime.
-        let is_there = path.metadata().and_then(|there| Ok(there.ino() == file.metadata()?.ino()));
-        if !is_taken && is_there.unwrap_or(false) { Ok(file) } else { Err(busy()) }
-    };
-    if let Ok(left) = path.symlink_metadata() {
-        let _locked = left.is_file().then(|| File::options().write(true).open(path).and_then(lock)).transpose()?;
-        std::fs::remove_file(path)?;
-    }
-    match private_files::options().write(true).create_new(true).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(busy()),
-        created => lock(created?),
-    }
-}
-
-/// Removes the unfinished file if a signal ends this process.
-fn remove_after_signal(unfinished: PathBuf) -> io::Result<()> {
-    let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
-    thread::Builder::new().name("drey-signals".to_owned()).spawn(move || {
-        if let Some(signal) = signals.forever().next() {
-            drop(std::fs::remove_file(unfinished));
-            drop(signal_hook::low_level::emulate_default_handler(signal));
-        }
-    })?;
-    Ok(())
-}
-
-impl Drop for Target {
-    fn drop(&mut self) {
-        if let Some((unfinished, _)) = &self.names {
-            drop(std::fs::remove_file(unfinished));
-        }
-    }
 }
 
 fn verify(context: &mut Context, args: &VerifyArgs) -> Result<(), Failure> {
@@ -418,22 +340,4 @@ fn parts(mut input: Box<dyn BufRead + Send>) -> io::Result<Parts> {
         }
         Err(error) => Some(Err(error.to_string())),
     })))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_processes_do_not_write_to_the_same_file() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("monday.drey.new");
-        std::fs::write(&path, "left by a killed process").expect("a file");
-        let mut first = create_alone(&path).expect("nobody writes to it");
-        first.write_all(b"first").expect("space");
-        assert!(create_alone(&path).is_err());
-        assert_eq!(std::fs::read(&path).expect("the file"), b"first");
-        drop(first);
-        create_alone(&path).expect("the first process has ended");
-    }
 }

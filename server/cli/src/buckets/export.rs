@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -10,7 +9,6 @@ use clap::Args;
 use drey_client::{Code, Error, Scan};
 use drey_core::archive;
 use drey_core::name::BucketName;
-use drey_io::private_files;
 use drey_service::json;
 use drey_service::text::numbers::{format_count, format_quantity};
 use flate2::Compression;
@@ -21,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::checkpoint;
 use super::export_format::{RowFormat, is_gzip};
 use crate::keys::key_path::implied_bucket;
+use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
@@ -40,9 +39,9 @@ pub struct ExportArgs {
     format: Option<RowFormat>,
     /// Continue where an interrupted export to this file stopped
     ///
-    /// drey notes its progress in FILE.progress every few seconds, and removes that file at the
-    /// end. Without such a file, the export starts at the beginning. The rest comes from a newer
-    /// snapshot.
+    /// An export writes to FILE.new, which replaces FILE at the end. It notes its progress in
+    /// FILE.progress every few seconds. Without that file, the export starts at the beginning. The
+    /// rest comes from a newer snapshot.
     #[arg(long)]
     resume: bool,
 }
@@ -55,6 +54,9 @@ struct Checkpoint {
     /// The size of the file up to the last complete row.
     bytes: u64,
     last_key: json::Bytes,
+    /// Whether the rows are in a draft. Earlier versions wrote them to the file itself.
+    #[serde(default)]
+    has_draft: bool,
 }
 
 pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<(), Failure> {
@@ -74,13 +76,6 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         let why = format!("it was of bucket `{}`", before.bucket);
         return Err(Failure::usage(&what, &why, "the same command without --resume"));
     }
-    // An earlier export must not give way to one that cannot succeed.
-    if format == RowFormat::Csv
-        && path.is_file()
-        && has_collections(context, &name).await.map_err(|error| failed(context, &name, &path, None, &error))?
-    {
-        return Err(not_for_csv(context, &name, format!("cannot export bucket `{name}`")));
-    }
     let mut scan = Scan::all().elements();
     if let Some(before) = &before {
         scan = scan.start([&before.last_key.0[..], b"\0"].concat());
@@ -90,8 +85,20 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     let mut stream = stream.map_err(|error| failed(context, &name, &path, None, &error))?;
 
     let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
+    let output = match &before {
+        None => OutputFile::create(&path),
+        Some(before) if before.has_draft => OutputFile::resume(&path, before.bytes),
+        Some(before) => OutputFile::resume_in_place(&path, before.bytes),
+    };
+    let output = output.map_err(cannot_write)?;
+    if before.is_none() && !is_stdout {
+        // The progress of an earlier export does not describe the new draft.
+        checkpoint::remove(&path)?;
+    }
     let mut state = before.unwrap_or_else(|| Checkpoint { bucket: name.clone(), ..Checkpoint::default() });
-    let mut target = Target::open(&path, state.bytes).map_err(cannot_write)?;
+    state.has_draft = output.is_draft();
+    let gzip = is_gzip(&path).then(|| GzEncoder::new(Vec::new(), Compression::default()));
+    let mut target = Target { output, bytes: state.bytes, gzip };
     if state.bytes == 0 {
         target.write(format.header()).map_err(cannot_write)?;
     }
@@ -106,26 +113,33 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
             Err(error) => break Err(error),
         };
         if format == RowFormat::Csv && !chunk.parts.is_empty() {
-            return Err(not_for_csv(context, &name, format!("the export of bucket `{name}` is incomplete")));
+            if !is_stdout {
+                target.output.discard();
+                checkpoint::remove(&path)?;
+            }
+            return Err(not_for_csv(context, &name));
         }
         state.rows += (chunk.entries.len() + chunk.parts.iter().filter(|part| !part.more).count()) as u64;
         target.write(&format.chunk_lines(chunk)?).map_err(cannot_write)?;
         state.last_key = stream.last_key().cloned().map_or(state.last_key, json::Bytes);
         progress.set(state.rows);
         if !is_stdout && saved.elapsed() >= SAVE_EVERY {
-            state.bytes = target.complete().and_then(|bytes| target.sync().map(|()| bytes)).map_err(cannot_write)?;
+            state.bytes = target.sync().map_err(cannot_write)?;
             checkpoint::save(&path, &state)?;
+            target.output.keep_draft();
             saved = Instant::now();
         }
     };
     drop(progress);
-    state.bytes = target.complete().map_err(cannot_write)?;
+    state.bytes = target.sync().map_err(cannot_write)?;
     if let Err(error) = outcome {
         if !is_stdout && state.rows > 0 {
             checkpoint::save(&path, &state)?;
+            target.output.keep_draft();
         }
         return Err(failed(context, &name, &path, Some(state.rows), &error));
     }
+    target.output.complete().map_err(cannot_write)?;
     if is_stdout {
         return Ok(());
     }
@@ -141,17 +155,8 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     Ok(())
 }
 
-async fn has_collections(context: &Context, bucket: &str) -> Result<bool, Error> {
-    let mut keys = context.client.bucket(bucket).scan(Scan::all().keys_only(true)).await?;
-    while let Some(chunk) = keys.next_chunk().await? {
-        if chunk.entries.iter().any(|entry| entry.collection.is_some()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn not_for_csv(context: &Context, bucket: &str, what: String) -> Failure {
+fn not_for_csv(context: &Context, bucket: &str) -> Failure {
+    let what = format!("cannot export bucket `{bucket}`");
     let next = context.suggest(&format!("export {0} {0}.jsonl", shell_word(bucket.as_bytes(), "BUCKET")));
     Failure::new(Exit::Refused, what, "it has collections, which CSV cannot hold", next)
 }
@@ -218,32 +223,12 @@ fn failed(context: &Context, bucket: &str, path: &Path, done: Option<u64>, error
 /// The output file. With gzip, it consists of several complete members, which every program reads
 /// as one file. So an export can continue after any member.
 struct Target {
-    file: File,
+    output: OutputFile,
     bytes: u64,
-    is_file: bool,
     gzip: Option<GzEncoder<Vec<u8>>>,
 }
 
 impl Target {
-    /// Opens the file, and truncates it to the given size.
-    fn open(path: &Path, bytes: u64) -> io::Result<Target> {
-        if path.as_os_str() == "-" {
-            let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-            return Ok(Target { file, bytes: 0, is_file: false, gzip: None });
-        }
-        let mut file = private_files::options().write(true).create(true).truncate(bytes == 0).open(path)?;
-        let metadata = file.metadata()?;
-        if metadata.len() < bytes {
-            return Err(io::Error::other("the file is shorter than when the export was interrupted"));
-        }
-        if bytes > 0 {
-            file.set_len(bytes)?;
-            io::Seek::seek(&mut file, io::SeekFrom::Start(bytes))?;
-        }
-        let gzip = is_gzip(path).then(|| GzEncoder::new(Vec::new(), Compression::default()));
-        Ok(Target { file, bytes, is_file: metadata.is_file(), gzip })
-    }
-
     fn write(&mut self, data: &[u8]) -> io::Result<()> {
         match &mut self.gzip {
             None => self.write_through(data),
@@ -256,24 +241,22 @@ impl Target {
     }
 
     fn write_through(&mut self, data: &[u8]) -> io::Result<()> {
-        self.file.write_all(data)?;
+        self.output.file.write_all(data)?;
         self.bytes += data.len() as u64;
         Ok(())
     }
 
-    /// Writes everything to the file, including the end of the gzip member, and returns the size of
-    /// the file.
-    fn complete(&mut self) -> io::Result<u64> {
+    /// Ends the gzip member and syncs the file, so that a power failure cannot remove rows that the
+    /// saved progress includes. Returns the size of the file.
+    fn sync(&mut self) -> io::Result<u64> {
         if let Some(gzip) = self.gzip.take() {
             let rest = gzip.finish()?;
             self.write_through(&rest)?;
             self.gzip = Some(GzEncoder::new(Vec::new(), Compression::default()));
         }
+        if self.output.file.metadata()?.is_file() {
+            self.output.file.sync_data()?;
+        }
         Ok(self.bytes)
-    }
-
-    /// Syncs the file, so that a power failure cannot remove rows that the saved progress includes.
-    fn sync(&self) -> io::Result<()> {
-        if self.is_file { self.file.sync_data() } else { Ok(()) }
     }
 }

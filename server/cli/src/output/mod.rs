@@ -4,6 +4,7 @@
 
 pub(crate) mod advice;
 pub(crate) mod failure;
+pub(crate) mod file;
 pub(crate) mod progress;
 pub(crate) mod spinner;
 
