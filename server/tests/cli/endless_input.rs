@@ -38,6 +38,9 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
     write("bomb.gz", &zeros.finish().unwrap().repeat(2_000));
     write("rows", b"");
     write("txn.json", format!(r#"{{"success":[{}{{"get":"a"}}]}}"#, r#"{"get":"a"},"#.repeat(1_300_000)).as_bytes());
+    let dotted = format!("{}a={{", "a.".repeat(77)).repeat(78) + &"}".repeat(78);
+    std::fs::write(directory.path().join("dotted.toml"), dotted).unwrap();
+    std::fs::write(directory.path().join("nested.json"), "[".repeat(500_000) + &"]".repeat(500_000)).unwrap();
     for name in ["rows.progress", "zero.toml", "ca.crt", "ca.key"] {
         std::os::unix::fs::symlink("/dev/zero", directory.path().join(name)).unwrap();
     }
@@ -70,6 +73,9 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
         ("$drey config check group.toml", "more than"),
         ("$drey config check keys.toml", "more than"),
         ("$drey config check deep.toml", "recursion"),
+        ("ulimit -s 2048; $drey config check dotted.toml", "more than 64 levels"),
+        ("$drey import nested.json", "a row in brackets"),
+        ("$drey txn <nested.json", "invalid type"),
         ("$drey config check long.yaml", "budget"),
         ("$drey config check nested.yaml", "budget"),
     ] {

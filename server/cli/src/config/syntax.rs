@@ -3,7 +3,9 @@
 //! No error quotes a line, because it might be a secret.
 
 use std::fmt;
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::thread;
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
@@ -13,6 +15,11 @@ use toml_edit::{ImDocument, Item, TableLike};
 const BYTES_MAX: usize = 1 << 20;
 /// The maximum number of values after YAML's aliases are expanded.
 const YAML_NODES_MAX: usize = 10_000;
+/// The maximum number of lists and groups inside each other, as for YAML.
+const TOML_DEPTH_MAX: usize = 64;
+/// The parser allows 80 tables inside each other, and a key of 80 parts in each. It drops them
+/// recursively.
+const TOML_STACK_BYTES: usize = 16 << 20;
 
 pub(super) type Group = Vec<(String, Value)>;
 
@@ -26,7 +33,10 @@ pub(super) fn parse(path: &Path) -> Result<Group, String> {
     let text = drey_text::read_file(path, BYTES_MAX).map_err(|error| error.to_string())?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
-        Some("toml") => toml(&text),
+        Some("toml") => thread::scope(|scope| {
+            let parser = thread::Builder::new().stack_size(TOML_STACK_BYTES).spawn_scoped(scope, || toml(&text));
+            parser.map_err(|error| error.to_string())?.join().unwrap_or_else(|panic| resume_unwind(panic))
+        }),
         // Without a space after the colon, YAML reads a text.
         Some("yaml" | "yml") => yaml(&text)
             .map_err(|error| error.to_string().replace("expected mapping start", "expected `setting: value`")),
@@ -39,30 +49,42 @@ fn toml(text: &str) -> Result<Group, String> {
         // The message shows the line after a bar.
         error.to_string().lines().filter(|line| !line.contains('|')).map(str::trim).collect::<Vec<_>>().join(", ")
     })?;
-    Ok(toml_group(document.as_table(), text))
+    toml_group(document.as_table(), text, 0)
 }
 
-fn toml_group(table: &dyn TableLike, text: &str) -> Group {
-    let value = |item: &Item| match item {
-        Item::Value(value) => toml_value(value, text),
-        Item::Table(table) => Value::Group(toml_group(table, text)),
-        Item::ArrayOfTables(tables) => {
-            Value::List(tables.iter().map(|it| Value::Group(toml_group(it, text))).collect())
-        }
-        Item::None => Value::List(Vec::new()),
-    };
-    table.iter().map(|(key, item)| (key.to_owned(), value(item))).collect()
+fn deeper(depth: usize) -> Result<usize, String> {
+    if depth < TOML_DEPTH_MAX { Ok(depth + 1) } else { Err(format!("it has more than {TOML_DEPTH_MAX} levels")) }
 }
 
-fn toml_value(value: &toml_edit::Value, text: &str) -> Value {
+fn toml_group(table: &dyn TableLike, text: &str, depth: usize) -> Result<Group, String> {
+    let depth = deeper(depth)?;
+    let group = |table| toml_group(table, text, depth).map(Value::Group);
+    let entries = table.iter().map(|(key, item)| {
+        let value = match item {
+            Item::Value(value) => toml_value(value, text, depth)?,
+            Item::Table(table) => group(table)?,
+            Item::ArrayOfTables(tables) => {
+                Value::List(tables.iter().map(|table| group(table)).collect::<Result<_, _>>()?)
+            }
+            Item::None => Value::List(Vec::new()),
+        };
+        Ok((key.to_owned(), value))
+    });
+    entries.collect()
+}
+
+fn toml_value(value: &toml_edit::Value, text: &str, depth: usize) -> Result<Value, String> {
     let typed = value.as_str().or_else(|| text.get(value.span()?)).unwrap_or_default().to_owned();
-    match value {
-        toml_edit::Value::Array(values) => Value::List(values.iter().map(|value| toml_value(value, text)).collect()),
-        toml_edit::Value::InlineTable(table) => Value::Group(toml_group(table, text)),
+    Ok(match value {
+        toml_edit::Value::Array(values) => {
+            let depth = deeper(depth)?;
+            Value::List(values.iter().map(|value| toml_value(value, text, depth)).collect::<Result<_, _>>()?)
+        }
+        toml_edit::Value::InlineTable(table) => Value::Group(toml_group(table, text, depth)?),
         toml_edit::Value::Integer(number) => Value::Scalar { meaning: number.value().to_string(), typed },
         toml_edit::Value::Float(number) => Value::Scalar { meaning: number.value().to_string(), typed },
         _ => Value::Scalar { meaning: typed.clone(), typed },
-    }
+    })
 }
 
 /// Parses YAML 1.2, where `off` and `no` are texts. A first pass finds the meaning of each value. A
