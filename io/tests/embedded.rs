@@ -252,3 +252,13 @@ fn a_watch_returns_every_change_and_says_when_the_bucket_is_gone() {
         db.close().await.unwrap();
     });
 }
+
+#[test]
+fn an_endlessly_nested_transaction_is_refused() {
+    use drey_io::transaction::{Transaction, TransactionOp};
+    let nest = |inner, _| Transaction::new(Vec::new(), vec![TransactionOp::Transaction(inner)], Vec::new());
+    let nested = (0..200_000).fold(Transaction::new(Vec::new(), Vec::new(), Vec::new()), nest);
+    let db = Node::start_blocking(Config::in_memory()).unwrap();
+    let error = block_on(db.bucket("default").transaction(nested)).unwrap_err();
+    assert!(error.to_string().contains("nested more than"), "{error}");
+}

@@ -219,8 +219,13 @@ impl ExtendedWrite {
     /// # Errors
     /// If it exceeds a limit.
     pub fn into_write(self) -> Result<Write, Error> {
-        self.validate()?;
-        Ok(Write::carrying(self.to_bytes()))
+        let Err(error) = self.validate() else { return Ok(Write::carrying(self.to_bytes())) };
+        if let ExtendedWrite::Transaction(transaction)
+        | ExtendedWrite::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = self
+        {
+            transaction.drop_without_recursion();
+        }
+        Err(error)
     }
 }
 

@@ -173,6 +173,16 @@ impl Transaction {
         only_queries
     }
 
+    /// Drops a transaction that may be nested too deeply for the stack.
+    pub(crate) fn drop_without_recursion(self) {
+        let mut ops = vec![TransactionOp::Transaction(self)];
+        while let Some(op) = ops.pop() {
+            if let TransactionOp::Transaction(nested) = op {
+                ops.extend(nested.success.into_iter().chain(nested.failure));
+            }
+        }
+    }
+
     /// Visits the operations in all branches, except the transactions that contain them.
     pub(crate) fn visit_ops(&self, visit: &mut dyn FnMut(&TransactionOp)) {
         for op in self.success.iter().chain(&self.failure) {
