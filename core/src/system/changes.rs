@@ -5,7 +5,7 @@ use crate::limits::{MEMBERS_MAX, REMOVED_MEMBERS_MAX};
 use crate::system::members::{check_address, check_name};
 use crate::system::{Identity, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
-use crate::wire::format::FORMAT_WITH_READ_REPLICAS;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_READ_REPLICAS};
 
 /// How many changes a lost majority may have made without the survivor's knowledge.
 const UNKNOWN_CHANGES_MAX: u64 = 1 << 20;
@@ -39,12 +39,21 @@ impl Members {
     }
 
     pub(crate) fn create_identity(&mut self, identity: &Identity, only_first: bool) -> Result<(), Error> {
+        if self.format >= FORMAT_WITH_BOUNDS {
+            self.revoked.check_room(identity, &self.identities)?;
+        }
         self.changes += u64::from(self.identities.create(identity, only_first)?);
         Ok(())
     }
 
     pub(crate) fn revoke_identity(&mut self, name: &str) -> Result<(), Error> {
+        let identity = self.identities.get(name).cloned();
         self.changes += u64::from(self.identities.revoke(name)?);
+        if let Some(identity) = identity
+            && self.format >= FORMAT_WITH_BOUNDS
+        {
+            self.revoked.insert(&identity);
+        }
         Ok(())
     }
 

@@ -1,8 +1,9 @@
 //! The byte format of a cluster's members.
 //!
 //! ```text
-//! format u8 = 4 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
+//! format u8 = 5 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
 //! | the cluster's format u16 | identities, as `system::identities` says
+//! | revoked names, as `system::revoked` says
 //! member: id u64 | flags u8 | name length u8 | name | address length u16 | address | [incarnation u64]
 //!         | [count u16 | count x group u32]
 //! ```
@@ -11,11 +12,12 @@
 //! end are of the members that were removed last, oldest first. The flags of members without a vote
 //! are set only when the cluster's format has them.
 //!
-//! There are three older formats:
+//! There are four older formats:
 //! - Format 1 has no incarnations of removed members. It is only read.
 //! - Format 2 has no format of the cluster. It is written until that is raised for the first time,
 //!   since older versions read no other.
 //! - Format 3 has no identities. It is written until there is one.
+//! - Format 4 has no revoked names. It is written until there is one.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +25,12 @@ use bytes::{BufMut, Bytes};
 
 use crate::limits::{GROUPS_MAX, MEMBERS_MAX, REMOVED_MEMBERS_MAX};
 use crate::machine::{Cursor, DecodeError, known_flags};
+use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
 
-const FORMAT: u8 = 4;
+const FORMAT: u8 = 5;
+const FORMAT_WITHOUT_REVOKED: u8 = 4;
 const FORMAT_WITHOUT_IDENTITIES: u8 = 3;
 const FORMAT_NEVER_RAISED: u8 = 2;
 const FORMAT_WITHOUT_REMOVED: u8 = 1;
@@ -40,11 +44,13 @@ impl Members {
     /// Returns the bytes that stores and messages keep.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
-        out.put_u8(match self.format {
+        let format = match self.format {
             0 => FORMAT_NEVER_RAISED,
             _ if self.identities.is_empty() => FORMAT_WITHOUT_IDENTITIES,
+            _ if self.revoked.is_empty() => FORMAT_WITHOUT_REVOKED,
             _ => FORMAT,
-        });
+        };
+        out.put_u8(format);
         out.put_u64_le(self.changes);
         out.put_u64_le(self.next_id);
         out.put_u16_le(self.by_id.len() as u16);
@@ -58,6 +64,9 @@ impl Members {
         }
         if !self.identities.is_empty() {
             self.identities.encode(&mut out);
+        }
+        if format == FORMAT {
+            self.revoked.encode(&mut out);
         }
         out.into()
     }
@@ -100,8 +109,11 @@ impl Members {
         if format >= FORMAT_WITHOUT_IDENTITIES {
             members.format = input.u16()?;
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_REVOKED {
             members.identities = Identities::take(input)?;
+        }
+        if format == FORMAT {
+            members.revoked = RevokedNames::take(input)?;
         }
         Ok(members)
     }

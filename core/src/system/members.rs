@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
 use crate::system::Identities;
+use crate::system::revoked::RevokedNames;
 use crate::types::{GroupId, Incarnation, NodeId};
 use crate::wire::format::FORMAT_OLDEST;
 use crate::wire::handshake::PeerStatus;
@@ -74,6 +75,7 @@ pub struct Members {
     /// The cluster's format; 0 until it is raised for the first time.
     pub(super) format: u16,
     pub(super) identities: Identities,
+    pub(super) revoked: RevokedNames,
     /// Whether some members are known only from a peer. Not stored.
     has_unconfirmed: bool,
 }
@@ -123,6 +125,11 @@ impl Members {
     /// The identities that may use the cluster.
     pub fn identities(&self) -> &Identities {
         &self.identities
+    }
+
+    /// Whether an identity has this name, or had it until it was revoked in format 17 or later.
+    pub fn has_or_had_identity(&self, name: &str) -> bool {
+        self.identities.get(name).is_some() || self.revoked.contains(name)
     }
 
     /// Returns all members in the order of their ids.

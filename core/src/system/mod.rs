@@ -14,6 +14,7 @@ mod members;
 pub(crate) mod pending_members;
 pub(crate) mod preflight;
 pub(crate) mod reconcile;
+mod revoked;
 pub(crate) mod votes;
 mod write;
 

@@ -47,6 +47,16 @@ impl AccessRules {
         self.members.identities()
     }
 
+    /// Returns whether a name has an identity, or had one.
+    pub fn has_or_had_identity(&self, name: &str) -> bool {
+        self.members.has_or_had_identity(name)
+    }
+
+    /// Returns whether a member has this name.
+    pub fn has_member(&self, name: &str) -> bool {
+        self.members.iter().any(|member| member.name == name)
+    }
+
     /// Returns the data format that the cluster uses.
     pub fn format(&self) -> u16 {
         self.members.format()

@@ -58,8 +58,14 @@ impl Trust {
         Trust { keyring, certificates, rules, logged: Mutex::default() }
     }
 
-    /// Logs what `--insecure` means, at each start with it.
+    /// Logs whom the node trusts although its operator may not expect it, at each start.
     pub fn warn(&self, address: SocketAddr) {
+        if matches!(self.credentials(), Some(Credentials::Certificates(_))) {
+            tracing::warn!(
+                "there is no cluster secret, so every server certificate from the CA in --tls-ca can act as a member, \
+                 with all rights: if that CA also signs other servers or clients, set --cluster-secret-file"
+            );
+        }
         match self.credentials() {
             Some(_) if self.rules.insecure => tracing::warn!(
                 "insecure: members without the cluster secret or a certificate are accepted too; start without \

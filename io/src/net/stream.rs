@@ -27,8 +27,8 @@ pub enum Proof {
     Nothing,
     /// With the cluster secret: it is a member or an operator.
     Secret,
-    /// With the certificate of a node with this name, in a cluster without a secret: it is a
-    /// member.
+    /// With the certificate of a node with this name, in a cluster without a secret: it can be a
+    /// member. As a client, it has all rights unless its name has or had an identity.
     NodeCertificate(Arc<str>),
     /// With a client's certificate with this name.
     ClientCertificate(Arc<str>),

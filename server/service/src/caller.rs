@@ -48,6 +48,9 @@ enum Rights {
     Buckets,
     /// Those of its identity.
     Identity(Rc<Identity>, Owner),
+    /// The state of the node, which members ask each other for when they have no majority. Whether
+    /// there are more is not known yet.
+    Status,
     /// None, for this reason.
     None(&'static str),
 }
@@ -178,8 +181,12 @@ impl Caller {
 
     /// Returns whether the caller has proved that it is a member or an operator. Tokens do not
     /// change this.
-    pub(crate) fn belongs_to_cluster(&self) -> bool {
-        matches!(self.0.proof, Some(Proof::Secret | Proof::NodeCertificate(_)))
+    pub(crate) fn belongs_to_cluster(&self, rules: &AccessRules) -> bool {
+        match &self.0.proof {
+            Some(Proof::Secret) => true,
+            Some(Proof::NodeCertificate(name)) => !rules.has_or_had_identity(name),
+            _ => false,
+        }
     }
 
     /// Returns the permissions of the caller.
@@ -190,7 +197,7 @@ impl Caller {
             Rights::All | Rights::Buckets => (None, all()),
             Rights::Identity(identity, _) if identity.is_admin => (Some(identity.name.clone()), all()),
             Rights::Identity(identity, _) => (Some(identity.name.clone()), identity.grants.clone()),
-            Rights::None(_) => (None, Vec::new()),
+            Rights::Status | Rights::None(_) => (None, Vec::new()),
         };
         Permissions {
             name,
@@ -198,7 +205,7 @@ impl Caller {
             is_administrator: match &rights {
                 Rights::All => true,
                 Rights::Identity(identity, _) => identity.is_admin,
-                Rights::Buckets | Rights::None(_) => false,
+                Rights::Buckets | Rights::Status | Rights::None(_) => false,
             },
             grants,
             has_certificate: matches!(self.0.proof, Some(Proof::NodeCertificate(_) | Proof::ClientCertificate(_))),
@@ -212,7 +219,7 @@ impl Caller {
     pub(crate) fn owner(&self, rules: &AccessRules) -> Owner {
         match self.rights(rules) {
             Rights::Identity(_, owner) => owner,
-            Rights::All | Rights::Buckets | Rights::None(_) => Owner::ANONYMOUS,
+            Rights::All | Rights::Buckets | Rights::Status | Rights::None(_) => Owner::ANONYMOUS,
         }
     }
 
@@ -226,7 +233,7 @@ impl Caller {
             // No bucket has the empty name, so only a grant for `*` covers it.
             Rights::Identity(identity, _) => identity.may(Permission::Write, ""),
             Rights::All | Rights::Buckets => true,
-            Rights::None(_) => false,
+            Rights::Status | Rights::None(_) => false,
         }
     }
 
@@ -236,6 +243,7 @@ impl Caller {
             Rights::Identity(identity, _) if !identity.is_admin && identity.grants.is_empty() => {
                 Err(Error::PermissionDenied(format!("{} has no grant for any bucket", identity.name)))
             }
+            Rights::Status => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
             _ => self.authenticate(rules),
         }
     }
@@ -291,6 +299,7 @@ impl Caller {
     pub(crate) fn check(&self, rules: &AccessRules, required: Option<(Permission, &str)>) -> Result<(), Error> {
         match (self.rights(rules), required) {
             (Rights::None(_), _) => self.authenticate(rules),
+            (Rights::Status, Some(_)) => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
             (Rights::Identity(identity, _), Some((permission, bucket))) if !identity.may(permission, bucket) => {
                 let (name, verb) = (&identity.name, permission.name());
                 Err(Error::PermissionDenied(format!("{name} has no grant `{bucket}:{verb}`, which this needs")))
@@ -303,7 +312,7 @@ impl Caller {
     pub(crate) fn may_see(&self, rules: &AccessRules, bucket: &str) -> bool {
         match self.rights(rules) {
             Rights::Identity(identity, _) => identity.may(Permission::Read, bucket),
-            Rights::None(_) => false,
+            Rights::Status | Rights::None(_) => false,
             Rights::All | Rights::Buckets => true,
         }
     }
@@ -316,6 +325,7 @@ impl Caller {
             Rights::All => return Ok(()),
             Rights::Identity(identity, _) if identity.is_admin => return Ok(()),
             Rights::None(_) => return self.authenticate(rules),
+            Rights::Status => return Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
             Rights::Identity(identity, _) => format!("{} is no administrator", identity.name),
             Rights::Buckets if rules.has_secret => NEEDS_SECRET.to_owned(),
             Rights::Buckets if rules.requires_certificates => NEEDS_NODE_CERTIFICATE.to_owned(),
@@ -347,8 +357,12 @@ impl Caller {
             false => Rights::Identity(Rc::new(identity.clone()), Owner::of(identity)),
         };
         let certificate = match &self.0.proof {
-            Some(Proof::Secret | Proof::NodeCertificate(_)) => return Rights::All,
-            Some(Proof::ClientCertificate(name)) => Some(name),
+            Some(Proof::Secret) => return Rights::All,
+            Some(Proof::NodeCertificate(name)) if !rules.has_or_had_identity(name) => {
+                // The name may have got an identity while this node was away.
+                return if rules.is_certain || rules.has_member(name) { Rights::All } else { Rights::Status };
+            }
+            Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name)) => Some(name),
             None | Some(Proof::Nothing) if rules.requires_certificates => return Rights::None(NO_CERTIFICATE),
             None | Some(Proof::Nothing) => None,
         };

@@ -33,7 +33,7 @@ impl<B: Backend> Call<B> {
         self.may_be_administrator()?;
         let caller = self.caller();
         let mut rules = self.backend().access();
-        if !caller.belongs_to_cluster() {
+        if !caller.belongs_to_cluster(&rules) {
             let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
             rules = match self.ask(read).await? {
                 Reply::Members { members, .. } => Rc::new(self.backend().access_with(members)),

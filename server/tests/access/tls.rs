@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use drey_client::logic::RetryPolicy;
-use drey_client::proto::{Member, member::Role};
+use drey_client::proto::{CreateTokenRequest, Member, member::Role};
 use drey_client::{CertificateFiles, Client, Code};
 use drey_tls::{Ca, Issued, Subject};
 
@@ -155,6 +155,37 @@ fn members_authenticate_each_other_with_node_certificates() {
             assert!(Instant::now() < deadline, "{}", cluster.logs());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    });
+}
+
+#[test]
+fn a_certificate_for_servers_has_only_the_rights_of_its_identity() {
+    run(async {
+        let authority = CertificateAuthority::open();
+        authority.issue_node("node", "127.0.0.1", 1);
+        authority.issue_node("plane", "127.0.0.1", 1);
+        let mut cluster = Cluster::start_single_with(&words(&authority.options("node")));
+        let [node, plane] = ["node", "plane"].map(|name| client(&cluster, authority.files(Some(name))));
+        let identity = |name: &str| CreateTokenRequest { name: name.to_owned(), admin: true, ..Default::default() };
+        node.create_token(identity("root")).await.unwrap();
+        put(&plane).await.unwrap();
+        let grants = vec!["plane:admin".to_owned()];
+        node.create_token(CreateTokenRequest { admin: false, certificate: true, grants, ..identity("plane") })
+            .await
+            .unwrap();
+        plane.create_bucket("plane").await.unwrap();
+        assert_eq!(put(&plane).await.unwrap_err().code, Code::PermissionDenied);
+        assert_eq!(plane.create_token(identity("mine")).await.unwrap_err().code, Code::PermissionDenied);
+
+        node.revoke_token("plane").await.unwrap();
+        assert_eq!(put(&plane).await.unwrap_err().code, Code::Unauthenticated);
+        cluster.kill(0);
+        cluster.start_node(0);
+        cluster.wait_until_listening(0);
+        let plane = client(&cluster, authority.files(Some("plane")));
+        assert_eq!(plane.create_token(identity("mine")).await.unwrap_err().code, Code::Unauthenticated);
+        put(&node).await.unwrap();
+        wait_for_log(&cluster, "every server certificate from the CA in --tls-ca can act as a member", 2).await;
     });
 }
 
