@@ -36,7 +36,7 @@ use crate::shard::mail::Mail;
 use crate::shard::storage_jobs::StorageJobs;
 use crate::shard::storage_thread::Surroundings;
 use crate::shard::{main_loop, storage_thread};
-use crate::store::{AnyStore, Engine, LsmOptions, without_panic};
+use crate::store::{AnyStore, Counted, Engine, LsmOptions, without_panic};
 use crate::threads::mailbox::Mailbox;
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
@@ -170,8 +170,9 @@ fn start_storage<S: Store<View: Sync>>(
     let name = format!("drey-store-{}", config.shard);
     let seed = random_u64()?;
     let now = main_loop::now();
+    let store = Counted::new(store, config.shard);
     let started = without_panic(|| start_shard(config, seed, now, log, store));
-    let (shard, worker): (Shard, StorageWorker<S>) =
+    let (shard, worker): (Shard, StorageWorker<Counted<S>>) =
         started.map_err(|error| RecoverError::Damaged(error.to_string()))??;
     if let Some(positions) = around.positions.as_ref().filter(|_| Positions::are_due_at_start(log)) {
         positions.start_with(worker.positions());

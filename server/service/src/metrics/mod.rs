@@ -13,6 +13,7 @@ use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
 use drey_io::metrics::Measured;
+use drey_io::store::StoreReads;
 use drey_io::{NodeStatus, Readiness};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -168,6 +169,15 @@ impl Snapshot {
         let help = "Disk space to be kept free. With less, the node leads nothing, and writes may be refused.";
         out.gauge("drey_disk_reserve", help, bytes, disk.reserve_bytes)?;
         out.gauge("drey_store", "Disk space that the store takes.", bytes, usage.store_bytes)?;
+        let reads = StoreReads::so_far();
+        let help = "Records that were read from the store or its cache. Each search counts as one more.";
+        out.counter("drey_store_read_records", help, None, reads.records as f64)?;
+        out.counter(
+            "drey_store_read",
+            "Keys and values that were read from the store or its cache.",
+            bytes,
+            reads.bytes as f64,
+        )?;
         out.gauge("drey_log", "Disk space that the log takes.", bytes, usage.log_bytes)?;
         let by_bucket = |value: &dyn Fn(&BucketInfo) -> u64| {
             let buckets = self.buckets.iter();
