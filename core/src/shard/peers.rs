@@ -62,6 +62,7 @@ impl Shard {
     pub(super) fn peer_up(&mut self, now: Tick, peer: NodeId, format: u16, out: &mut Vec<Output>) {
         self.formats.insert(peer, format);
         self.peers_up.insert(peer);
+        self.system_leader.absent_founders.remove(&peer);
         // The members may have changed while there was no link. Only those from this node's own
         // state are passed on.
         if let Some(members) = self.members.as_ref().filter(|members| !members.has_unconfirmed())

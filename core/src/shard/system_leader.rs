@@ -1,6 +1,8 @@
 //! The tasks of the system group's leader: it checks changes of the cluster's members, and proposes
 //! some on its own.
 
+use std::collections::BTreeSet;
+
 use crate::error::Error;
 use crate::operation::{Command, Write};
 use crate::output::{Event, Output};
@@ -22,6 +24,8 @@ const PROPOSE_AGAIN_MS: u64 = 2_000;
 pub(super) struct SystemLeader {
     /// The new members that have not started yet.
     pending_members: PendingMembers,
+    /// The founders that this node has never met.
+    pub(super) absent_founders: BTreeSet<NodeId>,
     /// When it last proposed to raise the cluster's format.
     raised_ms: Option<u64>,
     /// When it last proposed to give a member a vote, and after how many changes of the members.
@@ -29,6 +33,12 @@ pub(super) struct SystemLeader {
 }
 
 impl Shard {
+    /// Names the founders that this node has never met, before the first input. A new cluster
+    /// raises its format without them.
+    pub fn set_absent_founders(&mut self, founders: BTreeSet<NodeId>) {
+        self.system_leader.absent_founders = founders;
+    }
+
     /// Removes a new member that has not started in time.
     pub(super) fn remove_absent_member(&mut self, now: Tick, out: &mut Vec<Output>) {
         let (Some(members), Some(replica)) = (&self.members, self.replicas.get(&SYSTEM_GROUP)) else { return };
@@ -60,7 +70,8 @@ impl Shard {
         if !leads || self.system_leader.raised_ms.is_some_and(is_proposed) {
             return;
         }
-        if let Some(format) = format_upgrade::next(members, (self.config.node, self.config.format), &self.formats) {
+        let own = (self.config.node, self.config.format);
+        if let Some(format) = format_upgrade::next(members, own, &self.formats, &self.system_leader.absent_founders) {
             self.system_leader.raised_ms = Some(now.mono_ms);
             out.push(Output::Report(Event::FormatRaised(format)));
             let raise = Command::system(SystemWrite::RaiseFormat { format, changes: members.changes() });
@@ -113,6 +124,12 @@ impl Shard {
     pub(super) fn is_readable_by_all(&self, command: &Command) -> bool {
         let format = self.cluster_format();
         format >= FORMAT || command.format() <= format
+    }
+
+    /// Returns whether a member is known to run a version without this format. Otherwise, the
+    /// cluster may have the format already, or get it at any moment.
+    pub(super) fn is_format_held_back(&self, format: u16) -> bool {
+        self.formats.values().chain([&self.config.format]).any(|supported| *supported < format)
     }
 
     /// Returns the format of the cluster, as far as this node knows.

@@ -8,6 +8,9 @@ use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::Tick;
 
+const NEEDS_NEWER_FORMAT: &str = "this needs a newer data format, which the cluster uses once all members are \
+                                  reachable and can read it: `drey cluster` shows what is missing";
+
 impl Shard {
     /// Lets a tick pass if it is time. Never more than one at once: a node that got no processor
     /// time must not take this for silence of its leader. Returns whether a tick has passed.
@@ -52,11 +55,10 @@ impl Shard {
                 continue;
             }
             let error = match self.requests.get(id).map(|pending| &pending.stage) {
-                Some(Stage::Leader { command, .. }) if !self.is_readable_by_all(command) => Error::Refused(
-                    "this needs a newer data format, which the cluster uses once all members are reachable and can read \
-                     it: `drey cluster` shows what is missing"
-                        .into(),
-                ),
+                Some(Stage::Leader { command, .. }) if !self.is_readable_by_all(command) => {
+                    let why = NEEDS_NEWER_FORMAT.to_owned();
+                    if self.is_format_held_back(command.format()) { Error::Refused(why) } else { Error::NotReady(why) }
+                }
                 Some(Stage::Leader { .. }) => Error::NoLeader,
                 _ => Error::DeadlineExceeded,
             };

@@ -1,6 +1,6 @@
 //! Decides when the cluster's format can be raised (see [`crate::wire::format`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mutation::{Mutation, is_on};
 use crate::system::Members;
@@ -11,9 +11,20 @@ use crate::wire::format::FORMAT_RAISED_FIRST;
 /// supports a newer one. `own` is the leader with its format. `linked` has the formats of the
 /// members that it has a link to. Without a link to some member, nothing is raised, since that
 /// member may come back with an older version.
-pub(crate) fn next(members: &Members, own: (NodeId, u16), linked: &BTreeMap<NodeId, u16>) -> Option<u16> {
+///
+/// A new cluster does not wait for the founders in `absent`, which the leader has never met. They
+/// have no data that an older version would have to read, and must arrive with the cluster's format.
+pub(crate) fn next(
+    members: &Members,
+    own: (NodeId, u16),
+    linked: &BTreeMap<NodeId, u16>,
+    absent: &BTreeSet<NodeId>,
+) -> Option<u16> {
     let format = |id: NodeId| if id == own.0 { Some(own.1) } else { linked.get(&id).copied() };
-    let all: Option<Vec<u16>> = members.iter().map(|member| format(member.id)).collect();
+    let has_majority = 2 * members.iter().filter_map(|member| format(member.id)).count() > members.iter().count();
+    let is_new = members.format() < FORMAT_RAISED_FIRST;
+    let is_awaited = |id: &NodeId| !(is_new && has_majority && absent.contains(id));
+    let all: Option<Vec<u16>> = members.iter().map(|member| member.id).filter(is_awaited).map(format).collect();
     let spoken = if is_on(Mutation::RaisedEarly) { own.1 } else { all?.into_iter().min()? };
     let is_newer = spoken > members.format() || is_on(Mutation::FormatRaisedForever);
     (spoken >= FORMAT_RAISED_FIRST && is_newer).then_some(spoken)
@@ -29,7 +40,8 @@ mod tests {
     fn every_member_must_support_the_format() {
         let mut members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
         let next = |members: &Members, own, linked: &[(u64, u16)]| {
-            next(members, (NodeId(1), own), &linked.iter().map(|&(id, format)| (NodeId(id), format)).collect())
+            let linked = linked.iter().map(|&(id, format)| (NodeId(id), format)).collect();
+            next(members, (NodeId(1), own), &linked, &BTreeSet::new())
         };
         assert_eq!(next(&members, 6, &[(2, 6), (3, 6)]), Some(6));
         assert_eq!(next(&members, 8, &[(2, 9), (3, 7)]), Some(7));
@@ -43,5 +55,19 @@ mod tests {
         assert_eq!(next(&members, 7, &[(2, 7), (3, 7)]), None, "one has not arrived yet");
         assert_eq!(next(&members, 7, &[(2, 7), (3, 7), (4, 7)]), Some(7));
         assert_eq!(next(&Members::bootstrap(&[Founder::numbered(1)]), 6, &[]), Some(6), "it is alone");
+    }
+
+    #[test]
+    fn only_a_new_cluster_leaves_out_founders_that_never_arrived() {
+        let mut members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
+        let next = |members: &Members, linked: &[(u64, u16)], absent: &[u64]| {
+            let linked = linked.iter().map(|&(id, format)| (NodeId(id), format)).collect();
+            next(members, (NodeId(1), 9), &linked, &absent.iter().copied().map(NodeId).collect())
+        };
+        assert_eq!(next(&members, &[(2, 9)], &[3]), Some(9));
+        assert_eq!(next(&members, &[(2, 8)], &[3]), Some(8));
+        assert_eq!(next(&members, &[], &[2, 3]), None, "there is no majority");
+        members.raise_format(8, members.changes());
+        assert_eq!(next(&members, &[(2, 9)], &[3]), None, "another leader may have met it");
     }
 }

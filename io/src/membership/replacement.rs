@@ -15,7 +15,10 @@ use super::join::JoinError;
 use super::rejoin::{Repair, RepairError};
 use super::startup_client::{self, ClientAuth, is_of_cluster};
 use crate::config::Config;
+use crate::error::StartError;
 use crate::files::identity::Identity;
+use crate::node::{self, Node};
+use crate::peers::founders::FoundingQuorum;
 
 /// How long to look for a running cluster. All members may be starting.
 const ASK_FOR: Duration = Duration::from_secs(5);
@@ -45,6 +48,21 @@ impl Repair {
             return Ok(None);
         };
         Ok(Some(Repair::replace_member(config, &status, &former, others)?))
+    }
+}
+
+impl Node {
+    /// Like [`Node::start_blocking`], for a founder that may have lost its disk, after
+    /// [`Repair::of_lost_disk`] has found no cluster. Without data, it serves only once all other
+    /// founders have accepted it.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_replaceable(config: Config) -> Result<Node, StartError> {
+        if config.join.is_empty() && initial_members::is_without_data(&config)? {
+            return node::start::start(config, FoundingQuorum::All);
+        }
+        Node::start_blocking(config)
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) mod sessions;
 mod shard_count;
 mod shards;
 pub(crate) mod shared;
-mod start;
+pub(crate) mod start;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -25,6 +25,7 @@ use crate::config::Config;
 use crate::error::{EndError, StartError};
 use crate::files::lock::DirectoryLock;
 use crate::net::listener::Listener;
+use crate::peers::founders::FoundingQuorum;
 use crate::runtime::Executors;
 use crate::threads;
 use crate::threads::mailbox::reply;
@@ -70,7 +71,7 @@ impl Node {
         if !config.join.is_empty() {
             return crate::membership::join::join_and_start(config);
         }
-        start::start(config)
+        start::start(config, FoundingQuorum::Majority)
     }
 
     /// Returns the address on which the node listens, if it does.

@@ -94,12 +94,13 @@ pub(super) fn prepare(
             metrics: Arc::clone(&shared.metrics[shard.0 as usize]),
             positions: positions.clone(),
         };
-        let (shard, storage, thread) = match &store {
+        let (mut shard, storage, thread) = match &store {
             AnyStore::Lsm(store) => start_storage(core_config, &log, store.handle(), around)?,
             AnyStore::Btree(store) => start_storage(core_config, &log, store.clone(), around)?,
             AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), around)
                 .map_err(|error| memory_only(error, &shared.identity))?,
         };
+        shard.set_absent_founders(shared.absent_founders());
         storage_threads.push(thread);
         shards.push(ReadyShard {
             task_pool: Arc::clone(&task_pool),

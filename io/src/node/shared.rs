@@ -1,6 +1,6 @@
 //! The state that all executors of a node share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
@@ -25,6 +25,7 @@ use crate::metrics::{BucketSizes, ExecutorMetrics};
 use crate::net::admission::Admissions;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
+use crate::peers::founders::AwaitedFounders;
 use crate::runtime::Chosen;
 use crate::settings::{Directories, LiveSettings};
 
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     pub cluster_id: ClusterIdAgreement,
     /// Whether the identity was created at this start.
     pub is_new: bool,
+    pub awaited_founders: AwaitedFounders,
     pub roster: Roster,
     /// The address at which others reach this node since this start; empty if they cannot.
     pub address: String,
@@ -142,6 +144,17 @@ impl Shared {
     /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         NodeId(self.identity.node)
+    }
+
+    /// Returns the other founders that this node has never met. A node that has joined cannot tell
+    /// which members took part before.
+    pub fn absent_founders(&self) -> BTreeSet<NodeId> {
+        if self.identity.joined {
+            return BTreeSet::new();
+        }
+        let known = self.known_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let founders = self.identity.members.iter().map(|member| NodeId(member.id));
+        founders.filter(|id| *id != self.node() && !known.incarnations.contains_key(id)).collect()
     }
 
     /// Returns the handshake that this node sends to a peer.

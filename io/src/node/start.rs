@@ -35,6 +35,7 @@ use crate::net::open_files;
 use crate::net::resolve::reachable_at;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
+use crate::peers::founders::{AwaitedFounders, FoundingQuorum};
 use crate::peers::own_address;
 use crate::repair::quorum_loss;
 use crate::runtime::{self, Chosen, ExecutorConfig};
@@ -49,7 +50,7 @@ const SPARE_SEGMENTS_MAX: usize = 2;
 const FORMAT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Starts a node that does not have to join a cluster first.
-pub(super) fn start(config: Config) -> Result<Node, StartError> {
+pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, StartError> {
     if let Some(engine) = config.engine.filter(|engine| config.in_memory && *engine != Engine::Memory) {
         return Err(StartError::Invalid(format!("a node in memory cannot have the engine {engine}")));
     }
@@ -94,6 +95,7 @@ pub(super) fn start(config: Config) -> Result<Node, StartError> {
     let known_peers = directories.as_ref().map(|directories| identity::load_known_peers(&directories.data));
     let shared = Shared {
         cluster_id: ClusterIdAgreement::new(&identity, data_dir.map(Path::to_owned)),
+        awaited_founders: AwaitedFounders::new(&identity, quorum),
         trust,
         known_peers: Mutex::new(known_peers.transpose()?.unwrap_or_default()),
         process: identity::random_u64()?.max(1),

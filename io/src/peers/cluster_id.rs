@@ -115,8 +115,8 @@ impl ClusterIdAgreement {
 
 /// Agrees with the other founders on the id, unless this node has one.
 ///
-/// The id cannot be a write to the system group: while a founder is absent, the cluster keeps the
-/// oldest format, which has no such write.
+/// The id cannot be a write to the system group: with a founder of an older version, the cluster
+/// keeps a format that has no such write.
 pub(crate) async fn agree(handle: &ShardHandle) {
     let shared = &handle.node.shared;
     // Both numbers are random. The id is public, so it must not reveal them.

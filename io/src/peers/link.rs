@@ -174,7 +174,7 @@ struct LinkError {
     why: String,
     /// No process listens at the address.
     refused: bool,
-    /// The peer accepts this node as soon as it has connected to it in turn.
+    /// The error is part of a normal start, and not worth a warning.
     is_temporary: bool,
 }
 
@@ -215,6 +215,14 @@ async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<A
     stream.flush().await?;
     let (answer, version, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
+    shared.awaited_founders.accepted_by(peer.id);
+    if !shared.awaited_founders.have_all_accepted() {
+        return Err(LinkError {
+            why: "other founders have not answered".to_owned(),
+            refused: false,
+            is_temporary: true,
+        });
+    }
     shared.cluster_id.record_announced(peer.id, id, shared.roster.members().iter().count());
     shared.note_program(peer.id, Program { version: version.unwrap_or_default(), format: answer.format });
     Ok(AcceptedLink { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
@@ -351,6 +359,10 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
         .map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
     judged.map_err(|error| error.to_string())?;
+    if !shared.awaited_founders.have_all_accepted() {
+        // The peer may wait for the founders as well, so it has got its answer.
+        return Ok(());
+    }
     shared.cluster_id.record_announced(hello.from, id, shared.roster.members().iter().count());
     shared.peer_addresses.report(hello.from, &hello.address);
     let (read, write) = runtime::split(stream);

@@ -4,6 +4,7 @@
 pub(crate) mod address_updates;
 pub(crate) mod cluster_id;
 pub(crate) mod extra_addresses;
+pub(crate) mod founders;
 mod frames;
 pub(crate) mod link;
 pub(crate) mod own_address;

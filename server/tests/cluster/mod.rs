@@ -2,6 +2,7 @@
 
 mod events;
 mod former_members;
+mod founding;
 mod invitations;
 mod joining;
 mod membership;

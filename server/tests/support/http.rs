@@ -25,10 +25,15 @@ impl Client {
         Client::connect_to(server.address())
     }
 
-    pub fn connect_to(address: SocketAddr) -> Client {
+    /// Connects to a node that may not be ready.
+    pub fn connect_at_once(address: SocketAddr) -> Client {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut client = Client { stream: BufReader::new(stream) };
+        Client { stream: BufReader::new(stream) }
+    }
+
+    pub fn connect_to(address: SocketAddr) -> Client {
+        let mut client = Client::connect_at_once(address);
         // A new cluster refuses newer operations until its nodes have agreed on the data format.
         let probe = "PATCH /v1/buckets/default/keys/none?ttl=1s";
         while client.request(probe, "if-match: *\r\n", "").status == 503 {

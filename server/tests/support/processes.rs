@@ -30,14 +30,19 @@ impl Cluster {
 
     /// Starts three nodes on unused ports, with these options.
     pub fn start_with(options: &[&str]) -> Cluster {
+        Cluster::start_some(3, options)
+    }
+
+    /// Starts only the first nodes of three founders.
+    pub fn start_some(count: usize, options: &[&str]) -> Cluster {
         let members: Vec<(String, String)> = (1..=3).map(|n| (format!("n{n}"), reserve_address())).collect();
         let directory = tempfile::tempdir().unwrap();
         let list: Vec<String> = members.iter().map(|(name, address)| format!("{name}={address}")).collect();
         let options: Vec<String> = options.iter().map(|&option| option.to_owned()).collect();
         let options = vec![[vec!["--initial-members".to_owned(), list.join(",")], options].concat(); 3];
         let mut cluster = Cluster { directory, members, options, processes: vec![None, None, None] };
-        (0..3).for_each(|node| cluster.start_node(node));
-        (0..3).for_each(|node| cluster.wait_until_listening(node));
+        (0..count).for_each(|node| cluster.start_node(node));
+        (0..count).for_each(|node| cluster.wait_until_listening(node));
         cluster
     }
 

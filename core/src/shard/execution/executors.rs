@@ -24,7 +24,7 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_BUFFERS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES};
+use crate::wire::format::{FORMAT_WITH_BUFFERS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
 
 /// The longest time for which a fence holds writes.
 const FENCE_MS_MAX: u64 = 3_000;
@@ -234,6 +234,12 @@ impl Shard {
         }
     }
 
+    /// Returns the error of a write that needs a format. Clients repeat it if the format may come.
+    fn lack_of(&self, format: u16, why: &str) -> Error {
+        let may_come = self.cluster_format() < format && !self.is_format_held_back(format);
+        if may_come { Error::NotReady(why.to_owned()) } else { Error::invalid(why) }
+    }
+
     fn commit(
         &mut self,
         now: Tick,
@@ -248,17 +254,21 @@ impl Shard {
         command.validate()?;
         // This error makes the tasks run again one by one, so that only the one with that value fails.
         if command.format() == FORMAT_WITH_KEYSPACES && !self.is_readable_by_all(&command) {
-            return Err(Error::invalid("a value can have at most 1 MiB until all members are upgraded"));
+            return Err(
+                self.lack_of(FORMAT_WITH_KEYSPACES, "a value can have at most 1 MiB until all members are upgraded")
+            );
         }
         if name.term.is_none() {
             if has_scanned {
-                return Err(Error::invalid(NO_FENCE));
+                return Err(self.lack_of(FORMAT_WITH_TASKS, NO_FENCE));
             }
             self.execution.calls.push(Requester::Executor(name.clone()), group, deadline_ms, Work::Write(command));
             return Ok(());
         }
         if command.format() == FORMAT_WITH_COLLECTIONS && !self.is_readable_by_all(&command) {
-            return Err(Error::invalid("there are no collections until all members are upgraded"));
+            return Err(
+                self.lack_of(FORMAT_WITH_COLLECTIONS, "there are no collections until all members are upgraded")
+            );
         }
         self.preflight(now, &command)?;
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
@@ -307,9 +317,10 @@ impl Shard {
                 executor.run_again(ran, false);
                 self.fail_tasks(now, refused, &Error::SessionExpired, out);
             }
-            (Step::Committing(ran, _), Err(BucketNotFound(_) | InvalidArgument(_) | QuotaExceeded(_)))
-                if ran.len() > 1 =>
-            {
+            (
+                Step::Committing(ran, _),
+                Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_) | QuotaExceeded(_)),
+            ) if ran.len() > 1 => {
                 executor.run_again(ran, true);
             }
             (Step::Committing(ran, _), answer) => {

@@ -1,0 +1,52 @@
+//! Tests which founders a new cluster needs, and what a node answers before it has them.
+
+use std::io::BufReader;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use crate::support::http::{Answer, Client};
+use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
+
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+fn request(cluster: &Cluster, node: usize, line: &str, body: &str) -> Answer {
+    cluster.wait_until_listening(node);
+    Client::connect_at_once(cluster.address(node).parse().unwrap()).request(line, "", body)
+}
+
+fn wait_until(cluster: &Cluster, what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "{what}\n{}", cluster.logs());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn wait_until_ready(cluster: &Cluster, node: usize) {
+    wait_until(cluster, "the node is ready", || request(cluster, node, "GET /readyz", "").status == 200);
+}
+
+fn redis(cluster: &Cluster, node: usize, line: &str) -> String {
+    Redis(BufReader::new(TcpStream::connect(cluster.address(node)).unwrap())).request(line)
+}
+
+#[test]
+fn a_majority_of_the_founders_serves_everything() {
+    let mut cluster = Cluster::start_some(1, &[]);
+    // Clients repeat a call after this status.
+    for (line, body) in [("POST /v3/kv/put", r#"{"key":"aw=="}"#), ("PUT /v1/buckets/b", r#"{"history_ms":60000}"#)] {
+        let answer = request(&cluster, 0, line, body);
+        assert_eq!(answer.status, 503, "{line}: {}", answer.text());
+    }
+
+    cluster.start_node(1);
+    wait_until_ready(&cluster, 0);
+    let put = || request(&cluster, 0, "POST /v3/kv/put", r#"{"key":"aw==","value":"dg=="}"#).status;
+    wait_until(&cluster, "a put is served", || put() == 200);
+    assert_eq!(redis(&cluster, 0, "RPUSH jobs a"), ":1");
+
+    cluster.start_node(2);
+    wait_until_ready(&cluster, 2);
+    assert_eq!(request(&cluster, 2, "GET /v1/buckets/etcd/keys/k", "").text(), "v");
+}
