@@ -1,18 +1,22 @@
 //! Tests etcd's API. `.ci/full etcd` compares it with etcd itself, and runs its clients.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use drey_etcd_api::{
-    EmptyRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest,
-    TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    EmptyRequest, LeaderResponse, LeaseRequest, LeaseResponse, PutRequest, PutResponse, QueueRequest, RangeRequest,
+    RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
-use futures_lite::{Stream, stream};
+use futures_lite::{Stream, StreamExt, stream};
 use prost::Message;
 use serde_json::json;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
 use crate::support::http::Client;
-use crate::support::server::{Server, run, unary};
+use crate::support::processes::Cluster;
+use crate::support::server::{Server, TIMEOUT, run, unary};
 
 async fn put(channel: &Channel, key: impl Into<Bytes>, bytes: usize) -> i64 {
     let request = PutRequest { key: key.into(), value: vec![7; bytes].into(), ..PutRequest::default() };
@@ -27,8 +31,9 @@ where
 {
     let mut grpc = tonic::client::Grpc::new(channel.clone()).max_decoding_message_size(usize::MAX);
     grpc.ready().await.unwrap();
-    let response =
-        grpc.streaming(tonic::Request::new(requests), path.parse().unwrap(), tonic_prost::ProstCodec::default());
+    let mut request = tonic::Request::new(requests);
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let response = grpc.streaming(request, path.parse().unwrap(), tonic_prost::ProstCodec::default());
     response.await.unwrap().into_inner()
 }
 
@@ -114,7 +119,7 @@ fn progress_is_neither_ahead_of_a_watcher_nor_behind_one() {
             }
             // A request is dropped if a watcher is slow.
             loop {
-                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+                tokio::time::sleep(Duration::from_millis(100)).await;
                 ask();
             }
         };
@@ -156,4 +161,109 @@ fn a_burst_of_keep_alives_with_a_frame_for_each_is_answered() {
         }
         assert_eq!(responses.len(), COUNT * (5 + usize::from(responses[4])));
     });
+}
+
+/// A node with the queue `l`, and a client of its gateway.
+struct Queue {
+    server: Server,
+    client: Client,
+}
+
+impl Queue {
+    /// The lease 1 holds the lock.
+    fn held(leases: usize) -> Queue {
+        let server = Server::start();
+        let mut queue = Queue { client: Client::connect(&server), server };
+        (1..=leases).for_each(|id| _ = queue.post("lease/grant", json!({"TTL": 900, "ID": id})));
+        queue.post("lock/lock", json!({"name": "bA==", "lease": 1}));
+        queue
+    }
+
+    fn post(&mut self, path: &str, body: serde_json::Value) -> serde_json::Value {
+        self.client.request(&format!("POST /v3/{path}"), "", body.to_string()).json(200)
+    }
+
+    /// Begins a call, which ends with its connection.
+    fn enter(&self, path: &str, lease: usize) -> Client {
+        let body = json!({"name": "bA==", "lease": lease}).to_string();
+        let head = format!("POST /v3/{path} HTTP/1.1\r\nhost: drey\r\ncontent-length: {}\r\n\r\n", body.len());
+        let mut client = Client::connect(&self.server);
+        client.send((head + &body).as_bytes());
+        client
+    }
+
+    fn wait_for_length(&mut self, wanted: usize) {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let found = self.post("kv/range", json!({"key": "bC8=", "range_end": "bDA=", "count_only": true}));
+            if found["count"].as_str().unwrap_or("0").parse() == Ok(wanted) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{found} instead of {wanted} keys");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+#[test]
+fn waiters_that_give_up_together_leave_the_queue() {
+    const WAITERS: usize = 60;
+    let mut queue = Queue::held(1 + WAITERS);
+    for path in ["lock/lock", "election/campaign"] {
+        let waiters: Vec<Client> = (0..WAITERS).map(|number| queue.enter(path, 2 + number)).collect();
+        queue.wait_for_length(1 + WAITERS);
+        drop(waiters);
+        queue.wait_for_length(1);
+    }
+}
+
+#[test]
+fn a_repeated_call_takes_the_key_over_from_the_one_that_waited() {
+    let mut queue = Queue::held(2);
+    let first = queue.enter("lock/lock", 2);
+    queue.wait_for_length(2);
+    let mut repeated = queue.enter("lock/lock", 2);
+    queue.post("lease/revoke", json!({"ID": 1}));
+    let key = repeated.receive(true).json(200)["key"].clone();
+    drop(first);
+    // The first call removes the key only at its first version.
+    assert_eq!(queue.post("kv/range", json!({ "key": key }))["kvs"][0]["version"], "2");
+}
+
+#[tokio::test]
+async fn every_stream_that_needs_a_leader_ends_without_one() {
+    async fn error_of<A>(mut responses: Streaming<A>) -> String {
+        loop {
+            if let Err(status) = responses.message().await.map(|response| assert!(response.is_some())) {
+                return status.message().to_owned();
+            }
+        }
+    }
+    fn only<Q: Send>(request: Q) -> impl Stream<Item = Q> + Send {
+        stream::once(request).chain(stream::pending())
+    }
+    let mut cluster = Cluster::start();
+    cluster.wait_until_settled(0, 3, TIMEOUT).await;
+    let deadline = Instant::now() + TIMEOUT;
+    while cluster.metric(0, "drey_ready") == 0.0 {
+        assert!(Instant::now() < deadline, "the node is not ready");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let channel = Channel::from_shared(format!("http://{}", cluster.address(0))).unwrap().connect().await.unwrap();
+    put(&channel, "e/1", 1).await;
+    let watch = WatchRequest { create_request: Some(WatchCreateRequest::default()), ..Default::default() };
+    let mut watch: Streaming<WatchResponse> = open(&channel, "/etcdserverpb.Watch/Watch", only(watch)).await;
+    let renewal = only(LeaseRequest { id: 7, keys: false });
+    let mut renewals: Streaming<LeaseResponse> = open(&channel, "/etcdserverpb.Lease/LeaseKeepAlive", renewal).await;
+    let election = only(QueueRequest { name: "e".into(), ..Default::default() });
+    let mut leaders: Streaming<LeaderResponse> = open(&channel, "/v3electionpb.Election/Observe", election).await;
+    watch.message().await.unwrap();
+    renewals.message().await.unwrap();
+    leaders.message().await.unwrap();
+    cluster.kill(1);
+    cluster.kill(2);
+    let errors = tokio::time::timeout(TIMEOUT, async {
+        [error_of(watch).await, error_of(renewals).await, error_of(leaders).await]
+    });
+    assert_eq!(errors.await.unwrap(), ["etcdserver: no leader"; 3]);
 }

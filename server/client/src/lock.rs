@@ -95,24 +95,32 @@ impl LockRequest {
     /// Takes the lock. Returns `None` if another client held it for the whole waiting time. Waiting
     /// clients get the lock in no particular order.
     ///
-    /// If this call fails with an unknown outcome, or is dropped before it completes, the lock may
-    /// stay taken until its time to live is over.
+    /// If this call is dropped just as it takes the lock, the lock is released in the background. If
+    /// it fails with an unknown outcome, the lock may stay taken until its time to live is over.
     ///
     /// # Errors
     /// As [`Bucket::put_with_ttl`].
     pub async fn acquire(self) -> Result<Option<Lock>, Error> {
         let started = clock::now();
         loop {
-            let sent = clock::now();
-            let answer = self.write(&self.bucket, Condition::absent()).await?;
-            let held_until = self.held_until(sent);
-            if answer.applied && clock::now() < held_until {
-                return Ok(Some(Lock::hold(self, answer.version, held_until)));
+            // The task outlives a caller that gives up. It then drops the lock, which releases it.
+            let attempt = tokio::spawn(self.clone().attempt()).await;
+            if let Some(lock) = attempt.map_err(|error| Error::new(Code::OutcomeUnknown, error.to_string()))?? {
+                return Ok(Some(lock));
             }
             if !self.wait_until_free(started).await? {
                 return Ok(None);
             }
         }
+    }
+
+    /// Takes the lock if it is free.
+    async fn attempt(self) -> Result<Option<Lock>, Error> {
+        let sent = clock::now();
+        let answer = self.write(&self.bucket, Condition::absent()).await?;
+        let held_until = self.held_until(sent);
+        let is_held = answer.applied && clock::now() < held_until;
+        Ok(is_held.then(|| Lock::hold(self, answer.version, held_until)))
     }
 
     /// Writes the key, which restarts its time to live.

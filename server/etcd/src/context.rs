@@ -1,16 +1,25 @@
 //! A call with its keyspace, and the steps around each function that serves one.
 
+use std::task::{Context, Poll};
+use std::time::Duration;
+
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::operation::keyspace;
 use drey_etcd_api::Header;
+use drey_io::runtime;
 use drey_service::keyspace::{Keyspace, own_name};
 use drey_service::rpc::{self, Format, Head, Messages};
 use drey_service::{Backend, Call, Outgoing};
 use futures_lite::{StreamExt, stream};
 
-use crate::errors::{NO_LEADER, Served};
+use crate::errors::{Failure, NO_LEADER, Served};
 use crate::wire::{self, Request, Response};
+
+/// The interval at which a stream that needs a leader checks for one.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// After so many failed checks in a row, the stream ends. An election takes less time.
+const LEADER_CHECKS_FAILED_MAX: u32 = 3;
 
 /// The context of a stream, which outlives its request.
 pub(crate) struct StreamContext {
@@ -42,7 +51,7 @@ impl StreamContext {
 }
 
 /// Returns whether the node has had leaders lately.
-pub(crate) fn has_leader(call: &Call) -> bool {
+fn has_leader(call: &Call) -> bool {
     call.backend().readiness().buckets
 }
 
@@ -72,8 +81,34 @@ pub(crate) fn unary<'a, Q: Request, A: Response>(
 }
 
 pub(crate) fn streaming<R: Responder>(call: Call, head: Head, requests: Messages<Bytes>) -> rpc::Responses {
+    let watcher = head.needs_leader.then(|| call.new_part(0));
     let context =
         StreamContext { name: begin(&call, &head)?, call, format: head.format, needs_leader: head.needs_leader };
     let responder = Box::new(R::new(context, wire::decode_all(head.format, requests)));
-    Ok(stream::try_unfold(responder, async |mut it| Ok(it.next().await?.map(|part| (part, it)))).boxed_local())
+    let responses = stream::try_unfold(responder, async |mut it| Ok(it.next().await?.map(|part| (part, it))));
+    Ok(match watcher {
+        Some(call) => until_leader_is_lost(call, responses.boxed_local()),
+        None => responses.boxed_local(),
+    })
+}
+
+/// Ends a stream with an error once the node has lost its leaders, so that the client moves on.
+fn until_leader_is_lost(call: Call, responses: Messages<Outgoing>) -> Messages<Outgoing> {
+    let mut lost = Box::pin(async move {
+        let mut failed_checks = 0;
+        while failed_checks < LEADER_CHECKS_FAILED_MAX {
+            runtime::sleep(LEADER_CHECK_INTERVAL).await;
+            failed_checks = if has_leader(&call) { 0 } else { failed_checks + 1 };
+        }
+    });
+    let mut responses = Some(responses);
+    let next = move |context: &mut Context<'_>| {
+        let Some(open) = &mut responses else { return Poll::Ready(None) };
+        if lost.as_mut().poll(context).is_pending() {
+            return open.poll_next(context);
+        }
+        responses = None;
+        Poll::Ready(Some(Err(Failure::from(NO_LEADER).into())))
+    };
+    stream::poll_fn(next).boxed_local()
 }

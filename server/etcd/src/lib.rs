@@ -23,3 +23,9 @@ mod watch;
 mod wire;
 
 pub use routes::route;
+
+/// Items that only drey's own crates need.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::routes::call_names;
+}

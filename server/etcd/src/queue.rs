@@ -1,25 +1,37 @@
 //! The queue of a lock or an election: the keys `NAME/LEASE`, in the order of their creation. Clients
 //! that lock by themselves use the same keys.
+//!
+//! A call that fails or is cancelled leaves the queue. Its client may have repeated the call by then,
+//! with the same key, and must not lose a lock that it was told it holds. So a key at the front is
+//! removed only by the call that created it and had to wait, and only while it is unchanged. Any
+//! other call changes such a key before it answers.
 
 use std::future::pending;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
 use drey_core::operation::keyspace::{Header, Query, SortField};
 use drey_core::operation::{Comparison, KeyValue, Operand, Relation, Transaction, TransactionOp, TransactionResult};
+use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, Version};
 use drey_io::runtime;
+use drey_service::Backend;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::TIMEOUT_DEFAULT_MS;
+use futures_lite::future::BoxedLocal;
 
 use crate::errors::{Served, TOO_LARGE};
 use crate::requests;
 
 /// How often a waiter checks that it is still in the queue, and that its node is not cut off.
 const CHECK_MS: u64 = 10_000;
-/// How often a caller tries to enter the queue, and to leave it.
+/// How often a caller tries to enter the queue.
 const ATTEMPTS_MAX: usize = 4;
+/// How long a caller tries to leave the queue while the cluster is unavailable.
+const LEAVE_MS_MAX: u64 = 600_000;
+const LEAVE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A place in a queue.
 #[derive(Clone)]
@@ -29,8 +41,22 @@ pub(crate) struct Place {
     lease: u64,
 }
 
-/// Removes the key of a waiter whose call has failed, or was cancelled.
-struct Waiting<'a>(Option<(Keyspace<'a>, &'a Place)>);
+/// A call in a queue. Dropping it leaves the queue, unless the call has won.
+struct Waiter<'a> {
+    keyspace: Keyspace<'a>,
+    place: &'a Place,
+    /// The write that creates the key. It must end before the key is removed.
+    entering: Option<BoxedLocal<Result<Entered, Error>>>,
+    may_be_queued: bool,
+    /// The version at which this call created the key, once it has had to wait.
+    waited_as: Option<Version>,
+}
+
+/// The key of a place, after a call has entered it.
+struct Entered {
+    own: KeyValue,
+    is_new: bool,
+}
 
 pub(crate) fn keys_of(name: &[u8]) -> Served<KeyRange> {
     KeyRange::prefix([name, b"/"].concat().into()).map_err(|_| TOO_LARGE.into())
@@ -48,6 +74,14 @@ pub(crate) fn is_created_at(key: &Bytes, created: Version) -> Comparison {
         range: KeyRange::of_key(key.clone()),
         relation: Relation::Equal,
         operand: Operand::Created(created),
+    }
+}
+
+fn is_written_at(key: &Bytes, version: Version) -> Comparison {
+    Comparison::Range {
+        range: KeyRange::of_key(key.clone()),
+        relation: Relation::Equal,
+        operand: Operand::Version(version),
     }
 }
 
@@ -84,44 +118,31 @@ impl Place {
     /// Takes the place, or keeps it, and waits until it is the first. Returns its key then.
     pub async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, KeyValue), Error> {
         use Error::{DeadlineExceeded, NoLeader, OutcomeUnknown};
-        let mut waiting = Waiting(Some((keyspace, self)));
-        let mut acquired = self.wait(keyspace, value).await;
+        let mut waiter = Waiter { keyspace, place: self, entering: None, may_be_queued: false, waited_as: None };
+        let mut acquired = waiter.wait(value).await;
         // After an error, the caller may hold the lock without knowing it. So an election causes none.
         for _ in 1..ATTEMPTS_MAX {
             if acquired
                 .as_ref()
                 .is_err_and(|error| matches!(error.plain(), DeadlineExceeded | NoLeader | OutcomeUnknown))
             {
-                acquired = self.wait(keyspace, value).await;
+                acquired = waiter.wait(value).await;
             }
         }
-        acquired.inspect(|_| waiting.0 = None)
-    }
-
-    async fn wait(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, KeyValue), Error> {
-        let mut own = self.enter(keyspace, value).await?;
-        loop {
-            match self.look_ahead(keyspace, own.created).await? {
-                (header, Some(None)) => return Ok((header, own)),
-                (header, Some(Some(ahead))) => {
-                    _ = next_change(keyspace, KeyRange::of_key(ahead.entry.key), header.version).await?
-                }
-                // An earlier call of this client has given up, or the lease has ended.
-                (_, None) => own = self.enter(keyspace, value).await?,
-            }
-        }
+        acquired.inspect(|_| waiter.may_be_queued = false)
     }
 
     fn own_key(&self) -> Query {
         Query::new(KeyRange::of_key(self.key.as_bytes().clone()))
     }
 
-    async fn enter(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<KeyValue, Error> {
-        let (key, value, lease) = (self.key.clone(), Some(value.clone()), Some(self.lease));
+    async fn enter(&self, keyspace: Keyspace<'_>, value: Bytes) -> Result<Entered, Error> {
+        let (key, value, lease) = (self.key.clone(), Some(value), Some(self.lease));
         let (is_new, read) = (is_created_at(key.as_bytes(), Version(0)), TransactionOp::Query(self.own_key()));
         let put = TransactionOp::Set { key, value, lease, with_previous: false };
         let enter = Transaction::new(vec![is_new], vec![put, read.clone()], vec![read]);
-        found_entry(keyspace.transaction(Linearizable, enter).await?.1.results).ok_or(Error::OutcomeUnknown)
+        let (_, branch) = keyspace.transaction(Linearizable, enter).await?;
+        Ok(Entered { is_new: branch.succeeded, own: found_entry(branch.results).ok_or(Error::OutcomeUnknown)? })
     }
 
     /// Returns the key in front of this one, unless this one is gone.
@@ -140,30 +161,111 @@ impl Place {
         Ok((header, branch.succeeded.then(|| found_entry(branch.results))))
     }
 
-    /// Removes the key only while another is in front of it. Otherwise, its client may have repeated
-    /// the call, and hold the lock now. Returns whether nothing is left to do.
-    async fn leave(&self, keyspace: Keyspace<'_>) -> Result<bool, Error> {
-        let Some(own) = keyspace.query(Linearizable, self.own_key()).await?.1.entries.pop() else { return Ok(true) };
-        let (_, Some(Some(ahead))) = self.look_ahead(keyspace, own.created).await? else { return Ok(true) };
-        let both_exist = [&own, &ahead].map(|found| is_created_at(&found.entry.key, found.created));
-        let leave = Transaction::new(both_exist.into(), vec![removal(&own.entry.key)], Vec::new());
-        Ok(keyspace.transaction(Linearizable, leave).await?.1.succeeded)
+    /// Keeps the call that created this first key from removing it. Returns whether the key exists.
+    async fn take_over(&self, keyspace: Keyspace<'_>, own: &KeyValue) -> Result<bool, Error> {
+        if own.entry.version != own.created {
+            return Ok(true);
+        }
+        let mut first = first_of(self.queue.clone());
+        (first.read.at, first.read.keys_only) = (Some(own.created), true);
+        match keyspace.query(Linearizable, first).await {
+            // Its creator has not waited. As in etcd, locking again then takes no revision.
+            Ok((_, found)) if found.entries.first().is_some_and(|first| first.entry.key == own.entry.key) => {
+                return Ok(true);
+            }
+            Ok(_) | Err(Error::Compacted(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let touch = TransactionOp::Set { key: self.key.clone(), value: None, lease: None, with_previous: false };
+        let touch = Transaction::new(vec![is_created_at(&own.entry.key, own.created)], vec![touch], Vec::new());
+        Ok(keyspace.transaction(Linearizable, touch).await?.1.succeeded)
+    }
+
+    /// Removes the key if all comparisons hold, and returns whether they did.
+    async fn remove_if(&self, keyspace: Keyspace<'_>, compare: Vec<Comparison>) -> Result<bool, Error> {
+        let remove = Transaction::new(compare, vec![removal(self.key.as_bytes())], Vec::new());
+        Ok(keyspace.transaction(Linearizable, remove).await?.1.succeeded)
+    }
+
+    /// Removes the key, unless its client may hold the lock.
+    async fn leave(&self, keyspace: Keyspace<'_>, waited_as: Option<Version>) -> Result<(), Error> {
+        if let Some(created) = waited_as
+            && self.remove_if(keyspace, vec![is_written_at(self.key.as_bytes(), created)]).await?
+        {
+            return Ok(());
+        }
+        // Each further round means that a key in front of this one has gone.
+        while let Some(own) = keyspace.query(Linearizable, self.own_key()).await?.1.entries.pop() {
+            let mut first = first_of(self.queue.clone());
+            first.read.keys_only = true;
+            let first = keyspace.query(Linearizable, first).await?.1.entries.pop();
+            let Some(first) = first.filter(|first| first.created < own.created) else { break };
+            let both_exist = [&own, &first].map(|found| is_created_at(&found.entry.key, found.created));
+            if self.remove_if(keyspace, both_exist.into()).await? {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let Some((keyspace, place)) = self.0 else { return };
-        // The key of a client that has too many calls stays until its lease ends.
-        let Ok(guard) = keyspace.call.client().begin() else { return };
-        let (call, name, place) = (keyspace.call.new_part(TIMEOUT_DEFAULT_MS), keyspace.name.clone(), place.clone());
-        runtime::spawn_boxed(async move {
-            for _ in 0..ATTEMPTS_MAX {
-                if place.leave(Keyspace { call: &call, name: &name }).await == Ok(true) {
+impl Waiter<'_> {
+    async fn wait(&mut self, value: &Bytes) -> Result<(Header, KeyValue), Error> {
+        let (keyspace, place) = (self.keyspace, self.place);
+        loop {
+            let Entered { own, is_new } = self.enter(value).await?;
+            // The key is gone if an earlier call of this client has given up, or the lease has ended.
+            while let (header, Some(ahead)) = place.look_ahead(keyspace, own.created).await? {
+                let Some(ahead) = ahead else {
+                    if is_new || place.take_over(keyspace, &own).await? {
+                        return Ok((header, own));
+                    }
                     break;
+                };
+                // Members of earlier versions answer a repeated call without taking its key over.
+                if is_new && keyspace.call.backend().access().format() >= FORMAT_WITH_BOUNDS {
+                    self.waited_as = Some(own.created);
                 }
+                next_change(keyspace, KeyRange::of_key(ahead.entry.key), header.version).await?;
             }
-            drop(guard);
+        }
+    }
+
+    async fn enter(&mut self, value: &Bytes) -> Result<Entered, Error> {
+        let call = self.keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
+        let (name, place, value) = (self.keyspace.name.clone(), self.place.clone(), value.clone());
+        let entering = async move { place.enter(Keyspace { call: &call, name: &name }, value).await };
+        let entered = self.entering.insert(Box::pin(entering)).await;
+        self.entering = None;
+        let may_be_applied = |error: &Error| matches!(error.plain(), Error::DeadlineExceeded | Error::OutcomeUnknown);
+        self.may_be_queued |= entered.as_ref().err().is_none_or(may_be_applied);
+        entered
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let (entering, waited_as) = (self.entering.take(), self.waited_as);
+        if !self.may_be_queued && entering.is_none() {
+            return;
+        }
+        let call = self.keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
+        let (name, place) = (self.keyspace.name.clone(), self.place.clone());
+        // The call counts until it has left. Unlike a new call, a part of its reply is never refused.
+        let counted = call.reply_part(Bytes::new());
+        runtime::spawn_boxed(async move {
+            use Error::{DeadlineExceeded, NoLeader, NotReady, OutcomeUnknown, Overloaded};
+            if let Some(entering) = entering {
+                drop(entering.await);
+            }
+            let end_ms = runtime::now().mono_ms + LEAVE_MS_MAX;
+            while let Err(error) = place.leave(Keyspace { call: &call, name: &name }, waited_as).await
+                && matches!(error.plain(), DeadlineExceeded | NoLeader | NotReady(_) | OutcomeUnknown | Overloaded(_))
+                && runtime::now().mono_ms < end_ms
+            {
+                runtime::sleep(LEAVE_PAUSE).await;
+            }
+            drop(counted);
         });
     }
 }

@@ -26,17 +26,15 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::context::{Responder, StreamContext, has_leader, header};
-use crate::errors::{COMPACTED, Failure, NO_LEADER, Served};
+use crate::context::{Responder, StreamContext, header};
+use crate::errors::{COMPACTED, Failure, Served};
 use crate::{requests, wire};
 use watcher::{Read, Watcher};
 
 /// The id in a response that is about no single watcher.
 const NO_WATCHER: i64 = -1;
-/// The interval at which a stream checks for a leader. It is also how long a barrier may last.
-const TICK: Duration = Duration::from_secs(1);
-/// For how many ticks a stream that needs a leader tolerates that there is none.
-const LEADERLESS_TICKS_MAX: u32 = 3;
+/// How long a barrier may last, and how long a new watcher waits for the leader's revision.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The most watchers of a stream that catch up at the same time.
 const CATCHING_UP_MAX: usize = 8;
 /// The most ids of compacted watchers that stay in use until the client cancels them.
@@ -56,8 +54,6 @@ pub(crate) struct WatchStream {
     /// The latest known position of the keyspace. The client has heard of no later revision.
     position: Header,
     barrier: Option<Barrier>,
-    tick: Sleep,
-    leaderless_ticks: u32,
 }
 
 /// What the stream knows of a watcher while that reads.
@@ -80,7 +76,6 @@ struct Barrier {
 enum Step {
     Request(Served<WatchRequest>),
     Read(Read),
-    Tick,
     BarrierTimedOut,
     End,
 }
@@ -89,21 +84,17 @@ impl Responder for WatchStream {
     type Request = WatchRequest;
 
     fn new(context: StreamContext, requests: stream::BoxedLocal<Served<WatchRequest>>) -> WatchStream {
-        let (slots, compacted, next_id, reads, ready, position, barrier, leaderless_ticks) = Default::default();
-        let (requests, turns, tick) = (Some(requests), Rc::new(Semaphore::new(CATCHING_UP_MAX)), runtime::sleep(TICK));
         WatchStream {
             context,
-            requests,
-            slots,
-            compacted,
-            next_id,
-            reads,
-            turns,
-            ready,
-            position,
-            barrier,
-            tick,
-            leaderless_ticks,
+            requests: Some(requests),
+            slots: BTreeMap::new(),
+            compacted: VecDeque::new(),
+            next_id: 0,
+            reads: FuturesUnordered::new(),
+            turns: Rc::new(Semaphore::new(CATCHING_UP_MAX)),
+            ready: VecDeque::new(),
+            position: Header::default(),
+            barrier: None,
         }
     }
 
@@ -127,7 +118,6 @@ impl Responder for WatchStream {
                     self.launch(watcher)
                 }
                 Step::Read((watcher, batch)) => self.deliver(watcher, batch?),
-                Step::Tick => self.check_leader()?,
                 Step::BarrierTimedOut => self.lift_barrier(),
                 Step::End => return Ok(None),
             }
@@ -137,9 +127,6 @@ impl Responder for WatchStream {
 
 impl WatchStream {
     fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Step> {
-        if self.context.needs_leader && self.tick.poll(context).is_ready() {
-            return Poll::Ready(Step::Tick);
-        }
         if let Some(barrier) = &mut self.barrier {
             if barrier.end.poll(context).is_ready() {
                 return Poll::Ready(Step::BarrierTimedOut);
@@ -156,12 +143,6 @@ impl WatchStream {
             }
         }
         if self.requests.is_none() && self.slots.is_empty() { Poll::Ready(Step::End) } else { Poll::Pending }
-    }
-
-    fn check_leader(&mut self) -> Served<()> {
-        self.tick.reset(TICK);
-        self.leaderless_ticks = if has_leader(&self.context.call) { 0 } else { self.leaderless_ticks + 1 };
-        if self.leaderless_ticks < LEADERLESS_TICKS_MAX { Ok(()) } else { Err(NO_LEADER.into()) }
     }
 
     async fn serve(&mut self, request: WatchRequest) -> Served<()> {
@@ -192,7 +173,7 @@ impl WatchStream {
     }
 
     async fn read_position(&mut self, mode: ReadMode) -> Result<Version, Error> {
-        let left_ms = if mode == ReadMode::Local { TIMEOUT_DEFAULT_MS } else { TICK.as_millis() as u64 };
+        let left_ms = if mode == ReadMode::Local { TIMEOUT_DEFAULT_MS } else { WAIT_MAX.as_millis() as u64 };
         let position = self.context.keyspace().describe(mode, left_ms).await?.header;
         self.advance(position);
         Ok(position.version)
@@ -292,7 +273,7 @@ impl WatchStream {
         if version == self.position.version && self.slots.values().all(|slot| slot.start <= version) {
             let behind = self.slots.values().filter(|slot| slot.next <= version);
             let behind = behind.inspect(|slot| slot.interrupt.notify_one()).count();
-            self.barrier = Some(Barrier { version, behind, arrived: Vec::new(), end: runtime::sleep(TICK) });
+            self.barrier = Some(Barrier { version, behind, arrived: Vec::new(), end: runtime::sleep(WAIT_MAX) });
             self.report_progress();
         }
     }

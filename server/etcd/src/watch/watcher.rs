@@ -61,7 +61,7 @@ impl Watcher {
         let batch = self.reader.read(if waits { wait_ms } else { 0 }, self.interrupt.notified()).await;
         // A node that is cut off ends each wait at once.
         if batch.as_ref().is_err_and(|error| *error.plain() == Error::NoLeader) {
-            runtime::sleep(super::TICK).await;
+            runtime::sleep(super::WAIT_MAX).await;
         }
         (self, batch)
     }
