@@ -38,10 +38,17 @@ pub struct AccessRules {
     /// The rules follow from the cluster's current state. Otherwise this node has not caught up
     /// with it yet.
     pub is_certain: bool,
+    pub(crate) has_caught_up: bool,
     pub(crate) members: Arc<Members>,
 }
 
 impl AccessRules {
+    /// Returns whether the node knows all identities. [`AccessRules::is_certain`] also holds for a
+    /// node that has missed the first one.
+    pub fn is_current(&self) -> bool {
+        self.is_certain && self.has_caught_up
+    }
+
     /// Returns the identities that may use the cluster.
     pub fn identities(&self) -> &Identities {
         self.members.identities()

@@ -101,9 +101,9 @@ impl Trust {
     }
 
     /// Returns the access rules of a cluster with these members. `is_known` means that they are
-    /// from the system group, and `is_certain` that this node has applied everything that the group
+    /// from the system group, and `has_caught_up` that this node has applied everything that the group
     /// had decided before it started.
-    pub fn access(&self, members: Arc<Members>, is_known: bool, is_certain: bool) -> AccessRules {
+    pub fn access(&self, members: Arc<Members>, is_known: bool, has_caught_up: bool) -> AccessRules {
         let TrustRules { insecure, anonymous_clients, is_local, .. } = self.rules;
         let refuses_anonymous = anonymous_clients == AnonymousClients::Refused;
         let is_open = (is_local || insecure) && !refuses_anonymous;
@@ -115,7 +115,9 @@ impl Trust {
             requires_proof: self.is_required(),
             has_secret: self.keyring.is_some(),
             awaits_administrator: refuses_anonymous && members.identities().is_empty(),
-            is_certain,
+            // After a downtime, the node may not know yet that a token was revoked.
+            is_certain: is_known && (members.identities().is_empty() || has_caught_up),
+            has_caught_up,
             members,
         }
     }

@@ -66,9 +66,15 @@ impl CatchUp {
     fn is_caught_up(&mut self, status: &GroupStatus, now_ms: u64, ask: &mut impl FnMut(GroupId)) -> bool {
         let group = status.group;
         let target = match self.groups.get(&group).copied() {
-            // The leader's own log has all committed entries.
-            _ if status.leader == Some(self.node) => status.committed,
             Some(Progress::Behind(committed)) => committed,
+            // The leader's own log has all committed entries, but a new leader does not know yet
+            // which of them are.
+            _ if status.leader == Some(self.node) => {
+                let own = status.matched.iter().find(|(member, _)| *member == self.node);
+                let logged = own.map_or(status.committed, |(_, logged)| status.committed.max(*logged));
+                self.groups.insert(group, Progress::Behind(logged));
+                logged
+            }
             Some(Progress::Asked(at_ms)) if now_ms < at_ms + ASK_AGAIN_MS => return false,
             _ => {
                 self.groups.insert(group, Progress::Asked(now_ms));
@@ -126,7 +132,10 @@ mod tests {
     #[test]
     fn a_leader_has_caught_up_once_it_applied_its_log() {
         let mut catch_up = CatchUp::new(NodeId(1));
-        let mut look = |applied| catch_up.is_caught_up(&status(1, 5, applied), 0, &mut |_| panic!("it asks itself"));
-        assert_eq!([look(4), look(5)], [false, true]);
+        let mut look = |applied, logged| {
+            let status = GroupStatus { matched: vec![(NodeId(1), LogIndex(logged))], ..status(1, applied, applied) };
+            catch_up.is_caught_up(&status, 0, &mut |_| panic!("it asks itself"))
+        };
+        assert_eq!([look(4, 5), look(5, 9)], [false, true], "what comes later does not count");
     }
 }

@@ -117,12 +117,11 @@ impl ShardHandle {
         let roster = &self.node.shared.roster;
         let mut access = self.access.borrow_mut();
         match &*access {
-            Some(rules) if rules.is_certain && rules.changes == roster.changes() => Rc::clone(rules),
+            Some(rules) if rules.is_current() && rules.changes == roster.changes() => Rc::clone(rules),
             _ => {
+                let has_caught_up = self.node.shared.has_caught_up();
                 let (members, is_known) = roster.certain_members();
-                // After a downtime, the node may not know yet that a token was revoked.
-                let is_certain = is_known && (members.identities().is_empty() || self.node.shared.has_caught_up());
-                let rules = Rc::new(self.node.shared.trust.access(members, is_known, is_certain));
+                let rules = Rc::new(self.node.shared.trust.access(members, is_known, has_caught_up));
                 *access = Some(Rc::clone(&rules));
                 rules
             }

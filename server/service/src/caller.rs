@@ -345,7 +345,7 @@ impl Caller {
         }
         let rights = self.determine_rights(rules);
         // Do not cache rights that are not certain yet.
-        if rules.is_certain {
+        if rules.is_certain && rights != Rights::Status {
             *self.0.cached_rights.borrow_mut() = Some((rules.changes, rights.clone()));
         }
         rights
@@ -360,7 +360,7 @@ impl Caller {
             Some(Proof::Secret) => return Rights::All,
             Some(Proof::NodeCertificate(name)) if !rules.has_or_had_identity(name) => {
                 // The name may have got an identity while this node was away.
-                return if rules.is_certain || rules.has_member(name) { Rights::All } else { Rights::Status };
+                return if rules.is_current() || rules.has_member(name) { Rights::All } else { Rights::Status };
             }
             Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name)) => Some(name),
             None | Some(Proof::Nothing) if rules.requires_certificates => return Rights::None(NO_CERTIFICATE),
