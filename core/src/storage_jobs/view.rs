@@ -30,13 +30,20 @@ impl StateView {
     /// not in memory.
     pub fn keys_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<Bytes> {
         let mut keys = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
+        keys.sort_unstable();
+        keys.dedup();
         keys.retain(|key| self.store.get_from_memory(key).is_none());
         keys
     }
 
     /// Reads one of these keys, so that the engine has it in memory.
     pub fn fetch(&self, key: &[u8]) -> Result<(), StoreError> {
-        self.store.get(key).map(drop)
+        self.fetch_and_measure(key).map(drop)
+    }
+
+    /// Like [`Self::fetch`], and returns the size of the record.
+    pub fn fetch_and_measure(&self, key: &[u8]) -> Result<usize, StoreError> {
+        Ok(self.store.get(key)?.map_or(0, |record| record.len()))
     }
 
     pub(crate) fn catalog(&self, group: GroupId) -> Result<&Catalog, StoreError> {

@@ -136,8 +136,9 @@ impl Identity {
         let name = &self.name;
         if name.is_empty() || name.len() > IDENTITY_NAME_BYTES_MAX || !name.bytes().all(|byte| byte.is_ascii_graphic())
         {
+            let start: String = name.chars().take(IDENTITY_NAME_BYTES_MAX).collect();
             return Err(Error::invalid(format!(
-                "invalid name {name:?}: use 1 to {IDENTITY_NAME_BYTES_MAX} printable ASCII characters without spaces"
+                "invalid name {start:?}: use 1 to {IDENTITY_NAME_BYTES_MAX} printable ASCII characters without spaces"
             )));
         }
         if self.grants.len() > GRANTS_MAX {

@@ -1,5 +1,6 @@
 //! Writes buckets to an archive.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -48,10 +49,10 @@ impl NodeHandle {
     /// can end with.
     pub async fn backup<N: IntoBytes>(&self, buckets: impl IntoIterator<Item = N>) -> Result<Backup, Error> {
         let mut infos: Vec<BucketInfo> = Vec::new();
-        for name in buckets {
-            let info = self.describe_bucket(name).await?;
-            if infos.iter().all(|other| other.name != info.name) {
-                infos.push(info);
+        let mut named = BTreeSet::new();
+        for name in buckets.into_iter().map(IntoBytes::into_bytes) {
+            if named.insert(name.clone()) {
+                infos.push(self.describe_bucket(name).await?);
             }
         }
         let is_complete = infos.is_empty();

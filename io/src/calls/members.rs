@@ -3,8 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use drey_core::limits::NODE_NAME_BYTES_MAX;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::printable::printable;
 use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, GroupId, NodeId};
 
@@ -53,7 +55,7 @@ pub async fn find<A: Ask>(node: &A, name: &str) -> Result<NodeId, Error> {
     }
     let members = members_now(node).await?;
     let named = members.iter().find(|member| member.name == name).map(|member| member.id);
-    named.ok_or_else(|| Error::NotFound(format!("there is no member named {name:?}")))
+    named.ok_or_else(|| Error::NotFound(format!("there is no member named {:?}", printable(name, NODE_NAME_BYTES_MAX))))
 }
 
 /// Reads the current members from the system group, which needs a quorum.

@@ -20,6 +20,8 @@ use crate::threads::mailbox::Sender;
 
 /// The most keys of a shard that are being fetched for writes. The applier reads any others itself.
 const PREFETCHES_MAX: usize = 1_024;
+/// The most that is fetched for one entry. More would leave the cache before it is used.
+const PREFETCHED_BYTES_MAX: usize = 8 << 20;
 /// Entries above this size take too long to examine.
 const PREFETCHED_ENTRY_BYTES_MAX: usize = 256 << 10;
 /// How often the views of scans that have ended are dropped.
@@ -111,11 +113,16 @@ impl Reads {
         let mut keys = latest.view().keys_to_fetch(group, commands);
         keys.truncate(room);
         self.prefetches.fetch_add(keys.len(), Ordering::Relaxed);
+        let fetched_bytes = Arc::new(AtomicUsize::new(0));
         let job = |key: Bytes| {
+            let fetched_bytes = Arc::clone(&fetched_bytes);
             let (latest, prefetches) = (Arc::clone(latest), Arc::clone(&self.prefetches));
             let fetch = move || {
-                // The applier meets the same error, and reports it.
-                let _ = without_panic(|| latest.view().fetch(&key));
+                if fetched_bytes.load(Ordering::Relaxed) < PREFETCHED_BYTES_MAX {
+                    // The applier meets the same error, and reports it.
+                    let bytes = without_panic(|| latest.view().fetch_and_measure(&key)).flatten().unwrap_or(0);
+                    fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
+                }
                 prefetches.fetch_sub(1, Ordering::Relaxed);
             };
             (Lane::Prefetch, ClientId::default(), Box::new(fetch) as Job)

@@ -4,11 +4,11 @@
 use crate::live;
 use drey_client::proto::{
     BatchRequest, BatchResponse, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, ExpireRequest,
-    ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, LoadRequest, OpenSessionRequest,
-    OpenSessionResponse, PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
+    ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
+    PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Entry, ExtendedWrite, Moment, Reply, Write};
+use drey_core::operation::{Command, Entry, Moment, Reply, Write};
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
 use drey_service::live::activity;
@@ -48,7 +48,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/Expire" => call.unary(write::<ExpireRequest>).await,
         "/drey.v1.Kv/DeleteRange" => call.unary(write::<DeleteRangeRequest>).await,
         "/drey.v1.Kv/Batch" => call.unary(write::<BatchRequest>).await,
-        "/drey.v1.Kv/Load" => call.unary(write::<LoadRequest>).await,
+        "/drey.v1.Kv/Load" => call.unary(write::<import::UndecodedLoad>).await,
         "/drey.v1.Kv/Txn" => call.unary(write::<TxnRequest>).await,
         "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
@@ -223,20 +223,6 @@ impl WriteRequest for BatchRequest {
             }
             other => Err(other),
         }
-    }
-}
-
-impl WriteRequest for LoadRequest {
-    type Response = BatchResponse;
-
-    fn into_command(self) -> Result<Command, Error> {
-        let parts = self.parts.into_iter().map(collections::part_of).collect::<Result<_, _>>()?;
-        let write = ExtendedWrite::Load { parts, is_restore: false }.into_write()?;
-        Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
-    }
-
-    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
-        BatchRequest::response(reply)
     }
 }
 

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use drey_client::CLUSTER_SERVICE_PREFIX;
+use drey_core::printable::printable;
 use drey_io::runtime;
 use drey_service::{AnyBackend, Backend, Call, Outgoing};
 use futures_lite::{StreamExt, stream};
@@ -21,11 +22,15 @@ use crate::refusal::Refusal;
 
 /// How often a watch checks for changes. A check costs nothing but the timer.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// No service has a longer name.
+const SERVICE_CHARS_MAX: usize = 256;
 
 /// `Health.Check`.
 pub(crate) async fn check(call: &Call, request: HealthCheckRequest) -> Result<HealthCheckResponse, Refusal> {
     match status(call.backend(), &request.service) {
-        ServingStatus::ServiceUnknown => Err(Refusal::not_found(format!("there is no service {:?}", request.service))),
+        ServingStatus::ServiceUnknown => {
+            Err(Refusal::not_found(format!("there is no service {:?}", printable(&request.service, SERVICE_CHARS_MAX))))
+        }
         status => Ok(HealthCheckResponse { status: status.into() }),
     }
 }
@@ -33,8 +38,10 @@ pub(crate) async fn check(call: &Call, request: HealthCheckRequest) -> Result<He
 /// `Health.Watch`. Sends the current status, and then each change, until the connection ends.
 pub(crate) async fn watch(call: &Call, request: HealthCheckRequest) -> Result<Messages, Refusal> {
     let (backend, permit) = (call.backend().clone(), call.client().begin_watch()?);
+    // The watch keeps the name, and needs no credentials.
+    let service = printable(&request.service, SERVICE_CHARS_MAX);
     let changes = stream::unfold(None, move |last_status| {
-        let (backend, service) = (backend.clone(), request.service.clone());
+        let (backend, service) = (backend.clone(), service.clone());
         async move {
             let status = loop {
                 let status = status(&backend, &service);

@@ -1,14 +1,24 @@
-//! `Buckets.Import`.
+//! The calls of imports: `Buckets.Import` and `Kv.Load`.
 
+use bytes::Bytes;
 use drey_client::proto::import_request::{Key as ImportedKey, Lease as ImportedLease, Step};
-use drey_client::proto::{ImportRequest, ImportResponse};
+use drey_client::proto::{BatchRequest, BatchResponse, ImportRequest, ImportResponse, RequestId};
+use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
-use drey_core::operation::{Entry, KeyValue, ReadMode};
+use drey_core::operation::{Command, Entry, ExtendedWrite, KeyValue, ReadMode, Reply};
+use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
 use drey_io::runtime;
 use drey_service::keyspace::Keyspace;
-use drey_service::{Call, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, collections};
+use prost::Message;
+
+use crate::calls::WriteRequest;
+use crate::convert;
+
+/// The most elements and strings of a load. Each takes four bytes of its write.
+const LOADED_ITEMS_MAX: usize = ENTRY_BYTES_MAX / 4;
 
 pub(crate) async fn import(call: &Call, request: ImportRequest) -> Result<ImportResponse, Error> {
     let ImportRequest { bucket, source, step, version, keys, leases, first_lease } = request;
@@ -53,4 +63,35 @@ fn change(
 ) -> Result<ImportedChange, Error> {
     let (key, value) = (Key::new(key)?, (puts > 0).then_some(value));
     Ok(ImportedChange { key, value, lease, version: Version(version), ordinal, is_last })
+}
+
+/// A `LoadRequest` whose parts are not decoded yet. Their lists take twenty times their size.
+#[derive(Message)]
+pub(crate) struct UndecodedLoad {
+    #[prost(string, tag = "1")]
+    bucket: String,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    parts: Vec<Bytes>,
+    #[prost(message, optional, tag = "3")]
+    id: Option<RequestId>,
+}
+
+impl WriteRequest for UndecodedLoad {
+    type Response = BatchResponse;
+
+    fn into_command(self) -> Result<Command, Error> {
+        const ELEMENTS: usize = 3;
+        let elements = self.parts.iter().flat_map(|part| contents(part)).filter(|(number, _)| *number == ELEMENTS);
+        if elements.map(|(_, element)| 1 + fields(element).count()).sum::<usize>() > LOADED_ITEMS_MAX {
+            return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
+        }
+        let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
+        let parts = self.parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<_, _>>()?;
+        let write = ExtendedWrite::Load { parts, is_restore: false }.into_write()?;
+        Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
+    }
+
+    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
+        BatchRequest::response(reply)
+    }
 }
