@@ -3,3 +3,4 @@
 mod buckets;
 mod budgets;
 mod growing_requests;
+mod worst_inputs;

@@ -1,0 +1,394 @@
+//! The worst inputs of the calls in `server/proto/`, and the data that they and those of REST meet.
+
+use std::collections::BTreeSet;
+use std::iter::repeat_n;
+
+use bytes::Bytes;
+use drey_client::proto::{self, *};
+use drey_core::limits::{BATCH_OPS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+
+use super::{Input, Target, walk};
+
+/// The keys `large/N` have 1 MiB each. Together, they are more than a call may hold.
+pub const LARGE_KEYS: usize = 72;
+/// The keys `small/N` are more than a call may delete.
+pub const SMALL_KEYS: usize = 17_000;
+/// The key `large/0` of the bucket with history has so many versions of 1 MiB.
+const VERSIONS: usize = 24;
+/// Nearly the largest request.
+pub const REQUEST_BYTES: usize = 4_000_000;
+/// The whole response is read.
+pub const ALL: usize = usize::MAX;
+
+#[test]
+fn each_call_withstands_its_worst_inputs() {
+    walk(|_| rows(), store, inputs);
+}
+
+/// Returns the calls of all services, as `package.Service/Method`.
+fn rows() -> BTreeSet<String> {
+    let mut rows = BTreeSet::new();
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/proto")).unwrap() {
+        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        let (mut package, mut service) = ("", "");
+        for line in text.lines() {
+            match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
+                ["package", name, ..] => package = name,
+                ["service", name, ..] => service = name,
+                ["rpc", name, ..] => _ = rows.insert(format!("{package}.{service}/{name}")),
+                _ => {}
+            }
+        }
+    }
+    rows
+}
+
+pub fn store(target: &Target) {
+    let create = |name, history_ms| {
+        let request = CreateBucketRequest { name, history_ms, if_not_exists: true, ..Default::default() };
+        write(target, "Buckets/Create", request);
+    };
+    create(target.bucket.clone(), None);
+    create(target.history_bucket(), Some(3_600_000));
+    for number in 0..LARGE_KEYS {
+        write(target, "Kv/Batch", batch(target, [put(format!("large/{number}"), filled(1 << 20))]));
+    }
+    for first in (0..SMALL_KEYS).step_by(1_000) {
+        let puts = (first..first + 1_000).map(|number| put(format!("small/{number}"), filled(1)));
+        write(target, "Kv/Batch", batch(target, puts));
+    }
+    write(target, "Kv/Batch", batch(target, [put("growing".to_owned(), filled(900_000))]));
+    for _ in 0..VERSIONS {
+        let request = batch(target, [put("large/0".to_owned(), filled(1 << 20))]);
+        write(target, "Kv/Batch", BatchRequest { bucket: target.history_bucket(), ..request });
+    }
+    write(target, "Kv/Load", load(target, "list", "list", vec![Element { strings: vec![filled(100)] }; 4_000]));
+}
+
+fn write(target: &Target, method: &str, request: impl Message) {
+    target.grpc(&format!("/drey.v1.{method}"), &[request.encode_to_vec()], ALL).expect_served();
+}
+
+pub fn filled(bytes: usize) -> Bytes {
+    vec![b'x'; bytes].into()
+}
+
+/// Returns a text that fills a request, and grows if it is escaped.
+pub fn endless() -> String {
+    "\u{1}".repeat(REQUEST_BYTES)
+}
+
+/// Encodes a field with bytes or a message.
+pub fn field(number: u32, content: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    encode_key(number, WireType::LengthDelimited, &mut encoded);
+    encode_varint(content.len() as u64, &mut encoded);
+    encoded.extend_from_slice(content);
+    encoded
+}
+
+/// Returns as many empty elements of a list as fit into a request.
+pub fn empty_elements(number: u32) -> Vec<u8> {
+    field(number, b"").repeat(REQUEST_BYTES / 2)
+}
+
+/// Returns groups inside each other, which any message can have as an unknown field.
+pub fn nested_groups() -> Vec<u8> {
+    let mut start = Vec::new();
+    encode_key(1_000, WireType::StartGroup, &mut start);
+    start.repeat(2_000)
+}
+
+fn put(key: String, value: Bytes) -> op::Op {
+    op::Op::Put(PutOp { key: key.into(), value, ..Default::default() })
+}
+
+fn ops(ops: impl IntoIterator<Item = op::Op>) -> Vec<Op> {
+    ops.into_iter().map(|op| Op { op: Some(op) }).collect()
+}
+
+fn batch(target: &Target, list: impl IntoIterator<Item = op::Op>) -> BatchRequest {
+    BatchRequest { bucket: target.bucket.clone(), ops: ops(list), id: None }
+}
+
+fn load(target: &Target, key: &'static str, kind: &str, elements: Vec<Element>) -> LoadRequest {
+    let collection = proto::Collection { r#type: kind.to_owned(), size: elements.len() as u64, ..Default::default() };
+    let entry = Entry { key: key.into(), collection: Some(collection), ..Default::default() };
+    let part = CollectionPart { entry: Some(entry), elements, ..Default::default() };
+    LoadRequest { bucket: target.bucket.clone(), parts: vec![part], id: None }
+}
+
+fn prefix(prefix: &'static str) -> Option<KeyRange> {
+    Some(KeyRange { prefix: Some(prefix.into()), ..Default::default() })
+}
+
+/// Returns the longest list of keys, in which all large ones come again and again.
+fn large_keys() -> impl Iterator<Item = Bytes> {
+    (0..BATCH_OPS_MAX).map(|number| format!("large/{}", number % LARGE_KEYS).into())
+}
+
+/// An input of drey's own services, with one message.
+fn call<Q: Message>(method: &str, what: &str, request: impl Fn(&Target) -> Q + 'static) -> Input {
+    raw(&format!("drey.v1.{method}"), what, ALL, move |target| vec![request(target).encode_to_vec()])
+}
+
+fn raw(row: &str, what: &str, enough_bytes: usize, messages: impl Fn(&Target) -> Vec<Vec<u8>> + 'static) -> Input {
+    let path = format!("/{row}");
+    Input::new(row, what, move |target| target.grpc(&path, &messages(target), enough_bytes))
+}
+
+pub fn inputs() -> Vec<Input> {
+    let own: Vec<Input> =
+        [reads(), writes(), batches(), buckets(), cluster(), others()].into_iter().flatten().collect();
+    let rows: BTreeSet<String> = own.iter().map(|input| input.row.clone()).collect();
+    let nested = |row: &String| raw(row, "nested groups", ALL, |_| vec![nested_groups()]).refused("recursion limit");
+    rows.iter().map(nested).chain(own).collect()
+}
+
+fn reads() -> Vec<Input> {
+    let scan = |target: &Target| ScanRequest { bucket: target.bucket.clone(), limit: u64::MAX, ..Default::default() };
+    let get_many = |bucket, keys| GetManyRequest { bucket, keys, ..Default::default() };
+    vec![
+        call("Kv/Get", "a large value", |target| GetRequest {
+            bucket: target.bucket.clone(),
+            key: "large/0".into(),
+            ..Default::default()
+        }),
+        call("Kv/Get", "an endless bucket", |_| GetRequest { bucket: endless(), ..Default::default() })
+            .refused("bucket"),
+        call("Kv/GetMany", "large values", move |target| get_many(target.bucket.clone(), large_keys().collect()))
+            .refused("ask for fewer keys"),
+        call("Kv/GetMany", "one large value in the past", move |target| GetManyRequest {
+            at_version: Some(current_version(target)),
+            ..get_many(target.history_bucket(), vec!["large/0".into(); BATCH_OPS_MAX])
+        })
+        .refused("ask for fewer keys"),
+        raw("drey.v1.Kv/GetMany", "empty keys", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
+        call("Kv/Scan", "everything", scan),
+        call("Kv/Scan", "all elements", move |target| ScanRequest { elements: true, limit: 0, ..scan(target) }),
+        call("Kv/Scan", "a count", move |target| ScanRequest { count_only: true, reverse: true, ..scan(target) }),
+        call("Kv/Scan", "a pattern of stars", move |target| ScanRequest {
+            glob: Some("*?".repeat(KEY_BYTES_MAX / 2).into()),
+            ..scan(target)
+        }),
+        call("Kv/Scan", "an endless pattern", move |target| ScanRequest {
+            glob: Some("[".repeat(REQUEST_BYTES).into()),
+            ..scan(target)
+        })
+        .refused("pattern"),
+        raw("drey.v1.Kv/Watch", "all large changes", VERSIONS << 20, |target| {
+            let from_version = current_version(target) + 1 - VERSIONS as u64;
+            let request =
+                WatchRequest { bucket: target.history_bucket(), range: None, from_version, return_previous: true };
+            vec![request.encode_to_vec()]
+        }),
+        call("Kv/KeyHistory", "all large versions", |target| KeyHistoryRequest {
+            bucket: target.history_bucket(),
+            key: "large/0".into(),
+            limit: u64::MAX,
+            ..Default::default()
+        }),
+        call("Kv/FindVersion", "the earliest time", |target| FindVersionRequest {
+            bucket: target.history_bucket(),
+            at: Some(Moment { at: Some(moment::At::AgoMs(u64::MAX)) }),
+            ..Default::default()
+        })
+        .refused("history"),
+        raw("drey.v1.Kv/Pipeline", "many large values", ALL, |target| {
+            let get = |key| GetRequest { bucket: target.bucket.clone(), key, ..Default::default() };
+            let call =
+                |key| PipelineRequest { call: Some(pipeline_request::Call::Get(get(key))), ..Default::default() };
+            large_keys().take(LARGE_KEYS).map(|key| call(key).encode_to_vec()).collect()
+        })
+        // The replies that wait for the client may fill its own budget.
+        .within(super::Cost { peak_bytes: 160 * super::MIB, ..super::Cost::MAX }),
+        raw("drey.v1.Kv/Pipeline", "empty operations", ALL, |_| vec![field(6, &field(2, b"").repeat(8_000)); 100]),
+    ]
+}
+
+/// Returns the version of the last change in the bucket with history.
+pub fn current_version(target: &Target) -> u64 {
+    let found = target.fetch(&format!("GET /v1/buckets/{}/keys?keys_only=true", target.history_bucket()));
+    let found: serde_json::Value = serde_json::from_str(&found).unwrap_or_default();
+    found["entries"][0]["version"].as_u64().unwrap_or(VERSIONS as u64)
+}
+
+fn writes() -> Vec<Input> {
+    let largest = |target: &Target| PutRequest {
+        bucket: target.bucket.clone(),
+        key: filled(KEY_BYTES_MAX),
+        value: filled(VALUE_BYTES_MAX),
+        return_previous: true,
+        ..Default::default()
+    };
+    let delete_range = |range| {
+        move |target: &Target| DeleteRangeRequest {
+            bucket: target.bucket.clone(),
+            range: prefix(range),
+            return_keys: true,
+            ..Default::default()
+        }
+    };
+    let empty_strings = |count| Element { strings: vec![Bytes::new(); count] };
+    vec![
+        call("Kv/Put", "the largest key and value", largest),
+        call("Kv/Put", "an endless value", move |target| PutRequest { value: endless().into(), ..largest(target) })
+            .refused("maximum"),
+        call("Kv/Expire", "an endless time", |target| ExpireRequest {
+            bucket: target.bucket.clone(),
+            key: "large/0".into(),
+            ttl_ms: Some(u64::MAX),
+            ..Default::default()
+        })
+        .refused("time to live"),
+        call("Kv/Delete", "the largest key and value", |target| DeleteRequest {
+            bucket: target.bucket.clone(),
+            key: filled(KEY_BYTES_MAX),
+            condition: Some(Condition::value_is(filled(VALUE_BYTES_MAX))),
+            return_previous: true,
+            id: None,
+        }),
+        call("Kv/DeleteRange", "many keys", delete_range("small/")).refused("in steps"),
+        call("Kv/DeleteRange", "large values", delete_range("large/")).refused("in steps"),
+        call("Kv/OpenSession", "an endless bucket", |_| OpenSessionRequest { bucket: endless() }).refused("bucket"),
+        raw("drey.v1.Kv/Load", "empty elements", ALL, |_| vec![field(2, &empty_elements(3))])
+            .refused("elements and strings"),
+        call("Kv/Load", "empty strings", move |target| load(target, "new", "list", vec![empty_strings(1_900_000)]))
+            .refused("elements and strings"),
+        call("Kv/Load", "one member again and again", move |target| {
+            load(target, "new", "set", vec![empty_strings(1); 60_000])
+        }),
+    ]
+}
+
+fn batches() -> Vec<Input> {
+    let range = |range| op::Op::DeleteRange(RangeOp { range: prefix(range), return_keys: true });
+    let compare = |key| Compare { key, condition: Some(Condition::version_is(0)) };
+    let txn = |target: &Target| TxnRequest { bucket: target.bucket.clone(), ..Default::default() };
+    let after_put = |op| [put("new".to_owned(), filled(1)), op];
+    vec![
+        call("Kv/Batch", "reads of large values", |target| batch(target, large_keys().map(op::Op::Get)))
+            .refused("split it"),
+        call("Kv/Batch", "a put before too large a range", move |target| batch(target, after_put(range("large/"))))
+            .refused("in steps"),
+        call("Kv/Batch", "many ranges", move |target| batch(target, repeat_n(range("small/1"), BATCH_OPS_MAX)))
+            .refused("ranges"),
+        raw("drey.v1.Kv/Batch", "empty operations", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
+        call("Kv/Txn", "a put before large reads", move |target| TxnRequest {
+            compare: vec![compare("large/0".into())],
+            failure: ops([put("new".to_owned(), filled(1))].into_iter().chain(large_keys().take(99).map(op::Op::Get))),
+            ..txn(target)
+        })
+        .refused("split it"),
+    ]
+}
+
+fn buckets() -> Vec<Input> {
+    let import = |target: &Target| ImportRequest { bucket: format!("{}-import", target.bucket), ..Default::default() };
+    vec![
+        call("Buckets/Create", "an endless name", |_| CreateBucketRequest { name: endless(), ..Default::default() })
+            .refused("bucket"),
+        call("Buckets/Drop", "an endless name", |_| DropBucketRequest { name: endless(), ..Default::default() })
+            .refused("bucket"),
+        call("Buckets/List", "large buckets", |_| ListBucketsRequest::default()),
+        call("Buckets/List", "an endless prefix", |_| ListBucketsRequest { prefix: endless() }),
+        call("Buckets/Describe", "a large bucket", |target| DescribeBucketRequest { name: target.bucket.clone() }),
+        call("Buckets/SetHistory", "an endless time", |target| SetHistoryRequest {
+            bucket: target.bucket.clone(),
+            keep_ms: Some(u64::MAX),
+            ..Default::default()
+        })
+        .refused("history"),
+        call("Buckets/Compact", "the last version", |target| CompactRequest {
+            bucket: target.history_bucket(),
+            to: Some(Moment { at: Some(moment::At::Version(u64::MAX)) }),
+            id: None,
+        })
+        .refused("version"),
+        call("Buckets/Import", "empty keys", move |target| ImportRequest {
+            step: import_request::Step::Keys.into(),
+            keys: vec![Default::default(); 4 * BATCH_OPS_MAX - 9],
+            ..import(target)
+        })
+        .refused("key"),
+        raw("drey.v1.Buckets/Import", "empty leases", ALL, |_| vec![empty_elements(6)]).refused("other fields"),
+    ]
+}
+
+fn cluster() -> Vec<Input> {
+    let restore_options = || {
+        let buckets = (0..300_000).map(|number| (format!("{number:x}"), String::new())).collect();
+        Some(RestoreOptions { buckets, replace: true })
+    };
+    let grants = || vec![String::new(); 4 * BATCH_OPS_MAX - 9];
+    vec![
+        call("Cluster/Status", "an endless member", |_| StatusRequest { member: endless() }).refused("member"),
+        call("Cluster/Activity", "an endless member", |_| ActivityRequest { member: endless(), since_ms: 0 })
+            .refused("member"),
+        call("Cluster/Tail", "all recent events", |_| TailRequest {
+            logs: true,
+            calls: true,
+            recent: u32::MAX,
+            follow: Some(false),
+            ..Default::default()
+        }),
+        call("Cluster/Tail", "an endless level", |_| TailRequest {
+            logs: true,
+            level: endless(),
+            ..Default::default()
+        })
+        .refused("level"),
+        call("Cluster/Join", "an endless name", |_| JoinRequest { name: endless(), ..Default::default() })
+            .refused("name"),
+        call("Cluster/Invite", "an endless name", |_| InviteRequest { name: endless(), ..Default::default() })
+            .refused("name"),
+        call("Cluster/Remove", "an endless name", |_| RemoveRequest { id: 0, name: endless() }).refused("member"),
+        call("Cluster/TransferLeader", "the last group", |_| TransferLeaderRequest { group: Some(u32::MAX), to: 1 })
+            .refused("group"),
+        call("Cluster/CreateToken", "an endless name", |_| CreateTokenRequest {
+            name: endless(),
+            ..Default::default()
+        })
+        .refused("name"),
+        call("Cluster/CreateToken", "many grants", move |_| CreateTokenRequest {
+            grants: grants(),
+            ..Default::default()
+        })
+        .refused("grant"),
+        raw("drey.v1.Cluster/ListTokens", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
+        call("Cluster/RevokeToken", "an endless name", |_| RevokeTokenRequest { name: endless() }).refused("long name"),
+        raw("drey.v1.Cluster/ReloadConfig", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
+        call("Cluster/Backup", "one bucket again and again", |target| BackupRequest {
+            buckets: vec![target.bucket.clone(); BATCH_OPS_MAX],
+        }),
+        call("Cluster/Restore", "no archive", |_| BackupChunk { data: endless().into(), options: None })
+            .refused("archive"),
+        call("Cluster/Restore", "many buckets", move |_| BackupChunk {
+            data: Bytes::new(),
+            options: restore_options(),
+        })
+        .refused("not an archive"),
+        call("Cluster/Snapshot", "an endless name", |_| SnapshotRequest { id: endless() }).refused("name"),
+        raw("drey.v1.Cluster/ListSnapshots", "unknown fields", ALL, |_| vec![empty_elements(1)])
+            .refused("other fields"),
+        call("Cluster/RestoreSnapshot", "many buckets", move |_| RestoreSnapshotRequest {
+            id: "none".to_owned(),
+            options: restore_options(),
+        })
+        .refused("none"),
+        call("Cluster/DeleteSnapshot", "an endless name", |_| DeleteSnapshotRequest { id: endless() }).refused("name"),
+    ]
+}
+
+fn others() -> Vec<Input> {
+    const REFLECTION: &str = "grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+    let endless_service = |_: &Target| vec![field(1, endless().as_bytes())];
+    vec![
+        raw("grpc.health.v1.Health/Check", "an endless service", ALL, endless_service).refused("service"),
+        raw("grpc.health.v1.Health/Watch", "an endless service", 1, endless_service),
+        raw(REFLECTION, "the largest file again and again", ALL, |_| vec![field(4, b"drey.v1.Kv"); 2_000]),
+        raw(REFLECTION, "an endless symbol", ALL, |_| vec![field(4, endless().as_bytes())]).refused("maximum"),
+    ]
+}

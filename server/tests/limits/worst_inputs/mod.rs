@@ -1,0 +1,136 @@
+//! Gives each call of each protocol its worst inputs, on large stored data.
+//!
+//! A protocol's module has the rows of its table of calls, the data that it stores first, and its
+//! inputs. The inputs only need a [`Target`], so they can also be sent to a running cluster. [`walk`]
+//! sends them to a node that counts its allocations and its reads, and checks them.
+
+mod etcd;
+mod grpc;
+mod measured_node;
+mod rest;
+mod target;
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use measured_node::MeasuredNode;
+use target::{Outcome, Target};
+
+const MIB: u64 = 1 << 20;
+
+/// What a call costs the node.
+#[derive(Clone, Copy, Debug)]
+pub struct Cost {
+    /// The most bytes that it had allocated at once, beyond those before the call.
+    pub peak_bytes: u64,
+    /// The size of all its allocations.
+    pub allocated_bytes: u64,
+    /// The records that it has read from its store.
+    pub read_records: u64,
+    /// The size of these records.
+    pub read_bytes: u64,
+}
+
+impl Cost {
+    /// The most that an input may cost, unless it has its own limit. It allows to read all stored
+    /// data twice, but not to hold it.
+    pub const MAX: Cost =
+        Cost { peak_bytes: 64 * MIB, allocated_bytes: 1_024 * MIB, read_records: 200_000, read_bytes: 192 * MIB };
+
+    fn is_within(self, max: Cost) -> bool {
+        self.peak_bytes <= max.peak_bytes
+            && self.allocated_bytes <= max.allocated_bytes
+            && self.read_records <= max.read_records
+            && self.read_bytes <= max.read_bytes
+    }
+}
+
+/// One of the worst inputs of a call.
+pub struct Input {
+    /// The call, as the table of its protocol names it.
+    pub row: String,
+    /// What makes the input bad.
+    pub what: String,
+    /// Stores what only this input needs. It is not measured.
+    pub prepare: Box<dyn Fn(&Target)>,
+    /// Makes the call.
+    pub send: Box<dyn Fn(&Target) -> Outcome>,
+    /// A part of the expected error. None: the call is served.
+    pub refusal: Option<&'static str>,
+    pub cost_max: Cost,
+}
+
+impl Input {
+    /// Creates an input that the node serves.
+    pub fn new(row: impl Into<String>, what: impl Into<String>, send: impl Fn(&Target) -> Outcome + 'static) -> Input {
+        Input {
+            row: row.into(),
+            what: what.into(),
+            prepare: Box::new(|_| {}),
+            send: Box::new(send),
+            refusal: None,
+            cost_max: Cost::MAX,
+        }
+    }
+
+    /// Expects an error with this text, and that nothing changes.
+    pub fn refused(self, text: &'static str) -> Input {
+        Input { refusal: Some(text), ..self }
+    }
+
+    pub fn after(self, prepare: impl Fn(&Target) + 'static) -> Input {
+        Input { prepare: Box::new(prepare), ..self }
+    }
+
+    /// Allows another cost. Say why.
+    pub fn within(self, cost_max: Cost) -> Input {
+        Input { cost_max, ..self }
+    }
+}
+
+/// Checks that each row has an input, and the outcome and the cost of each input, in their order.
+/// It must be all that its test does, because that test also runs as the node. `--nocapture` shows
+/// the costs.
+pub fn walk(rows: impl FnOnce(&Target) -> BTreeSet<String>, store: impl FnOnce(&Target), inputs: fn() -> Vec<Input>) {
+    let mut node = MeasuredNode::start();
+    let target = Target { address: node.address.clone(), token: None, bucket: "worst".to_owned() };
+    let rows = rows(&target);
+    let inputs = inputs();
+    let covered: BTreeSet<String> = inputs.iter().map(|input| input.row.clone()).collect();
+    assert_eq!(Vec::from_iter(rows.difference(&covered)), [""; 0], "these calls have no worst input");
+    assert_eq!(Vec::from_iter(covered.difference(&rows)), [""; 0], "these calls do not exist");
+    store(&target);
+
+    let mut faults = String::new();
+    for Input { row, what, prepare, send, refusal, cost_max } in inputs {
+        prepare(&target);
+        let before = refusal.map(|_| state(&target));
+        let (outcome, cost) = node.measure(&format!("{row}, {what}"), || send(&target));
+        println!("{row}, {what}: {cost:?}");
+        let is_expected = match (&outcome, refusal) {
+            (Outcome::Served, None) => true,
+            (Outcome::Refused(error), Some(text)) => error.contains(text),
+            _ => false,
+        };
+        if !is_expected {
+            writeln!(faults, "{row}, {what}: {:.300} instead of the refusal {refusal:?}", format!("{outcome:?}"))
+                .unwrap();
+        }
+        if !cost.is_within(cost_max) {
+            writeln!(faults, "{row}, {what}: {cost:?} is above {cost_max:?}").unwrap();
+        }
+        if before.is_some_and(|before| before != state(&target)) {
+            writeln!(faults, "{row}, {what}: it has changed something").unwrap();
+        }
+    }
+    assert!(faults.is_empty(), "\n{faults}");
+}
+
+/// Returns what any change would change. A scan tells the version of its bucket. That of a bucket
+/// without history is the version of the node's only group, which also counts changes of buckets.
+fn state(target: &Target) -> Vec<String> {
+    let buckets = ["default".to_owned(), target.history_bucket(), target.keyspace()];
+    let scans = buckets.map(|bucket| format!("GET /v1/buckets/{bucket}/keys?prefix=~none"));
+    let lists = ["GET /v1/tokens", "GET /v1/members", "GET /v1/snapshots", "POST /v3/lease/leases"];
+    scans.iter().map(String::as_str).chain(lists).map(|line| target.fetch(line)).collect()
+}
