@@ -10,7 +10,8 @@
 //! - If all entries agree, the answer names the last compared entry, and Raft gets only the entries
 //!   behind the commit index.
 //! - If an entry differs, ordinary rejections lead the leader back to the last common entry. Then
-//!   the member requests a snapshot. [`RaftNode::take_replacement`] returns it when it has arrived.
+//!   the member requests a snapshot, in answer to each append and heartbeat, since a request may be
+//!   lost or ignored. [`RaftNode::take_replacement`] returns the snapshot when it has arrived.
 //!
 //! No term has two leaders (see `terms`), so index and term identify an entry, and all entries
 //! before it. Terms never decrease along a log. So the member can tell that even truncated entries
@@ -37,13 +38,24 @@ pub(super) struct Divergence {
     is_reported: bool,
 }
 
+impl Divergence {
+    /// The entry that a snapshot must reach. It includes the common entries, because a quorum may
+    /// rely on this member for them.
+    fn needed_index(self) -> u64 {
+        match self.common {
+            LastCommon::At(index) => index.max(1),
+            _ => self.differs,
+        }
+    }
+}
+
 /// The last entry that this member and its leader have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LastCommon {
     /// Not found yet: rejections are leading the leader back to it.
     Searching,
     At(u64),
-    /// It is truncated from this log.
+    /// It is truncated from this log, or cannot be found for another reason.
     Truncated,
 }
 
@@ -106,10 +118,14 @@ impl RaftNode {
     /// the message. If not, it has been answered.
     pub(super) fn agrees_with(&mut self, message: &mut Message) -> bool {
         let kind = message.get_msg_type();
-        let is_leaders = matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot);
+        let is_leaders = matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot | MessageType::MsgHeartbeat);
         let raft = &self.raw.raft;
         let is_heard = message.term > raft.term || (message.term == raft.term && raft.state != StateRole::Leader);
         if !is_leaders || !is_heard || is_on(Mutation::CommittedNotCompared) {
+            return true;
+        }
+        if kind == MessageType::MsgHeartbeat {
+            self.repeat_request(message);
             return true;
         }
         let contradiction = self.contradiction(message);
@@ -117,9 +133,12 @@ impl RaftNode {
             self.follow(message);
             self.record_contradiction(found);
         }
+        let awaits_snapshot =
+            self.divergence.is_some_and(|found| found.term == message.term && found.common != LastCommon::Searching);
         match kind {
             MessageType::MsgSnapshot => self.check_snapshot(message),
-            _ if contradiction.is_some() => {
+            _ if contradiction.is_some() || awaits_snapshot => {
+                self.follow(message);
                 self.reject_append(message);
                 false
             }
@@ -232,12 +251,26 @@ impl RaftNode {
             found.common = LastCommon::Truncated;
             self.divergence = Some(found);
         }
-        // The snapshot must include the common entries: a quorum may rely on this member for them.
-        answer.request_snapshot = match found.common {
-            LastCommon::At(index) => index.max(1),
-            _ => found.differs,
-        };
+        answer.request_snapshot = found.needed_index();
         self.raw.raft.msgs.push(answer);
+    }
+
+    /// Requests the snapshot again, in answer to a heartbeat. A leader that takes this member to be
+    /// up to date sends nothing else.
+    fn repeat_request(&mut self, heartbeat: &Message) {
+        let Some(found) = self.divergence.as_mut().filter(|found| found.term == heartbeat.term) else { return };
+        if found.common == LastCommon::Searching {
+            if heartbeat.commit < found.differs {
+                return;
+            }
+            // The leader counts the entry as acknowledged, so it will not go back before it.
+            found.common = LastCommon::Truncated;
+        }
+        let request_snapshot = found.needed_index();
+        // raft-rs ignores the rejection of an entry before the last acknowledged one. A heartbeat
+        // names that entry as soon as it is committed.
+        let answer = self.append_response_to(heartbeat);
+        self.raw.raft.msgs.push(Message { index: heartbeat.commit, reject: true, request_snapshot, ..answer });
     }
 
     /// Acknowledges the entries that are committed here already, and leaves only those behind them

@@ -144,6 +144,11 @@ impl Message {
         self.0.get_msg_type() == MessageType::MsgAppendResponse
     }
 
+    /// Whether its sender asks for a snapshot.
+    pub(crate) fn requests_snapshot(&self) -> bool {
+        self.is_append_response() && self.0.request_snapshot != raft::INVALID_INDEX
+    }
+
     /// Whether the leader wants the receiver to take over now.
     pub(crate) fn is_timeout_now(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgTimeoutNow

@@ -11,14 +11,18 @@ impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the
     /// peer sends it again.
     pub fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
-        if self.can_take(&message, turn) {
+        if self.can_take(from, &message, turn) {
             self.step_raft(from, message, turn);
         }
     }
 
-    fn can_take(&mut self, message: &Message, turn: &Turn) -> bool {
+    fn can_take(&mut self, from: NodeId, message: &Message, turn: &Turn) -> bool {
         if self.is_installing() {
             // Entries after the snapshot would be lost together with the ready that has them.
+            return false;
+        }
+        if message.requests_snapshot() && self.has_just_sent_snapshot(from, turn) {
+            // The request has crossed the announcement, and would cause a second transfer.
             return false;
         }
         if turn.is_log_stalled() && message.is_timeout_now() {

@@ -108,8 +108,9 @@ pub(super) fn contradiction(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let victim = hosts.into_iter().find(|&host| !client.world.votes(host)).unwrap_or(follower);
     let (_, term, index) = client.world.follows(victim, group).ok_or(Stop::Interrupted)?;
 
-    // The leader would ignore the rejection of an entry that was acknowledged.
-    client.world.block_messages(victim, leader, true);
+    // The leader ignores the first rejection if the entry was acknowledged.
+    let is_unacknowledged = client.rng.chance(500);
+    client.world.block_messages(victim, leader, is_unacknowledged);
     client.host = leader;
     let applied = client.apply([put("k", "after")]);
     client.world.run_for(SPREADS_MS)?;

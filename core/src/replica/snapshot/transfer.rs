@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::config::Timing;
 use crate::output::{Event, Output};
 use crate::raft::Message;
 use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
@@ -9,6 +10,11 @@ use crate::replica::{Replica, Turn};
 use crate::storage_jobs::{Origin, SnapshotMeta, StorageJob, is_chunk_of};
 use crate::types::{NodeId, Ticket};
 use crate::wire::Body;
+
+/// The time within which a request for a snapshot is repeated.
+fn requests_repeat_ms(timing: &Timing) -> u64 {
+    3 * timing.tick_ms * timing.heartbeat_ticks as u64
+}
 
 impl Replica {
     /// Starts, continues and ends transfers.
@@ -20,8 +26,7 @@ impl Replica {
         let timing = &turn.config.timing;
         let now_ms = turn.now.mono_ms;
         let ago = |ms: u64| now_ms.saturating_sub(ms);
-        // Within this time, Raft repeats its requests for snapshots.
-        let asked_ms = 3 * timing.tick_ms * timing.heartbeat_ticks as u64;
+        let asked_ms = requests_repeat_ms(timing);
         self.take_snapshot_requests(turn);
         self.end_obsolete_transfers(turn);
         for peer in self.snapshots.sending.wanted_since(ago(asked_ms)) {
@@ -42,6 +47,12 @@ impl Replica {
             self.snapshots.receiving.clear();
             turn.out.push(Output::Storage(StorageJob::SnapshotForget { group: self.group }));
         }
+    }
+
+    /// Returns whether the announcement of a snapshot may still be on its way to a peer.
+    pub(in crate::replica) fn has_just_sent_snapshot(&mut self, peer: NodeId, turn: &Turn) -> bool {
+        let since_ms = turn.now.mono_ms.saturating_sub(requests_repeat_ms(&turn.config.timing));
+        self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_announced() && transfer.active_ms > since_ms)
     }
 
     /// Notes the peers to which Raft needs to send a snapshot.
