@@ -85,9 +85,9 @@ pub struct Timing {
     pub leader_wait_ms: u64,
     /// How long a replica waits for a read index before it asks again.
     pub read_retry_ms: u64,
-    /// A transfer ends if a chunk is not acknowledged for this time, while the link is up.
+    /// A chunk is sent again if it is not acknowledged for this time.
     pub snapshot_ack_timeout_ms: u64,
-    /// A transfer ends after this time without a link.
+    /// A copy ends after this time without a link, or without progress.
     pub snapshot_resume_timeout_ms: u64,
     /// A new member that has not started after this time is removed.
     pub join_timeout_ms: u64,
@@ -134,7 +134,7 @@ pub struct TransferLimits {
     pub append_bytes_max: u64,
     /// The approximate size of a snapshot's chunk, in bytes.
     pub chunk_bytes: usize,
-    /// The maximum rate at which a shard sends snapshots, all together. 0 means no limit.
+    /// The maximum rate at which snapshots are sent, all together. 0 means no limit.
     pub bytes_per_second: u64,
 }
 
@@ -168,7 +168,7 @@ pub struct LogLimits {
     /// syncs its data, and the log is truncated. One more segment is always prepared, and a few may
     /// wait to be cleared under load.
     pub segments_kept: usize,
-    /// How many more bytes of entries to keep for members that are catching up.
+    /// How many more bytes of entries to keep in memory for members that are catching up.
     pub catch_up_bytes_max: u64,
 }
 

@@ -50,6 +50,7 @@ pub mod archive;
 mod clock_report;
 pub mod collection;
 pub mod config;
+mod copies;
 mod disk_space;
 pub mod error;
 pub mod executor;
@@ -87,6 +88,14 @@ pub use shard::turn::{Inbox, turn};
 pub use types::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, RequestId, ShardId, Term, Tick, Ticket, Version, ViewId,
 };
+
+/// Items that only drey's own crates need. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::copies::{
+        CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone, SpoolJob,
+    };
+}
 
 // Former paths, which programs may still use.
 #[doc(hidden)]

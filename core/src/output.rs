@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::copies::{CopyWarning, SpoolJob};
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
@@ -175,4 +176,18 @@ pub trait Effects {
 
     /// Starts to [run a round](crate::executor). Only a shard that gets tasks has any.
     fn run_round(&mut self, _: crate::executor::Round) {}
+
+    /// Starts a job of the spool. Only a shard [with a spool](crate::Shard::enable_spool) has any.
+    /// Completed by [`Inbox::spool_done`](crate::Inbox::spool_done).
+    #[doc(hidden)]
+    fn spool(&mut self, _: SpoolJob) {}
+
+    /// Lets an open snapshot continue at an earlier chunk, before its next storage job. None of its
+    /// jobs is under way. Only a shard with a spool asks for this.
+    #[doc(hidden)]
+    fn rewind_snapshot(&mut self, _: Ticket, _chunk: u64) {}
+
+    /// Writes a warning to the node's log.
+    #[doc(hidden)]
+    fn warn_of_copy(&mut self, _: CopyWarning) {}
 }

@@ -17,10 +17,10 @@ pub struct LiveSettings {
 }
 
 impl LiveSettings {
-    /// Returns the settings of one of `shards` shards.
-    pub(crate) fn of_shard(&self, shards: u32) -> drey_core::config::LiveSettings {
+    /// Returns the settings of a shard. The shards that send snapshots share their rate.
+    pub(crate) fn of_shard(&self) -> drey_core::config::LiveSettings {
         drey_core::config::LiveSettings {
-            snapshot_bytes_per_second: self.snapshot_rate.div_ceil(u64::from(shards)),
+            snapshot_bytes_per_second: self.snapshot_rate,
             scrub_interval_ms: self.scrub_interval_ms,
             join_timeout_ms: self.join_timeout_ms,
         }

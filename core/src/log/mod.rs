@@ -34,6 +34,7 @@ pub mod retention;
 mod rewrite;
 mod scan;
 mod segment;
+pub(crate) mod spool_block;
 mod writer;
 
 pub use damage::{Damage, DamageKind};

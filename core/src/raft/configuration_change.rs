@@ -69,7 +69,9 @@ impl RaftNode {
         const BEHIND_MAX: u64 = 1_000;
         let last = self.raw.raft.raft_log.last_index();
         let keeps_up = |progress: &raft::Progress| match progress.state {
-            raft::ProgressState::Replicate => progress.matched + BEHIND_MAX >= last,
+            raft::ProgressState::Replicate => {
+                progress.matched + BEHIND_MAX >= last && progress.matched >= self.truncated().0.0
+            }
             // The link broke and is up again. Without new entries to send, raft-rs does not notice
             // that the member accepts appends.
             raft::ProgressState::Probe => progress.matched == last && progress.recent_active,

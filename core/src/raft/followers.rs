@@ -16,6 +16,11 @@ impl RaftNode {
         self.adjust_election();
     }
 
+    /// Returns whether a node is a member of the group.
+    pub fn has_peer(&self, peer: NodeId) -> bool {
+        self.raw.raft.prs().get(peer.0).is_some()
+    }
+
     /// Returns whether a peer needs a snapshot.
     pub fn wants_snapshots(&self) -> bool {
         self.raw.raft.store().wants_snapshots()
@@ -55,7 +60,7 @@ impl RaftNode {
 
     /// Whether a member has sent something within two election timeouts. raft-rs forgets that at
     /// each check of the quorum, until the next answer.
-    fn is_heard(&self, member: u64) -> bool {
+    pub(super) fn is_heard(&self, member: u64) -> bool {
         let lately = 2 * self.timeout.base_ticks as u64;
         self.heard.get(&NodeId(member)).is_some_and(|tick| self.ticks - tick <= lately)
     }

@@ -12,7 +12,7 @@ use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, NodeId, Term};
 
 /// About what an entry costs besides its payload, in a message and in memory.
-const ENTRY_OVERHEAD_BYTES: u64 = 24;
+pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
 /// Implements raft-rs's `Storage`.
 pub(super) struct LogInMemory {

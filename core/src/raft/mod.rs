@@ -9,6 +9,7 @@
 //! - `terms`, `lost_entries` and `divergence` keep a group safe after a disk was rolled back.
 //! - `outdated_candidates` refuses candidates that do not know the current configuration.
 //! - `fast_paths` saves messages of reads and commits.
+//! - `truncated_entries` sends entries that the log no longer has.
 
 mod configuration;
 mod configuration_change;
@@ -26,13 +27,16 @@ mod node;
 mod outdated_candidates;
 mod ready;
 mod terms;
+mod truncated_entries;
 mod validation;
 
 pub use configuration::{Configuration, describe_change};
 pub(crate) use divergence::Diverged;
+pub(crate) use log_in_memory::ENTRY_OVERHEAD_BYTES;
 pub use message::{Message, MessageKind};
 pub(crate) use node::{ProposeError, RaftConfig, RaftNode};
 pub(crate) use ready::Ready;
 pub(crate) use terms::highest_term;
+pub(crate) use truncated_entries::Position;
 pub(crate) use validation::NUMBER_MAX;
 pub use validation::Refused;

@@ -123,10 +123,12 @@ impl Replica {
         self.confirm_configuration(turn);
         self.stamp_when_due(turn);
         self.ask_read_index(turn);
+        self.continue_catching_up(turn);
         self.process_readies(turn);
         self.apply(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
+        self.check_pace_of_copies(turn);
         if !self.snapshots.is_install_running() {
             self.purge.start_if_due(self.group, turn.out);
         }

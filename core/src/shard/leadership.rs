@@ -43,7 +43,8 @@ impl Shard {
         let has_space = |id| self.disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
         let may_lead = |id| members.stays(id) && self.peers_up.contains(&id) && !has_declined(id) && has_space(id);
         let may_move = |group: GroupId| {
-            let led_since_ms = self.replicas.get(&group).and_then(Replica::led_since_ms);
+            let replica = self.replicas.get(&group).filter(|replica| !replica.sends_copies());
+            let led_since_ms = replica.and_then(Replica::led_since_ms);
             led_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + LED_MS_MIN)
         };
         if let Some((group, transferee)) = leader_balance::next(&groups, own, may_lead, may_move)

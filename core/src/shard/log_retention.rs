@@ -10,7 +10,7 @@
 //!
 //! The log keeps the entries that are not committed or not applied, however many they are. Within a
 //! limit, it also keeps those that a member needs after the snapshot that it is receiving.
-//! Otherwise, that member might need one snapshot after the other.
+//! Beyond that limit, they go to the [spool](crate::copies).
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::log::retention::{Plan, Span, plan};
 use crate::log::{LogWriter, Record};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
-use crate::replica::Replica;
+use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
 use crate::storage_jobs::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
@@ -62,7 +62,10 @@ impl Shard {
     pub(super) fn shorten_log(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.replicas.values().all(Replica::has_complete_log) {
             let Shard { config, retention, log, replicas, .. } = self;
-            retention.take_step(now.mono_ms, &config.log, log, replicas, out);
+            if let Some(plans) = retention.take_step(now.mono_ms, &config.log, log, replicas, out) {
+                let (replicas, mut turn) = self.replicas_and_turn(now, out);
+                clear_oldest(plans, replicas, &mut turn);
+            }
         }
     }
 }
@@ -84,15 +87,15 @@ impl Retention {
         self.durable.insert(group, index);
     }
 
-    /// Takes the next step, if it is possible.
+    /// Takes the next step, if it is possible. Returns the plans if that is to clear the segment.
     fn take_step(
         &mut self,
         now_ms: u64,
         limits: &LogLimits,
-        log: &mut LogWriter,
-        replicas: &mut BTreeMap<GroupId, Replica>,
+        log: &LogWriter,
+        replicas: &BTreeMap<GroupId, Replica>,
         out: &mut Vec<Output>,
-    ) {
+    ) -> Option<Vec<Plan>> {
         let is_due = match self.step {
             // The entries that were written again for the last segment must be on disk first.
             // Otherwise, new entries would wait behind the copies of several segments.
@@ -105,7 +108,7 @@ impl Retention {
             Step::Waiting => now_ms >= self.next_try_ms,
             Step::Persisted => true,
         };
-        let Some(oldest) = is_due.then(|| log.oldest()).flatten() else { return };
+        let oldest = is_due.then(|| log.oldest()).flatten()?;
         let free = without_entries_for_others(&self.durable, limits.catch_up_bytes_max, replicas);
         let plans = plan(&oldest, &spans(&free, replicas));
         // If the segment only stays for other members, a persist would not release it.
@@ -116,11 +119,12 @@ impl Retention {
         let segments_max = limits.segments_kept + segments_for(needed_bytes(&free, replicas), limits);
         match std::mem::take(&mut self.step) {
             Step::Waiting => self.ask(out),
-            _ if is_covered(&plans) => clear_oldest(plans, log, replicas, out),
+            _ if is_covered(&plans) => return Some(plans),
             Step::Idle if needs_persist => self.ask(out),
-            _ if log.live_segments() > segments_max => clear_oldest(plans, log, replicas, out),
+            _ if log.live_segments() > segments_max => return Some(plans),
             _ => self.next_try_ms = now_ms + TRY_AGAIN_MS,
         }
+        None
     }
 
     fn ask(&mut self, out: &mut Vec<Output>) {
@@ -186,22 +190,17 @@ fn spans(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Rep
 }
 
 /// Drops or rewrites the entries in the oldest segment, and releases the segment.
-fn clear_oldest(
-    plans: Vec<Plan>,
-    log: &mut LogWriter,
-    replicas: &mut BTreeMap<GroupId, Replica>,
-    out: &mut Vec<Output>,
-) {
+fn clear_oldest(plans: Vec<Plan>, replicas: &mut BTreeMap<GroupId, Replica>, turn: &mut Turn) {
     for plan in plans {
         let Some(replica) = replicas.get_mut(&plan.group) else { continue };
         if let Some(index) = plan.truncate {
-            replica.raft.truncate(index);
-            out.push(Output::Report(Event::LogTruncated(plan.group, index)));
+            replica.truncate_log(index, turn);
+            turn.out.push(Output::Report(Event::LogTruncated(plan.group, index)));
         }
-        log.push(Record::Checkpoint(plan.group, replica.checkpoint()));
+        turn.log.push(Record::Checkpoint(plan.group, replica.checkpoint()));
         for (first, last) in plan.carry.iter() {
-            log.push(Record::Carried(plan.group, replica.raft.entries(first, last)));
+            turn.log.push(Record::Carried(plan.group, replica.raft.entries(first, last)));
         }
     }
-    log.release_oldest();
+    turn.log.release_oldest();
 }

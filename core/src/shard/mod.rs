@@ -15,10 +15,12 @@
 //!   right, [`system_leader`] has the tasks of the system group's leader.
 //! - Leadership: [`leadership`] transfers it, [`leader_balance`] decides which member should lead.
 //! - Disks: [`disk_space`], [`disk_stall`], and [`log_retention`], which keeps the log short.
+//! - [`copies`] has what the replicas share to bring other members up to date.
 //! - [`scrub`] chooses the group whose replicas are compared next.
 //! - [`status`] and [`unfinished_work`] describe the shard.
 
 mod completions;
+mod copies;
 mod disk_space;
 mod disk_stall;
 mod execution;

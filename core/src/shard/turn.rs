@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::copies::SpoolDone;
 use crate::error::Error;
 use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
@@ -20,6 +21,7 @@ use crate::wire::Notice;
 pub struct Inbox {
     inputs: VecDeque<Input>,
     of_tasks: Vec<TaskInput>,
+    of_spool: Vec<SpoolDone>,
     requests: usize,
 }
 
@@ -53,6 +55,12 @@ impl Inbox {
         self.of_tasks.push(TaskInput::Finished(round));
     }
 
+    /// Adds the result of [`Effects::spool`].
+    #[doc(hidden)]
+    pub fn spool_done(&mut self, done: SpoolDone) {
+        self.of_spool.push(done);
+    }
+
     fn count_request(&mut self) -> Result<(), Error> {
         if self.requests >= REQUESTS_PENDING_MAX {
             return Err(Error::Overloaded(format!("{REQUESTS_PENDING_MAX} requests are waiting, the maximum")));
@@ -68,7 +76,7 @@ impl Inbox {
 
     /// Returns whether there are no inputs.
     pub fn is_empty(&self) -> bool {
-        self.inputs.is_empty() && self.of_tasks.is_empty()
+        self.inputs.is_empty() && self.of_tasks.is_empty() && self.of_spool.is_empty()
     }
 }
 
@@ -80,11 +88,15 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     for input in inbox.of_tasks.drain(..) {
         shard.step_task(now, input, out);
     }
+    for done in inbox.of_spool.drain(..) {
+        shard.spool_done(now, done, out);
+    }
     if !is_on(Mutation::InboxCountsOn) {
         inbox.requests = 0;
     }
     shard.finish(now, out);
     shard.read_rounds.drain(..).for_each(|round| effects.observe(round));
+    shard.perform_copy_outputs(effects);
     for output in out.drain(..) {
         match output {
             Output::Send(peer, envelope) if shard.can_wait(&envelope) => effects.send_lazily(peer, envelope),

@@ -37,6 +37,14 @@ impl<S: Store> StorageWorker<S> {
         }
     }
 
+    /// Performs [`Effects::rewind_snapshot`](crate::Effects::rewind_snapshot).
+    #[doc(hidden)]
+    pub fn rewind_snapshot(&self, ticket: Ticket, chunk: u64) {
+        if let Some(snapshot) = self.snapshots.get(&ticket) {
+            snapshot.lock().unwrap_or_else(PoisonError::into_inner).rewind(chunk);
+        }
+    }
+
     pub(super) fn snapshot_read(&self, ticket: Ticket, bytes_max: usize) -> Result<BackgroundRead, StoreError> {
         let Some(snapshot) = self.snapshots.get(&ticket).map(Arc::clone) else {
             return Err(StoreError::Failed(format!("no snapshot is open under ticket {ticket}")));

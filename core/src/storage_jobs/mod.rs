@@ -42,6 +42,7 @@ pub(crate) use chunk::is_chunk_of;
 pub use divergent_data::{DivergentData, visit_divergent_data};
 pub use preparation::Preparation;
 pub use reader::{FinishedRead, Reader, SlowRead, Started};
+pub(crate) use snapshot_reader::CHUNKS_PER_MARK;
 pub use view::StateView;
 pub use worker::StorageWorker;
 

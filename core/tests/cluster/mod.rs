@@ -55,6 +55,7 @@ impl Cluster {
                 transfer: TransferLimits { bytes_per_second: 0, ..TransferLimits::default() },
                 scrub: ScrubLimits { interval_ms: 0, part_bytes: 64 },
                 voters_max: VOTERS_MAX,
+                has_spool: false,
             },
             nodes: BTreeMap::new(),
             network: Network::default(),
@@ -315,6 +316,10 @@ impl Cluster {
                     Output::Link(members) => self.link(id, &members),
                     output => panic!("performed by the node: {output:?}"),
                 },
+                Seen::Warning(warning) if self.trace.shows(warning.group) => {
+                    self.trace.line(format!("{id} warns about {}: {}", warning.peer, warning.problem));
+                }
+                Seen::Warning(_) => {}
                 Seen::Note(note) => self.trace.note(id, note),
             }
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
+use drey_core::internal::{CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
 use drey_core::name::{BucketName, KeyRange};
@@ -16,8 +17,8 @@ use drey_core::system::Founder;
 use drey_core::wire::Envelope;
 use drey_core::wire::frame::FrameReader;
 use drey_core::{
-    ClusterId, Config, Effects, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, ShardId, Tick, start_shard,
-    turn,
+    ClusterId, Config, Effects, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, ShardId, Tick, Ticket,
+    start_shard, turn,
 };
 
 use super::disk::{Disk, Done, Torn};
@@ -43,6 +44,7 @@ pub struct Settings {
     pub transfer: TransferLimits,
     pub scrub: ScrubLimits,
     pub voters_max: usize,
+    pub has_spool: bool,
 }
 
 /// A node, running or stopped.
@@ -53,6 +55,8 @@ pub struct Node {
     pub store: SharedStore,
     /// While set, the storage thread does nothing.
     pub store_held: bool,
+    /// While set, the jobs of the spool fail.
+    pub spool_failing: bool,
     pub now: Tick,
     starts: u64,
     /// The number of writes that its shards have submitted themselves.
@@ -76,6 +80,24 @@ struct Executor {
     worker: StorageWorker<SharedStore>,
     inbox: Inbox,
     jobs: VecDeque<StorageJob>,
+    spool: BTreeMap<Ticket, SpoolBlock>,
+}
+
+impl Executor {
+    fn run_spool_job(&mut self, job: SpoolJob, fails: bool) {
+        let done = match job {
+            SpoolJob::Write(ticket, _) | SpoolJob::Read(ticket) if fails => {
+                SpoolDone::Failed(ticket, "input/output error".into())
+            }
+            SpoolJob::Write(ticket, block) => {
+                self.spool.insert(ticket, block);
+                SpoolDone::Written(ticket)
+            }
+            SpoolJob::Read(ticket) => SpoolDone::Read(ticket, self.spool[&ticket].clone()),
+            SpoolJob::Delete(ticket) => return assert!(self.spool.remove(&ticket).is_some(), "deleted once"),
+        };
+        self.inbox.spool_done(done);
+    }
 }
 
 /// What others can observe of a node's turn.
@@ -88,14 +110,32 @@ pub enum Seen {
     Output(Box<Output>),
     /// A line for the trace.
     Note(String),
+    Warning(CopyWarning),
 }
 
 #[derive(Default)]
-struct Performed(Vec<Output>);
+struct Performed {
+    outputs: Vec<Output>,
+    spool_jobs: Vec<SpoolJob>,
+    rewinds: Vec<(Ticket, u64)>,
+    warnings: Vec<CopyWarning>,
+}
 
 impl Effects for Performed {
     fn perform(&mut self, output: Output) {
-        self.0.push(output);
+        self.outputs.push(output);
+    }
+
+    fn spool(&mut self, job: SpoolJob) {
+        self.spool_jobs.push(job);
+    }
+
+    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+        self.rewinds.push((ticket, chunk));
+    }
+
+    fn warn_of_copy(&mut self, warning: CopyWarning) {
+        self.warnings.push(warning);
     }
 }
 
@@ -107,6 +147,7 @@ impl Node {
             disk: Disk::default(),
             store: SharedStore::new(),
             store_held: false,
+            spool_failing: false,
             now: Tick { mono_ms: 1_000_000, wall_ms: WALL_MS },
             starts: 0,
             submitted: 0,
@@ -153,9 +194,18 @@ impl Node {
         let mut shards = Vec::new();
         for number in 0..self.shards {
             let seed = self.id * 1000 + self.starts;
-            let (shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
+            let (mut shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
                 .map_err(|error| error.to_string())?;
-            shards.push(Executor { shard, worker, inbox: Inbox::default(), jobs: VecDeque::new() });
+            if self.settings.has_spool {
+                shard.enable_spool();
+            }
+            shards.push(Executor {
+                shard,
+                worker,
+                inbox: Inbox::default(),
+                jobs: VecDeque::new(),
+                spool: BTreeMap::new(),
+            });
         }
         let running = Running { shards, readers: BTreeMap::new(), earlier: found.segments, carried: BTreeSet::new() };
         self.running = Some(running);
@@ -228,6 +278,15 @@ impl Node {
         shards.enumerate().map(status).collect()
     }
 
+    /// Returns the copies that it sends or receives, and the number of blocks in its spools.
+    pub fn copies(&self) -> (Vec<CopyStatus>, usize) {
+        let shards = || self.running.iter().flat_map(|running| &running.shards);
+        (
+            shards().flat_map(|executor| executor.shard.copies()).collect(),
+            shards().map(|executor| executor.spool.len()).sum(),
+        )
+    }
+
     /// Returns why a shard has stopped serving, if one has.
     pub fn failed(&self) -> Option<String> {
         let shards = &self.running.as_ref()?.shards;
@@ -287,7 +346,10 @@ impl Node {
             }
             let mut performed = Performed::default();
             turn(&mut executor.shard, now, &mut executor.inbox, &mut Vec::new(), &mut performed);
-            self.perform(number, performed.0, &mut seen);
+            performed.rewinds.into_iter().for_each(|(ticket, chunk)| executor.worker.rewind_snapshot(ticket, chunk));
+            performed.spool_jobs.into_iter().for_each(|job| executor.run_spool_job(job, self.spool_failing));
+            seen.extend(performed.warnings.into_iter().map(Seen::Warning));
+            self.perform(number, performed.outputs, &mut seen);
         }
         seen
     }

@@ -32,6 +32,26 @@ pub fn limits(cluster: &mut Cluster, id: u64) {
     }
 }
 
+/// Prints the copies that each node knows of, and the size of its spool.
+pub fn copies(cluster: &mut Cluster) {
+    for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
+        let (copies, blocks) = cluster.node(id).copies();
+        for copy in copies {
+            cluster.trace.line(format!(
+                "{id}: copy {}->{} {}, snapshot {} KB, backlog {} KB",
+                copy.from,
+                copy.to,
+                copy.stage,
+                copy.snapshot_bytes / 1000,
+                copy.backlog_bytes / 1000
+            ));
+        }
+        if blocks > 0 {
+            cluster.trace.line(format!("{id}: {blocks} blocks in the spool"));
+        }
+    }
+}
+
 pub fn status(cluster: &mut Cluster, only: Option<u64>) {
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         if only.is_some_and(|only| only != id) {

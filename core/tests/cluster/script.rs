@@ -144,6 +144,7 @@ impl Script {
             "hold-disk" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).disk.held = true),
             "release-disk" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).disk.held = false),
             "fail-disk" => cluster.node(words.number(1)).disk.failing = true,
+            "fail-spool" => cluster.node(words.number(1)).spool_failing = true,
             "hold-store" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).store_held = true),
             "release-store" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).store_held = false),
             "crash" => {
@@ -168,6 +169,7 @@ impl Script {
                 }
             }
             "continue-alone" => cluster.continue_alone(words.number(1)),
+            "copies" => reports::copies(cluster),
             "limits" => reports::limits(cluster, words.number(1)),
             "status" => reports::status(cluster, words.plain.get(1).map(|word| number(word))),
             "log-dump" => reports::log_dump(cluster, words.number(1)),
@@ -256,6 +258,7 @@ fn settings(cluster: &mut Cluster, words: &Words) {
             "scrub-every" => settings.scrub.interval_ms = duration_ms(value),
             "scrub-part-bytes" => settings.scrub.part_bytes = number(value),
             "terms" => settings.timing.clock_based_terms = *value == "clock",
+            "spool" => settings.has_spool = *value == "yes",
             "held-bytes" => settings.log.catch_up_bytes_max = number(value),
             "voters" => settings.voters_max = number(value) as usize,
             "place-timeout" => settings.timing.join_timeout_ms = duration_ms(value),

@@ -67,6 +67,7 @@ pub struct ExecutorMetrics {
     pub(crate) read_indexes: Histogram,
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
     snapshots: Snapshots<Counter>,
+    pub(crate) copies: crate::shard::copies::PublishedCopies,
     /// Watches of clients.
     watches: Watches<Counter>,
     /// How often this node found replicas that differ, as their leader.

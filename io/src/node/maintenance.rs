@@ -134,7 +134,7 @@ fn maintain(config: &Config, node: &NodeHandle, done: &mut LastRun) -> Usage {
     let settings = *node.shared.settings();
     for (mailbox, has) in node.mailboxes.iter().zip(&mut done.settings).filter(|(_, has)| **has != settings) {
         // If the mailbox is full, the shard gets the settings next time.
-        if mailbox.send(Mail::Settings(settings.of_shard(node.shared.shards))).is_ok() {
+        if mailbox.send(Mail::Settings(settings.of_shard())).is_ok() {
             *has = settings;
         }
     }

@@ -133,10 +133,7 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
         founders: if shared.identity.joined { Vec::new() } else { shared.identity.first_members() },
         timing: config.timing,
         log: LogLimits { catch_up_bytes_max: config.log.catch_up_bytes_max / u64::from(shared.shards), ..config.log },
-        transfer: TransferLimits {
-            bytes_per_second: config.snapshot_rate.div_ceil(u64::from(shared.shards)),
-            ..TransferLimits::default()
-        },
+        transfer: TransferLimits { bytes_per_second: config.snapshot_rate, ..TransferLimits::default() },
         scrub: config.scrub,
         changes_bytes_max: (config.watch_memory / u64::from(shared.shards)) as usize,
     }

@@ -31,7 +31,7 @@ pub(crate) enum Lane {
     Keys,
     /// Reads a page of a scan, or many keys.
     Ranges,
-    /// Reads for a snapshot or a scrub. One job runs at a time.
+    /// Reads for a snapshot or a scrub, or does a job of a spool. One job runs at a time.
     Background,
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::{CopyWarning, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::operation::{Command, Operation};
 use drey_core::system::Members;
@@ -103,6 +104,18 @@ impl Effects for ShardEffects {
 
     fn run_round(&mut self, round: Round) {
         self.storage.push_round(round);
+    }
+
+    fn spool(&mut self, job: SpoolJob) {
+        self.storage.copies.start(job, &self.handle);
+    }
+
+    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+        self.storage.rewind_snapshot(ticket, chunk);
+    }
+
+    fn warn_of_copy(&mut self, CopyWarning { group, peer, problem }: CopyWarning) {
+        tracing::warn!(shard = self.handle.shard.0, group = group.0, peer = peer.0, "{problem}");
     }
 
     fn announce(&mut self, group: GroupId, commands: Bytes) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::executor::{FinishedRound, Task};
+use drey_core::internal::SpoolDone;
 use drey_core::operation::{Operation, Reply};
 use drey_core::system::Members;
 use drey_core::wire::{Envelope, Notice};
@@ -39,6 +40,8 @@ pub(crate) enum Mail {
     Members(Arc<Members>),
     /// A result of the storage thread or of the pool.
     Stored(Stored),
+    /// The result of a job of the spool.
+    Spool(SpoolDone),
     /// The free space on the disks.
     DiskSpace(DiskSpace),
     /// Settings that the operator has changed.

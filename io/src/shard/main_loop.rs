@@ -26,6 +26,7 @@ const REPORT_EVERY_MS: u64 = 100;
 /// reason.
 pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u64) -> Option<EndError> {
     let handle = Rc::clone(&effects.handle);
+    effects.storage.copies.open_spool(&mut shard, &handle.node);
     let ticker = {
         let handle = Rc::clone(&handle);
         runtime::spawn_boxed(async move {
@@ -47,6 +48,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
         std::mem::swap(&mut inbox, &mut handle.inbox.borrow_mut());
         turn(&mut shard, now, &mut inbox, &mut out, &mut effects);
         effects.flush();
+        effects.storage.copies.follow(&mut shard, &handle, now.mono_ms);
         if let Some(ending) = handle.node.shared.ending.get() {
             handle.node.begin_stop();
             ticker.cancel();
@@ -114,6 +116,10 @@ pub(crate) async fn take_mail(
             Mail::Members(members) => handle.push(Input::Members(members)),
             Mail::Stored(stored) => {
                 handle.stored.borrow_mut().push(stored);
+                handle.arrived.notify();
+            }
+            Mail::Spool(done) => {
+                handle.inbox.borrow_mut().spool_done(done);
                 handle.arrived.notify();
             }
             Mail::DiskSpace(space) => handle.push(Input::DiskSpace(space)),

@@ -1,8 +1,9 @@
 //! A shard on its executor: [`main_loop`] passes inputs to core's `Shard`, and [`effects`] performs
 //! the outputs. Its storage jobs run inline, or on its [`storage_thread`]. Its [`reads`] use the
-//! view that is [`published`] after each batch.
+//! view that is [`published`] after each batch. [`copies`] has its [`spool_file`].
 
 pub(crate) mod catch_up;
+pub(crate) mod copies;
 pub(crate) mod effects;
 pub(crate) mod handle;
 pub(crate) mod incoming;
@@ -10,6 +11,7 @@ pub(crate) mod mail;
 pub(crate) mod main_loop;
 pub(crate) mod published;
 pub(crate) mod reads;
+mod spool_file;
 pub(crate) mod storage_jobs;
 pub(crate) mod storage_thread;
 mod waiting;

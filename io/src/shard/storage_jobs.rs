@@ -13,8 +13,9 @@ use drey_core::executor::Round;
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, Preparation, StorageDone, StorageJob};
 use drey_core::store::StoreError;
-use drey_core::{GroupId, Input};
+use drey_core::{GroupId, Input, Ticket};
 
+use super::copies::Copies;
 use super::handle::ShardHandle;
 use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
@@ -42,6 +43,8 @@ pub(crate) enum ToThread {
     Publish,
     /// It gets no answer.
     Prepare(Preparation),
+    /// An open snapshot continues at this chunk. It gets no answer.
+    Rewind(Ticket, u64),
 }
 
 /// A result from another thread.
@@ -57,6 +60,7 @@ pub(crate) enum Stored {
 
 /// The shard's side of its store.
 pub(crate) struct StorageJobs {
+    pub copies: Copies,
     reads: Reads,
     /// The reads that wait for a view.
     admitted: VecDeque<Admitted>,
@@ -79,9 +83,15 @@ struct OrderedJobs {
 }
 
 impl StorageJobs {
-    pub fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<ToThread>, reads: Reads) -> StorageJobs {
+    pub fn new(
+        worker: Arc<dyn InlineWorker>,
+        thread: mpsc::Sender<ToThread>,
+        reads: Reads,
+        copies: Copies,
+    ) -> StorageJobs {
         let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0 };
         StorageJobs {
+            copies,
             reads,
             admitted: VecDeque::new(),
             admitted_reads: 0,
@@ -110,6 +120,11 @@ impl StorageJobs {
     /// Adds a round of this turn.
     pub fn push_round(&mut self, round: Round) {
         self.rounds.push(round);
+    }
+
+    /// Lets an open snapshot continue at an earlier chunk, before the jobs of this turn.
+    pub fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+        self.ordered.send(ToThread::Rewind(ticket, chunk));
     }
 
     /// Prepares an entry, or fetches the keys that it will read, if that is likely to help.
@@ -195,7 +210,7 @@ impl OrderedJobs {
     }
 
     fn send(&mut self, request: ToThread) {
-        self.in_thread += usize::from(!matches!(request, ToThread::Prepare(_)));
+        self.in_thread += usize::from(!matches!(request, ToThread::Prepare(_) | ToThread::Rewind(..)));
         // The storage thread ends before the executor only when the node stops.
         let _ = self.thread.send(request);
     }

@@ -14,6 +14,7 @@ use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{Store, StoreError};
 
+use super::copies::Copies;
 use super::mail::Mail;
 use super::published::Published;
 use super::reads::Reads;
@@ -54,10 +55,11 @@ pub(crate) fn start<S: Store<View: Sync>>(
     node: Surroundings,
 ) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
     let reads = Reads::new(worker.new_reader(), Arc::clone(&node.pool), node.mailbox.clone());
+    let copies = Copies::new(Arc::clone(&node.pool));
     let (published, prefetch_until_ms) = Default::default();
     let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
     let (sender, requests) = mpsc::channel();
-    let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads);
+    let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads, copies);
     let thread = threads::spawn(name, move || storage.serve(&requests))?;
     Ok((of_shard, thread))
 }
@@ -125,6 +127,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             Some(ToThread::Publish) => return self.report(self.publish()),
             // The job that applies the entry meets the same panic, and reports it.
             Some(ToThread::Prepare(entry)) => drop(without_panic(|| self.worker().prepare(entry))),
+            Some(ToThread::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
             Some(ToThread::Job(_)) | None => {}
         }
         is_heard

@@ -6,17 +6,23 @@
 //!    for writes ([`pacing`]). Raft's announcement follows after the last chunk.
 //! 2. The receiver stages the chunks beside its own state, which still answers reads. Once Raft has
 //!    accepted the announcement, the new state replaces the old one in one step ([`install`]).
+//! 3. The receiver gets the entries after the snapshot ([`catch_up`]). Those that the sender's log
+//!    has dropped meanwhile wait on its disk ([`spool`]).
 //!
-//! [`state`] has what both sides remember during a transfer. A replica whose state is wrong or lost
-//! asks its leader for a snapshot ([`replacement`]).
+//! [`state`] has what both sides remember during a transfer, and [`progress`] reports it. A replica
+//! whose state is wrong or lost asks its leader for a snapshot ([`replacement`]).
 
+mod catch_up;
 mod install;
 pub(crate) mod pacing;
+mod progress;
 pub(super) mod replacement;
+mod spool;
 mod state;
 mod transfer;
 
 use crate::replica::Replica;
+use crate::replica::snapshot::catch_up::CatchUp;
 use crate::replica::snapshot::install::Install;
 use crate::replica::snapshot::state::{Receiving, Sending};
 use crate::storage_jobs::{SnapshotMeta, Staged};
@@ -26,8 +32,10 @@ use crate::types::LogIndex;
 #[derive(Default)]
 pub(super) struct Snapshots {
     sending: Sending,
+    catch_up: CatchUp,
     receiving: Receiving,
     install: Option<Install>,
+    pace_checked_ms: u64,
 }
 
 impl Snapshots {
@@ -53,9 +61,10 @@ impl Snapshots {
     }
 
     /// Each kind of work, and whether there is none of it.
-    pub fn idle_parts(&self) -> [(&'static str, bool); 3] {
+    pub fn idle_parts(&self) -> [(&'static str, bool); 4] {
         [
             ("a snapshot to a peer", self.sending.is_idle()),
+            ("entries for a peer", self.catch_up.is_idle()),
             ("a snapshot from a peer", self.receiving.is_idle()),
             ("an installation", self.install.is_none()),
         ]
@@ -77,6 +86,8 @@ impl Replica {
     /// As a leader: the index after which other members still need the log, because they are
     /// catching up.
     pub fn held_for_others(&self) -> Option<LogIndex> {
-        [self.snapshots.sending.oldest(), self.raft.matched_by_others()].into_iter().flatten().min()
+        // The spool takes all further entries of a snapshot that the log has overtaken.
+        let snapshots = self.snapshots.sending.indexes().filter(|index| *index >= self.raft.truncated().0);
+        snapshots.chain(self.raft.matched_by_others()).min()
     }
 }

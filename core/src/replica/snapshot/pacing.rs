@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::copies::CopyOutputs;
 use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
@@ -19,7 +20,7 @@ const BURST_US: u64 = 20_000;
 /// overlap, and be compacted again and again.
 const PER_PEER_MAX: usize = 2;
 /// How many bytes of the second one are sent while the first one is under way.
-const BESIDE_BYTES_MAX: u64 = 4 << 20;
+pub(super) const BESIDE_BYTES_MAX: u64 = 4 << 20;
 
 /// The snapshots that the groups of a shard send.
 #[derive(Default)]
@@ -34,9 +35,17 @@ pub(crate) struct Transfers {
     waiting: VecDeque<(NodeId, GroupId)>,
     /// When the next chunk may be read, in microseconds.
     due_us: u64,
+    /// The number of other shards that share the rate.
+    other_senders: u32,
+    pub outputs: CopyOutputs,
 }
 
 impl Transfers {
+    /// Sets the number of shards that share the rate, including this one.
+    pub fn share_rate(&mut self, senders: u32) {
+        self.other_senders = senders.saturating_sub(1);
+    }
+
     /// Returns whether no snapshot is being sent.
     pub fn is_idle(&self) -> bool {
         self.to.values().all(Vec::is_empty) && self.waiting.is_empty()
@@ -109,21 +118,21 @@ impl Transfers {
             return Err(self.due_us.div_ceil(1000).max(now_ms + 1));
         }
         self.waiting.pop_front();
-        self.due_us = self.due_us.max(now_us.saturating_sub(BURST_US)) + cost_us(bytes, bytes_per_second);
+        self.due_us = self.due_us.max(now_us.saturating_sub(BURST_US)) + self.cost_us(bytes, bytes_per_second);
         Ok(())
     }
 
     /// Corrects the account for a chunk that has another size than was expected.
     pub fn correct(&mut self, expected: usize, bytes: usize, bytes_per_second: u64) {
         if bytes_per_second > 0 {
-            self.due_us += cost_us(bytes, bytes_per_second);
-            self.due_us = self.due_us.saturating_sub(cost_us(expected, bytes_per_second));
+            self.due_us += self.cost_us(bytes, bytes_per_second);
+            self.due_us = self.due_us.saturating_sub(self.cost_us(expected, bytes_per_second));
         }
     }
-}
 
-fn cost_us(bytes: usize, bytes_per_second: u64) -> u64 {
-    (bytes as u64).saturating_mul(1_000_000) / bytes_per_second
+    fn cost_us(&self, bytes: usize, bytes_per_second: u64) -> u64 {
+        (bytes as u64).saturating_mul(1_000_000 * (u64::from(self.other_senders) + 1)) / bytes_per_second
+    }
 }
 
 #[cfg(test)]
@@ -207,6 +216,17 @@ mod tests {
         transfers.correct(1000, 100_000, 100_000);
         assert!(transfers.take(one, 1000, 100_000, 80_900).is_err(), "the chunk was a hundred times as large");
         assert!(transfers.take(one, 1000, 100_000, 81_100).is_ok());
+    }
+
+    #[test]
+    fn only_shards_that_send_share_the_rate() {
+        let mut transfers = Transfers::default();
+        transfers.share_rate(4);
+        let taken = bytes_per_second(&mut transfers, &[2], 10_000)[0];
+        assert!((25_000..=27_000).contains(&taken), "{taken}");
+        transfers.share_rate(1);
+        let taken = bytes_per_second(&mut transfers, &[2], 20_000)[0];
+        assert!((99_000..=103_000).contains(&taken), "{taken}");
     }
 
     #[test]

@@ -3,14 +3,16 @@
 //!
 //! A transfer survives a broken link: the sender keeps the view and the chunk under way for a
 //! while, and sends that chunk again on the next link. The receiver knows from its store how far it
-//! is, so it may even restart meanwhile.
+//! is, so it may even restart meanwhile. If that has cost it chunks, the sender goes back to them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::copies::CopyStage;
 use crate::mutation::{Mutation, is_on};
 use crate::raft::Message;
+use crate::replica::snapshot::progress::Pace;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::types::{LogIndex, NodeId, Ticket};
 
@@ -20,6 +22,8 @@ pub(super) struct Sending {
     transfers: BTreeMap<NodeId, Transfer>,
     /// When Raft last asked for a snapshot for each peer, in ms.
     wanted: BTreeMap<NodeId, u64>,
+    /// When the operator was last warned that a transfer to each peer begins again, in ms.
+    warned: BTreeMap<NodeId, u64>,
 }
 
 /// The transfer of a snapshot to a peer.
@@ -37,11 +41,16 @@ pub(super) struct Transfer {
     pub linked: bool,
     /// The time of the last progress, in ms.
     pub active_ms: u64,
+    /// When a chunk was last sent, in ms.
+    pub sent_ms: u64,
     /// Since when it waits for another transfer to the same peer, in ms.
     pub waits_ms: Option<u64>,
     pub begun_ms: u64,
     /// The size of the chunks that have arrived.
     pub bytes: u64,
+    /// The value of `bytes` before each chunk that the transfer can go back to.
+    pub bytes_at_marks: Vec<u64>,
+    pub pace: Pace,
 }
 
 /// The progress of a transfer's current chunk.
@@ -54,8 +63,8 @@ pub(super) enum Step {
     /// It is under way. Has its data, for the case that the link breaks, and whether it is the last
     /// chunk.
     Sent(Bytes, bool),
-    /// All chunks have arrived, and Raft's announcement is under way. The view is closed. The log
-    /// after the snapshot is kept for the peer.
+    /// All chunks have arrived, and Raft's announcement is under way. The view is closed. The
+    /// entries after the snapshot are kept for the peer.
     Announced,
 }
 
@@ -68,6 +77,14 @@ impl Transfer {
     /// Returns whether the view is open, but Raft has not announced the snapshot.
     pub fn is_only_offered(&self) -> bool {
         self.meta.is_some() && self.announcement.is_none()
+    }
+
+    pub fn stage(&self) -> CopyStage {
+        match self {
+            Transfer { linked: false, .. } | Transfer { waits_ms: Some(_), .. } => CopyStage::Waiting,
+            Transfer { step: Step::Announced, .. } => CopyStage::Installing,
+            _ => CopyStage::Snapshot,
+        }
     }
 }
 
@@ -96,9 +113,12 @@ impl Sending {
             step: Step::Reading,
             linked: true,
             active_ms: now_ms,
+            sent_ms: now_ms,
             waits_ms: None,
             begun_ms: now_ms,
             bytes: 0,
+            bytes_at_marks: vec![0],
+            pace: Pace::default(),
         };
         self.transfers.insert(peer, transfer);
     }
@@ -130,17 +150,24 @@ impl Sending {
         self.transfers.remove(&peer)
     }
 
-    /// Returns the peers whose transfer has made no progress since `offered_ms` if Raft has not
-    /// announced it, since `unlinked_ms` if there is no link, or since `otherwise_ms`.
-    pub fn stuck(&self, offered_ms: u64, unlinked_ms: u64, otherwise_ms: u64) -> Vec<NodeId> {
-        let since = |transfer: &Transfer| match transfer {
-            transfer if transfer.is_only_offered() => offered_ms,
-            Transfer { step: Step::Announced, .. } => unlinked_ms,
-            Transfer { linked: false, .. } => unlinked_ms,
-            _ => otherwise_ms,
-        };
-        let stuck = self.transfers.iter().filter(|(_, transfer)| transfer.active_ms < since(transfer));
-        stuck.map(|(&peer, _)| peer).collect()
+    /// Returns whether to warn that a transfer begins again: not if that was done since `since_ms`.
+    pub fn may_warn(&mut self, peer: NodeId, since_ms: u64, now_ms: u64) -> bool {
+        self.warned.retain(|_, warned_ms| *warned_ms > since_ms);
+        let is_due = !self.warned.contains_key(&peer);
+        self.warned.entry(peer).or_insert(now_ms);
+        is_due
+    }
+
+    /// Returns the peers whose transfer has made no progress for longer than it may.
+    pub fn stuck(&self, now_ms: u64, patience_ms: impl Fn(&Transfer) -> u64) -> Vec<NodeId> {
+        let stuck = self.all().filter(|(_, transfer)| now_ms > transfer.active_ms + patience_ms(transfer));
+        stuck.map(|(peer, _)| peer).collect()
+    }
+
+    /// Returns the peers that have not answered a chunk which was sent before `before_ms`.
+    pub fn unanswered(&self, before_ms: u64) -> Vec<NodeId> {
+        let is_late = |transfer: &Transfer| matches!(transfer.step, Step::Sent(..)) && transfer.sent_ms < before_ms;
+        self.all().filter(|(_, transfer)| is_late(transfer)).map(|(peer, _)| peer).collect()
     }
 
     /// Returns the peers whose next chunk waits to be read.
@@ -160,9 +187,13 @@ impl Sending {
         found.map(|(&peer, _)| peer).collect()
     }
 
-    /// The lowest index of the snapshots under way. Their receivers need the log after it.
-    pub fn oldest(&self) -> Option<LogIndex> {
-        self.transfers.values().filter_map(|transfer| Some(transfer.meta.as_ref()?.index)).min()
+    /// The indexes of the snapshots under way. Their receivers need the entries after them.
+    pub fn indexes(&self) -> impl Iterator<Item = LogIndex> {
+        self.transfers.values().filter_map(|transfer| Some(transfer.meta.as_ref()?.index))
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (NodeId, &Transfer)> {
+        self.transfers.iter().map(|(&peer, transfer)| (peer, transfer))
     }
 
     pub fn peers(&self) -> Vec<NodeId> {
@@ -180,6 +211,9 @@ pub(super) struct Receiving {
     complete: bool,
     /// The time of the last progress, in ms.
     active_ms: u64,
+    /// When the transfer began or this node started, in ms, and the size of the chunks since then.
+    begun_ms: u64,
+    bytes: u64,
 }
 
 /// The decision about a received chunk.
@@ -197,7 +231,15 @@ impl Receiving {
     /// Continues after the last chunk that the store has staged.
     pub fn resumed(staged: Staged, now_ms: u64) -> Receiving {
         let Staged { origin, next_chunk, complete } = staged;
-        Receiving { origin: Some(origin), staging: None, next_chunk, complete, active_ms: now_ms }
+        Receiving {
+            origin: Some(origin),
+            staging: None,
+            next_chunk,
+            complete,
+            active_ms: now_ms,
+            begun_ms: now_ms,
+            bytes: 0,
+        }
     }
 
     /// Returns whether the store has no staged chunks.
@@ -213,7 +255,7 @@ impl Receiving {
             if chunk != 0 || self.staging.is_some() {
                 return ChunkVerdict::Refuse;
             }
-            *self = Receiving { origin: Some(origin.clone()), ..Default::default() };
+            *self = Receiving { origin: Some(origin.clone()), begun_ms: now_ms, ..Default::default() };
         }
         if self.staging.is_some_and(|(staging, _)| staging == chunk) {
             return ChunkVerdict::Ignore;
@@ -228,6 +270,21 @@ impl Receiving {
         self.staging = Some((chunk, last));
         self.active_ms = if is_on(Mutation::ChunksDoNotRenew) && chunk > 0 { self.active_ms } else { now_ms };
         ChunkVerdict::Stage
+    }
+
+    /// Counts the size of a chunk that is being staged.
+    pub fn count(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+    }
+
+    /// The number of staged chunks.
+    pub fn chunks(&self) -> u64 {
+        self.next_chunk
+    }
+
+    /// Returns the sender, the bytes that were counted, and since when, in ms.
+    pub fn progress(&self) -> Option<(NodeId, u64, u64)> {
+        Some((self.origin.as_ref()?.from, self.bytes, self.begun_ms))
     }
 
     /// Notes that the store has staged or refused the chunk. Returns the origin of the chunk.

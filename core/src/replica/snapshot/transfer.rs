@@ -3,13 +3,30 @@
 use bytes::Bytes;
 
 use crate::config::Timing;
+use crate::copies::{CopyProblem, RestartReason};
 use crate::output::{Event, Output};
 use crate::raft::Message;
+use crate::replica::snapshot::pacing::BESIDE_BYTES_MAX;
 use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::{Origin, SnapshotMeta, StorageJob, is_chunk_of};
+use crate::storage_jobs::{CHUNKS_PER_MARK, Origin, SnapshotMeta, StorageJob, is_chunk_of};
 use crate::types::{NodeId, Ticket};
 use crate::wire::Body;
+
+/// How many times longer a member may take to install a snapshot than to stage a chunk. One that has
+/// diverged first reads all its data.
+const INSTALL_PATIENCE: u64 = 60;
+
+/// The time for which a transfer may make no progress.
+fn patience_ms(transfer: &Transfer, timing: &Timing) -> u64 {
+    let linked_ms = timing.snapshot_resume_timeout_ms.max(timing.snapshot_ack_timeout_ms);
+    match transfer {
+        _ if transfer.is_only_offered() => requests_repeat_ms(timing),
+        Transfer { linked: false, .. } => timing.snapshot_resume_timeout_ms,
+        Transfer { step: Step::Announced, .. } => INSTALL_PATIENCE * linked_ms,
+        _ => linked_ms,
+    }
+}
 
 /// The time within which a request for a snapshot is repeated.
 fn requests_repeat_ms(timing: &Timing) -> u64 {
@@ -35,9 +52,12 @@ impl Replica {
                 self.open_snapshot(peer, turn);
             }
         }
-        let (unlinked_ms, otherwise_ms) = (timing.snapshot_resume_timeout_ms, timing.snapshot_ack_timeout_ms);
-        for peer in self.snapshots.sending.stuck(ago(asked_ms), ago(unlinked_ms), ago(otherwise_ms)) {
-            self.abort_snapshot(peer, turn);
+        for peer in self.snapshots.sending.stuck(now_ms, |transfer| patience_ms(transfer, timing)) {
+            self.abandon_snapshot(peer, RestartReason::NoProgress, turn);
+        }
+        // A full outbox may have dropped the chunk or its answer.
+        for peer in self.snapshots.sending.unanswered(ago(timing.snapshot_ack_timeout_ms)) {
+            self.send_chunk(peer, turn);
         }
         for peer in self.snapshots.sending.due() {
             self.read_chunk(peer, turn);
@@ -58,6 +78,9 @@ impl Replica {
     /// Notes the peers to which Raft needs to send a snapshot.
     fn take_snapshot_requests(&mut self, turn: &mut Turn) {
         for peer in self.raft.take_wanted_snapshots() {
+            if self.is_served_by_spool(peer) {
+                continue;
+            }
             if self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_only_offered()) {
                 // The peer wants a snapshot that has all entries of its log. This view was opened
                 // a little too early.
@@ -69,12 +92,9 @@ impl Replica {
         }
     }
 
-    /// Ends the transfers that are complete, and those of snapshots that are too old.
+    /// Ends the transfers that are complete, and those to members that have left.
     fn end_obsolete_transfers(&mut self, turn: &mut Turn) {
-        let truncated = self.raft.truncated().0;
-        // The log after such a snapshot is gone, so the peer would need another one.
-        let is_too_old = |_, transfer: &Transfer, index| index < truncated && !transfer.is_only_offered();
-        for peer in self.snapshots.sending.peers_with(is_too_old) {
+        for peer in self.snapshots.sending.peers_with(|peer, _, _| !self.raft.has_peer(peer)) {
             self.abort_snapshot(peer, turn);
         }
         let raft = &self.raft;
@@ -93,6 +113,7 @@ impl Replica {
 
     fn open_snapshot(&mut self, peer: NodeId, turn: &mut Turn) {
         let ticket = turn.ticket();
+        self.snapshots.catch_up.members.remove(&peer);
         self.snapshots.sending.start(peer, ticket, turn.now.mono_ms);
         turn.out.push(Output::Storage(StorageJob::SnapshotOpen { group: self.group, ticket }));
     }
@@ -174,6 +195,7 @@ impl Replica {
             last: *last,
             data: data.clone(),
         };
+        transfer.sent_ms = turn.now.mono_ms;
         self.send(peer, body, turn);
     }
 
@@ -200,9 +222,7 @@ impl Replica {
     /// There is a new link to a peer. The last message of the transfer may have been lost, so both
     /// sides repeat theirs: a link goes one way only, and the two do not come up at the same time.
     pub fn transfer_linked(&mut self, peer: NodeId, turn: &mut Turn) {
-        if let Some((transfer, chunk)) = self.snapshots.receiving.last_of(peer) {
-            self.send(peer, Body::SnapshotAck { transfer, chunk, accepted: true }, turn);
-        }
+        self.confirm_last_chunk(peer, turn);
         let Some(transfer) = self.snapshots.sending.to(peer) else { return };
         (transfer.linked, transfer.active_ms) = (true, turn.now.mono_ms);
         if let (Some(meta), Some(_)) = (&transfer.meta, &transfer.announcement) {
@@ -217,26 +237,57 @@ impl Replica {
         }
     }
 
+    /// Tells the sender of a snapshot how far this replica is.
+    fn confirm_last_chunk(&self, peer: NodeId, turn: &mut Turn) {
+        if let Some((transfer, chunk)) = self.snapshots.receiving.last_of(peer) {
+            self.send(peer, Body::SnapshotAck { transfer, chunk, accepted: true }, turn);
+        }
+    }
+
+    /// Goes back to the last mark up to `lacking`, the first chunk that a restart has cost the peer.
+    fn rewind(&mut self, peer: NodeId, lacking: u64, turn: &mut Turn) {
+        let Some(transfer) = self.snapshots.sending.to(peer) else { return };
+        // The peer repeats its position when it refuses the chunk that is being read.
+        if !turn.transfers.outputs.has_spool || !matches!(transfer.step, Step::Due | Step::Sent(..)) {
+            return;
+        }
+        let mark = lacking / CHUNKS_PER_MARK;
+        transfer.bytes_at_marks.truncate(mark as usize + 1);
+        transfer.bytes = transfer.bytes_at_marks[mark as usize];
+        transfer.chunk = mark * CHUNKS_PER_MARK;
+        transfer.step = Step::Due;
+        transfer.pace = Default::default();
+        turn.transfers.outputs.rewinds.push((transfer.ticket, transfer.chunk));
+    }
+
     /// The peer has staged or refused a chunk.
     pub fn snapshot_ack(&mut self, peer: NodeId, transfer: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
         let is_known = self.transfer_id(peer) == transfer;
-        let Some(transfer) = self.snapshots.sending.to(peer).filter(|known| is_known && known.chunk == chunk) else {
+        let Some(transfer) = self.snapshots.sending.to(peer).filter(|_| is_known) else { return };
+        if accepted && chunk < transfer.chunk.saturating_sub(1) {
+            return self.rewind(peer, chunk + 1, turn);
+        }
+        if chunk != transfer.chunk {
             return;
-        };
+        }
         let Step::Sent(data, last) = &transfer.step else { return };
         if !accepted {
-            return self.abort_snapshot(peer, turn);
+            return self.abandon_snapshot(peer, RestartReason::Refused, turn);
         }
         transfer.active_ms = turn.now.mono_ms;
         transfer.bytes += data.len() as u64;
         if !last {
             transfer.chunk += 1;
+            if transfer.chunk.is_multiple_of(CHUNKS_PER_MARK) {
+                transfer.bytes_at_marks.push(transfer.bytes);
+            }
             transfer.step = Step::Due;
             return self.read_chunk(peer, turn);
         }
         transfer.step = Step::Announced;
         let Transfer { ticket, meta, announcement, bytes, begun_ms, .. } = transfer;
-        let (ticket, bytes, took_ms) = (*ticket, *bytes, turn.now.mono_ms.saturating_sub(*begun_ms));
+        let (ticket, bytes, begun_ms) = (*ticket, *bytes, *begun_ms);
+        let took_ms = turn.now.mono_ms.saturating_sub(begun_ms);
         let index = meta.as_ref().map(|meta| meta.index).unwrap_or_default();
         let announcement = announcement.clone();
         turn.transfers.end(peer, self.group, turn.now.mono_ms);
@@ -245,13 +296,28 @@ impl Replica {
             self.send(peer, Body::Raft(announcement), turn);
         }
         self.raft.snapshot_sent(peer, true);
+        let member = self.snapshots.catch_up.begin(peer, index, turn);
+        member.begun_ms = begun_ms;
+        member.snapshot_bytes = bytes;
         turn.out.push(Output::Storage(StorageJob::SnapshotClose { ticket }));
+    }
+
+    /// Ends a transfer that the peer still needs, with a warning if it had begun.
+    pub(super) fn abandon_snapshot(&mut self, peer: NodeId, reason: RestartReason, turn: &mut Turn) {
+        let sending = &mut self.snapshots.sending;
+        let since_ms = turn.now.mono_ms.saturating_sub(turn.config.timing.snapshot_ack_timeout_ms);
+        let has_begun = sending.to(peer).is_some_and(|transfer| transfer.announcement.is_some());
+        if has_begun && sending.may_warn(peer, since_ms, turn.now.mono_ms) {
+            turn.transfers.outputs.warn(self.group, peer, CopyProblem::BeginsAgain(reason));
+        }
+        self.abort_snapshot(peer, turn);
     }
 
     /// Ends the transfer to a peer. Raft asks for a new one if the peer still needs it.
     fn abort_snapshot(&mut self, peer: NodeId, turn: &mut Turn) {
         if self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_announced()) {
             self.snapshots.sending.end(peer);
+            self.snapshots.catch_up.members.remove(&peer);
             return;
         }
         self.raft.snapshot_sent(peer, false);
@@ -259,10 +325,10 @@ impl Replica {
         self.close_view(peer, turn);
     }
 
-    /// Ends all transfers.
+    /// Ends all transfers, because this replica no longer leads.
     pub(in crate::replica) fn abort_snapshots(&mut self, turn: &mut Turn) {
         for peer in self.snapshots.sending.peers() {
-            self.abort_snapshot(peer, turn);
+            self.abandon_snapshot(peer, RestartReason::LeaderChanged, turn);
         }
     }
 
@@ -283,11 +349,21 @@ impl Replica {
             return self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn);
         }
         let origin = Origin { from, transfer, meta: meta.clone() };
+        let staged_bytes = self.snapshots.receiving.chunks().saturating_mul(turn.config.transfer.chunk_bytes as u64);
         match self.snapshots.receiving.chunk(&origin, chunk, last, turn.now.mono_ms) {
             ChunkVerdict::Ignore => {}
-            ChunkVerdict::Refuse => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn),
+            ChunkVerdict::Refuse => {
+                // A sender that can go back ignores the refusal.
+                self.confirm_last_chunk(from, turn);
+                self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn);
+            }
             ChunkVerdict::Confirm => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: true }, turn),
             ChunkVerdict::Stage => {
+                // A snapshot that waits for another one begins again as a matter of course.
+                if chunk == 0 && staged_bytes > 4 * BESIDE_BYTES_MAX {
+                    turn.transfers.outputs.warn(self.group, from, CopyProblem::BeginsAgain(RestartReason::Replaced));
+                }
+                self.snapshots.receiving.count(data.len());
                 turn.out.push(Output::Storage(StorageJob::SnapshotStage { group: self.group, origin, chunk, data }));
             }
         }
