@@ -1,5 +1,6 @@
 //! Tests that real nodes lose no write: after kills, with old disks, and across versions.
 
+mod copies;
 mod earlier_versions;
 mod killed_nodes;
 mod retried_creates;

@@ -1,22 +1,30 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
+use std::time::Duration;
+
 use drey_client::proto::StatusResponse;
+use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
 use drey_service::text::duration;
 use drey_service::text::numbers::format_bytes;
+use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::verdict::Verdict;
 use crate::{Context, Exit, Failure};
 
+/// How long `drey cluster` waits for the other leaders to report their copies.
+const COPIES_WITHIN: Duration = Duration::from_millis(500);
+
 pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
-    let view = node_view(&status);
+    let node = WithCopies::of(node_view(&status), &status);
     if context.output.is_json() {
-        context.output.json(&WithFormerNames(&view))?;
+        context.output.json(&WithFormerNames(&node))?;
         return Ok(());
     }
+    let view = &node.view;
     let metadata = &view.metadata;
     let lines = [
         ("node", format!("{} (id {})", view.name, view.id)),
@@ -39,6 +47,7 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
         context.output.line(&format!("{name:<16}{value}"))?;
     }
     context.output.line("")?;
+    show_copies(context, &node.copies)?;
     let (used, unused): (Vec<_>, Vec<_>) = metadata.limits.iter().partition(|limit| limit.used + limit.refused > 0);
     if !used.is_empty() {
         let row = |limit: &&LimitView<'_>| {
@@ -58,17 +67,19 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
         #[serde(flatten)]
         verdict: &'a Verdict,
         #[serde(flatten)]
-        view: &'a ClusterView<'a>,
+        cluster: &'a WithCopies<'a, ClusterView<'a>>,
     }
-    let status = status(context, "cannot show the cluster").await?;
-    let (view, verdict) = (cluster_view(&status), Verdict::of(&status));
+    let mut status = status(context, "cannot show the cluster").await?;
+    add_copies_of_leaders(context, &mut status).await;
+    let cluster = WithCopies::of(cluster_view(&status), &status);
+    let (view, verdict) = (&cluster.view, Verdict::of(&status));
     if context.output.is_json() {
-        context.output.json(&WithFormerNames(&Judged { verdict: &verdict, view: &view }))?;
+        context.output.json(&WithFormerNames(&Judged { verdict: &verdict, cluster: &cluster }))?;
         return Ok(verdict.exit);
     }
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
-    context.output.line(&describe_format(&view))?;
+    context.output.line(&describe_format(view))?;
     context.output.line("")?;
     let row = |member: &MemberView<'_>| {
         vec![
@@ -84,6 +95,7 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
     let rows = view.members.iter().map(row).collect();
     context.output.table(&["ID", "NAME", "ADDRESS", "ROLE", "LEADS", "REACHABLE", "VERSION"], &[0, 4], rows)?;
     context.output.line("")?;
+    show_copies(context, &cluster.copies)?;
     let row = |group: &GroupView<'_>| {
         vec![
             group.id.to_string(),
@@ -96,6 +108,27 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
     let rows = view.groups.iter().map(row).collect();
     context.output.table(&["GROUP", "LEADER", "TERM", "COMMITTED", "APPLIED"], &[0, 2, 3, 4], rows)?;
     Ok(verdict.exit)
+}
+
+/// Adds the copies that other leaders send, which only they and their receivers know of. A leader
+/// that does not answer at once is left out.
+async fn add_copies_of_leaders(context: &Context, status: &mut StatusResponse) {
+    let client = context.client.with_timeout(COPIES_WITHIN);
+    let others = status.members.iter().filter(|member| member.id != status.node && member.reachable);
+    let asked = others.filter(|member| member.leader_count > 0).map(|leader| client.status_of(&leader.name));
+    for leader in join_all(asked).await.into_iter().flatten() {
+        status.copies.retain(|copy| copy.from != leader.node);
+        status.copies.extend(leader.copies.into_iter().filter(|copy| copy.from == leader.node));
+    }
+    status.copies.sort_by_key(|copy| (copy.group, copy.to));
+}
+
+fn show_copies(context: &mut Context, copies: &[CopyView<'_>]) -> Result<(), Failure> {
+    if !copies.is_empty() {
+        context.output.table(&CopyView::COLUMNS, &[0, 4, 5, 6], copies.iter().map(CopyView::row).collect())?;
+        context.output.line("")?;
+    }
+    Ok(())
 }
 
 async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drey_client::proto::StatusRequest;
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, NodeId};
+use drey_service::json::copies::WithCopies;
 use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::status::{ClusterView, MemberView, NodeView, cluster_view, node_view};
 use drey_service::members::{MemberRef, NewMember};
@@ -52,17 +53,20 @@ impl From<ViewQuery> for StatusRequest {
     }
 }
 
-pub(crate) async fn node(call: &Call, input: Input<(), ViewQuery>) -> Result<Rendered<NodeView<'static>>, Refusal> {
+pub(crate) async fn node(
+    call: &Call,
+    input: Input<(), ViewQuery>,
+) -> Result<Rendered<WithCopies<'static, NodeView<'static>>>, Refusal> {
     let status = status::of_member(call, input.query.into()).await?;
-    Ok(Rendered(json(&WithFormerNames(&node_view(&status))), PhantomData))
+    Ok(Rendered(json(&WithFormerNames(&WithCopies::of(node_view(&status), &status))), PhantomData))
 }
 
 pub(crate) async fn cluster(
     call: &Call,
     input: Input<(), ViewQuery>,
-) -> Result<Rendered<ClusterView<'static>>, Refusal> {
+) -> Result<Rendered<WithCopies<'static, ClusterView<'static>>>, Refusal> {
     let status = status::of_member(call, input.query.into()).await?;
-    Ok(Rendered(json(&WithFormerNames(&cluster_view(&status))), PhantomData))
+    Ok(Rendered(json(&WithFormerNames(&WithCopies::of(cluster_view(&status), &status))), PhantomData))
 }
 
 /// The members.

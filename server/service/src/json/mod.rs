@@ -2,13 +2,14 @@
 //! suggest the nearest valid name.
 //!
 //! - [`values`] has keys, values and entries, and [`batches`] has batches and transactions;
-//! - [`status`] describes nodes and clusters, with [`scrub`] and [`former_names`];
+//! - [`status`] describes nodes and clusters, with [`copies`], [`scrub`] and [`former_names`];
 //! - [`live`] has log lines, calls and activity.
 
 #![allow(missing_docs, reason = "the comments of these types are published in the API's description")]
 
 pub mod batches;
 pub mod collections;
+pub mod copies;
 pub mod former_names;
 pub mod history;
 pub mod live;

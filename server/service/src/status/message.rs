@@ -1,9 +1,10 @@
 //! The status of this node or of another member, as the message that all protocols start from.
 
 use drey_client::proto::{self, StatusRequest, StatusResponse};
+use drey_core::internal::CopyStatus;
 use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::Member;
-use drey_core::{DiskSpace, DiskSpaceLevel, Error, ShardId};
+use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
 use drey_io::{NodeStatus, Role};
 
 use crate::{Backend, Call};
@@ -18,7 +19,8 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
             Ok(match call.backend().node() {
                 Ok(node) => {
                     let unique_id = Some(node.cluster_id().unwrap_or_default());
-                    StatusResponse { cluster: node.founding_id(), unique_id, ..status }
+                    let copies = node.copies().iter().map(|status| copy(status, node.node_id())).collect();
+                    StatusResponse { cluster: node.founding_id(), unique_id, copies, ..status }
                 }
                 Err(_) => status,
             })
@@ -44,6 +46,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         memory_bytes: node.memory_bytes,
         cluster: node.cluster,
         unique_id: None,
+        copies: Vec::new(),
         name: node.name,
         engine: node.engine,
         runtime: node.runtime,
@@ -104,5 +107,17 @@ fn scrub(scrub: &ScrubStatus) -> proto::Scrub {
         finished_ms_ago: scrub.finished_ms_ago,
         differences: scrub.differences,
         skipped: scrub.skipped,
+    }
+}
+
+fn copy(copy: &CopyStatus, own: NodeId) -> proto::CopyStatus {
+    proto::CopyStatus {
+        group: copy.group.0,
+        from: copy.from.0,
+        to: copy.to.0,
+        stage: copy.stage.to_string(),
+        snapshot_bytes: copy.snapshot_bytes,
+        backlog_bytes: (copy.from == own).then_some(copy.backlog_bytes),
+        elapsed_ms: copy.elapsed_ms,
     }
 }

@@ -1,0 +1,71 @@
+//! The copies that bring members up to date, in JSON and in words.
+
+use drey_client::proto::{CopyStatus, StatusResponse};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::text::duration;
+use crate::text::numbers::format_bytes;
+
+/// The status of a node or of a cluster, with the copies that are under way.
+#[derive(JsonSchema, Serialize)]
+#[schemars(inline)]
+#[non_exhaustive]
+pub struct WithCopies<'a, T> {
+    #[serde(flatten)]
+    pub view: T,
+    pub copies: Vec<CopyView<'a>>,
+}
+
+/// A copy of a group for a member that is new or far behind.
+#[derive(JsonSchema, Serialize)]
+#[non_exhaustive]
+pub struct CopyView<'a> {
+    pub group: u32,
+    /// The leader.
+    pub from: &'a str,
+    /// The member that gets the copy.
+    pub to: &'a str,
+    /// `waiting`, `snapshot`, `installing` or `catching_up`.
+    pub stage: &'a str,
+    /// The part of the snapshot that has arrived.
+    pub snapshot_bytes: u64,
+    /// The later writes that the member still lacks. Only the leader knows them.
+    pub backlog_bytes: Option<u64>,
+    pub elapsed_ms: u64,
+}
+
+impl<'a, T> WithCopies<'a, T> {
+    /// Adds the copies of this status to a view.
+    pub fn of(view: T, status: &'a StatusResponse) -> WithCopies<'a, T> {
+        let name = |id| status.members.iter().find(|member| member.id == id).map_or("unknown", |member| &member.name);
+        let copy = |copy: &'a CopyStatus| CopyView {
+            group: copy.group,
+            from: name(copy.from),
+            to: name(copy.to),
+            stage: &copy.stage,
+            snapshot_bytes: copy.snapshot_bytes,
+            backlog_bytes: copy.backlog_bytes,
+            elapsed_ms: copy.elapsed_ms,
+        };
+        WithCopies { view, copies: status.copies.iter().map(copy).collect() }
+    }
+}
+
+impl CopyView<'_> {
+    /// The heads of the columns of [`CopyView::row`].
+    pub const COLUMNS: [&'static str; 7] = ["COPY OF GROUP", "FROM", "TO", "STAGE", "SNAPSHOT", "BACKLOG", "TIME"];
+
+    /// Returns its row in a table.
+    pub fn row(&self) -> Vec<String> {
+        vec![
+            self.group.to_string(),
+            self.from.to_owned(),
+            self.to.to_owned(),
+            self.stage.replace('_', " "),
+            format_bytes(self.snapshot_bytes),
+            self.backlog_bytes.map_or("-".to_owned(), format_bytes),
+            duration::format(self.elapsed_ms),
+        ]
+    }
+}
