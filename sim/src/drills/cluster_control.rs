@@ -39,6 +39,12 @@ impl DrillClient<'_> {
         if followers.len() < 2 { Err(Stop::Interrupted) } else { Ok((leader, *self.rng.pick(&followers))) }
     }
 
+    /// Stops a host, and runs until its leaders keep no more entries for it.
+    pub fn stop_until_missed(&mut self, host: usize) -> Result<(), Stop> {
+        self.world.stop(&[host]);
+        Ok(self.world.run_for(3 * self.plan.timing.election_ms())?)
+    }
+
     /// Makes a host the leader of the group, and the receiver of later requests. Returns it.
     pub fn lead_at(&mut self, host: usize) -> Result<usize, Stop> {
         self.host = host;

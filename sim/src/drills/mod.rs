@@ -19,6 +19,7 @@ mod forged_messages;
 mod invalid_requests;
 mod keys;
 mod lagging_follower;
+mod large_copy;
 mod members;
 mod overload;
 mod recovery;
@@ -111,7 +112,7 @@ pub enum Drill {
     CorrectedClocks,
     /// A scan, a session and a watch are used for longer than they may be idle.
     SteadyUse,
-    /// A snapshot takes longer than its timeouts.
+    /// A snapshot takes longer than its timeouts. Another one takes longer than the log lasts.
     SlowSnapshot,
     /// Each write is read at once at a follower that lags.
     LaggingFollower,
@@ -236,7 +237,7 @@ impl Drill {
             Drill::TwoLosses => recovery::two_losses(client),
             Drill::CorrectedClocks => clocks::corrected_clocks(client),
             Drill::SteadyUse => steady_use::steady_use(client),
-            Drill::SlowSnapshot => steady_use::slow_snapshot(client),
+            Drill::SlowSnapshot => steady_use::slow_snapshot(client).and_then(|()| large_copy::large_copy(client)),
             Drill::LaggingFollower => lagging_follower::lagging_follower(client),
         }
     }

@@ -91,7 +91,7 @@ pub(super) fn slow_snapshot(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     let (leader, follower) = client.leader_and_follower()?;
     let replica = (client.group(), client.world.id_of(follower));
-    client.world.stop(&[follower]);
+    client.stop_until_missed(follower)?;
     client.host = leader;
     // The log is too short for these values, and they outlast the time in which the drill watches.
     let chunks = 2 * CHUNKS_PER_SECOND * WATCHED_MS / 1_000;

@@ -67,7 +67,8 @@ impl Process {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
             let viewed = || running.worker.has_open_snapshot().then(|| "the view of a snapshot".to_owned());
             let reading = || (!running.reads.is_idle()).then(|| "reads in the pool".to_owned());
-            running.shard.unfinished().or_else(counted).or_else(viewed).or_else(reading)
+            let spooled = || (!running.spool.is_empty()).then(|| "blocks in the spool".to_owned());
+            running.shard.unfinished().or_else(counted).or_else(viewed).or_else(reading).or_else(spooled)
         })
     }
 

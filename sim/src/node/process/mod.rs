@@ -8,6 +8,7 @@ mod jobs;
 mod messages;
 mod pending;
 mod reads;
+mod spool;
 mod status;
 mod tasks;
 
@@ -60,6 +61,7 @@ pub struct Running {
     inbox: Inbox,
     worker: StorageWorker<SharedStore>,
     reads: Reads,
+    spool: spool::Spool,
     /// No read of the store begins before this time.
     stalled_until_ms: u64,
     /// The jobs of the storage thread.
@@ -132,6 +134,7 @@ impl Process {
         let running = |(shard, worker): (Shard, StorageWorker<SharedStore>)| Running {
             shard,
             reads: Reads::new(worker.new_reader()),
+            spool: Default::default(),
             stalled_until_ms: 0,
             worker,
             inbox: Inbox::default(),
@@ -141,6 +144,10 @@ impl Process {
             synced_ms: 0,
         };
         let mut shards: Vec<Running> = shards.into_iter().map(running).collect();
+        // Older versions have no spool.
+        if config.format == FORMAT {
+            shards.iter_mut().for_each(|running| running.shard.enable_spool());
+        }
         // The writes of the recovery must not wait for the first tick.
         shards.iter_mut().for_each(|shard| shard.inbox.push(Input::Tick));
         Process {
@@ -343,6 +350,7 @@ impl Process {
             self.pass_on(number, input, disk, shared);
         }
         self.finish_rounds(shared);
+        self.finish_spool_jobs(shared);
         while let Some((number, done)) = self.finish_read(shared) {
             self.pass_on(number, Input::Storage(done), disk, shared);
         }
@@ -425,14 +433,15 @@ impl Process {
                 submitted: Vec::new(),
                 carried: &mut self.carried,
             };
-            let (admitted, rounds, preparations) = Default::default();
-            let mut effects = KeepingReads { runner: &mut runner, is_store_stalled, admitted, rounds, preparations };
+            let mut effects = KeepingReads::new(&mut runner, is_store_stalled);
             turn(shard, now, inbox, &mut self.outputs, &mut effects);
-            let KeepingReads { admitted, rounds, preparations, .. } = effects;
+            let KeepingReads { admitted, rounds, preparations, spool_jobs, rewinds, .. } = effects;
             let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
             admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
             rounds.into_iter().for_each(|round| self.run_round(number, round, shared));
             preparations.into_iter().for_each(|entry| self.shards[number].worker.prepare(entry));
+            spool_jobs.into_iter().for_each(|job| self.start_spool_job(number, job, shared));
+            rewinds.into_iter().for_each(|(ticket, chunk)| self.shards[number].worker.rewind_snapshot(ticket, chunk));
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::{CopyWarning, SpoolJob};
 use drey_core::storage_jobs::{
     BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
 };
 use drey_core::wire::Notice;
-use drey_core::{Effects, GroupId, LogIndex, NodeId, Output};
+use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, Ticket};
 
 use super::effects::EffectRunner;
 use super::{Process, Running};
@@ -51,9 +52,42 @@ pub(super) struct KeepingReads<'a, 'b> {
     pub admitted: Vec<Admitted>,
     pub rounds: Vec<Round>,
     pub preparations: Vec<Preparation>,
+    pub spool_jobs: Vec<SpoolJob>,
+    pub rewinds: Vec<(Ticket, u64)>,
+}
+
+impl<'a, 'b> KeepingReads<'a, 'b> {
+    pub fn new(runner: &'a mut EffectRunner<'b>, is_store_stalled: bool) -> KeepingReads<'a, 'b> {
+        KeepingReads {
+            runner,
+            is_store_stalled,
+            admitted: Vec::new(),
+            rounds: Vec::new(),
+            preparations: Vec::new(),
+            spool_jobs: Vec::new(),
+            rewinds: Vec::new(),
+        }
+    }
 }
 
 impl Effects for KeepingReads<'_, '_> {
+    fn spool(&mut self, job: SpoolJob) {
+        self.spool_jobs.push(job);
+    }
+
+    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+        let EffectRunner { node, number, shared, .. } = self.runner;
+        shared
+            .trace
+            .event_hashed_as(&(ticket, chunk), format_args!("n{node}.{number} -> rewind {ticket} to chunk {chunk}"));
+        self.rewinds.push((ticket, chunk));
+    }
+
+    fn warn_of_copy(&mut self, warning: CopyWarning) {
+        let EffectRunner { node, number, shared, .. } = self.runner;
+        shared.trace.event_hashed_as(&warning, format_args!("n{node}.{number} -> {warning:?}"));
+    }
+
     fn send_notice(&mut self, peer: NodeId, notice: Notice) {
         let EffectRunner { node, number, shared, links, died, .. } = self.runner;
         if died.is_none() {
