@@ -193,8 +193,9 @@ pub const SCRUB_PART_BYTES_MAX: u64 = 16 << 20;
 /// second file format.
 pub const DIVERGENT_DATA_BYTES_MAX: u64 = 1 << 30;
 
-/// The maximum size of a field of a hash, or a member of a set. A sorted set writes each member twice.
-pub const MEMBER_BYTES_MAX: usize = 1_000_000;
+/// The maximum size of a field of a hash, or a member of a set. A job must be able to move from a
+/// list to any other collection.
+pub const MEMBER_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// The maximum number of fields in an entry of a stream.
 pub const STREAM_FIELDS_MAX: usize = 30_000;
@@ -205,7 +206,7 @@ pub const BITMAP_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of elements that a command returns, combines, or removes one by one.
 pub const ELEMENTS_PER_COMMAND_MAX: u64 = 250_000;
 
-/// The maximum size of the pages of collections that a task reads.
+/// The maximum size of the pages of collections that a task reads, together with its keys and values.
 pub const TASK_PAGE_BYTES_MAX: usize = 128 << 20;
 
 /// The maximum size of the reply to a task, such as a whole collection. It fits into a frame.

@@ -15,6 +15,10 @@ fn key_of(offset: usize) -> [u8; 4] {
     (offset as u32).to_be_bytes()
 }
 
+pub(super) fn key_of_chunk_with(offset: usize) -> [u8; 4] {
+    key_of(offset - offset % CHUNK_BYTES)
+}
+
 pub(super) fn offset_of(chunk: &Cell) -> usize {
     (&chunk.key[..]).try_get_u32().unwrap_or_default() as usize
 }

@@ -8,6 +8,7 @@
 //! 3  remove: rank number | count number
 //! 4  remove a key: key; only in entries from before format 16
 //! 5  a change that may be buffered; since format 16
+//! 6  add a member to both tables of a sorted set: score and member, as one string; since format 17
 //! ```
 
 use std::ops::Range;
@@ -19,9 +20,11 @@ use super::change::Change;
 use super::fields::{Fields, put_number, put_string};
 use super::head::Head;
 use super::page::{Cell, Subtree};
+use super::sorted_set::{SCORE_BYTES, SCORES};
 use super::tree::{Editor, Target};
-use super::{Pages, check_cell};
+use super::{ELEMENTS, Pages, check_cell};
 use crate::error::Error;
+use crate::limits::MEMBER_BYTES_MAX;
 use crate::machine::DecodeError;
 
 const TABLES_MAX: u8 = 4;
@@ -31,12 +34,15 @@ const REPLACE: u8 = 2;
 const REMOVE: u8 = 3;
 const REMOVE_KEY: u8 = 4;
 const CHANGE: u8 = 5;
+const SCORED: u8 = 6;
 
 pub(super) enum Edit<'a> {
     Put(Target, Cell),
     Remove(Range<u64>),
     RemoveKey(&'a [u8]),
     Change(Change<'a>),
+    /// A score with its member behind it.
+    Scored(Bytes),
 }
 
 impl<'a> Edit<'a> {
@@ -48,6 +54,7 @@ impl<'a> Edit<'a> {
             Edit::Remove(_) => REMOVE,
             Edit::RemoveKey(_) => REMOVE_KEY,
             Edit::Change(_) => CHANGE,
+            Edit::Scored(_) => SCORED,
         };
         out.reserve(64);
         out.push(TABLES_MAX * kind + table as u8);
@@ -62,6 +69,7 @@ impl<'a> Edit<'a> {
             }
             Edit::RemoveKey(key) => put_string(key, out),
             Edit::Change(change) => change.encode(out),
+            Edit::Scored(element) => put_string(element, out),
         }
     }
 
@@ -78,6 +86,10 @@ impl<'a> Edit<'a> {
             }
             REMOVE_KEY => return Ok((table, Edit::RemoveKey(input.string()?))),
             CHANGE => return Ok((table, Edit::Change(Change::decode(input)?))),
+            SCORED => match input.string()? {
+                element if element.len() < SCORE_BYTES => return Err(DecodeError("a member without a score")),
+                element => return Ok((table, Edit::Scored(edits.slice_ref(element)))),
+            },
             _ => return Err(DecodeError("unknown kind of edit")),
         };
         Ok((table, Edit::Put(target, Cell { key, value: edits.slice_ref(input.string()?) })))
@@ -86,7 +98,7 @@ impl<'a> Edit<'a> {
     /// Returns how many cells its table must have.
     fn count_min(&self) -> u64 {
         match self {
-            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) | Edit::Change(_) => 0,
+            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) | Edit::Change(_) | Edit::Scored(_) => 0,
             Edit::Put(Target::Before(rank), _) => *rank,
             Edit::Put(Target::At(rank), _) => rank + 1,
             Edit::Remove(ranks) => ranks.end,
@@ -108,7 +120,7 @@ impl Head {
         let editor = &mut Editor::new(pages, unused);
         match edit {
             Edit::Put(target, cell) => {
-                check_cell(&cell)?;
+                check_cell(&cell, MEMBER_BYTES_MAX)?;
                 let replaced = root.put(editor, target, &cell)?;
                 return root.grow().map(|()| replaced);
             }
@@ -118,6 +130,12 @@ impl Head {
                 root.remove(editor, rank..rank + u64::from(value.is_some()))?;
             }
             Edit::Change(change) => root.change(editor, change)?,
+            Edit::Scored(element) => {
+                let score = Cell { key: element.slice(SCORE_BYTES..), value: element.slice(..SCORE_BYTES) };
+                self.apply(pages, SCORES, Edit::Put(Target::Key, score), unused)?;
+                let element = Cell { key: element, value: Bytes::new() };
+                return self.apply(pages, ELEMENTS, Edit::Put(Target::Key, element), unused);
+            }
         }
         // Also a removal can pass buffers on, and so split pages.
         root.grow()?;

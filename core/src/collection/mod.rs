@@ -19,6 +19,8 @@ mod change;
 mod edit;
 mod fields;
 pub(crate) mod head;
+#[doc(hidden)]
+pub mod internal;
 pub(crate) mod page;
 mod part;
 mod sorted_set;
@@ -40,6 +42,7 @@ pub use crate::machine::Failure;
 use change::Change;
 use edit::Edit;
 use head::Head;
+use internal::HELD_BYTES_MAX;
 pub use page::Cell;
 use page::{Page, Subtree};
 pub use part::{Element, Part};
@@ -50,6 +53,8 @@ pub use write::Edits;
 
 /// The table with the elements, in their order.
 const ELEMENTS: usize = 0;
+/// The largest field or member before format 17, in which a sorted set wrote each member twice.
+const FORMER_MEMBER_BYTES_MAX: usize = 1_000_000;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -61,6 +66,11 @@ pub trait Pages {
     /// Returns whether the changed pages of its collections are dropped, so that only their edits count.
     fn are_drafts(&self) -> bool {
         false
+    }
+
+    /// Counts steps of work before they are taken. Fails if the command must stop instead.
+    fn spend(&self, _steps: u64) -> Result<()> {
+        Ok(())
     }
 }
 
@@ -75,6 +85,8 @@ pub struct Collection<P> {
     pub(crate) edit_bytes_max: usize,
     /// The size of its edits up to which they may be buffered.
     pub(crate) buffered_bytes_max: usize,
+    /// Whether its edits may be those of format 17, in which a member is as large as any value.
+    pub(crate) has_long_members: bool,
     /// The stored pages that it no longer uses.
     pub(crate) unused: Vec<Subtree>,
 }
@@ -88,6 +100,7 @@ impl<P: Pages> Collection<P> {
             edits: Vec::new(),
             edit_bytes_max: BATCH_BYTES_MAX,
             buffered_bytes_max: 0,
+            has_long_members: false,
             unused: Vec::new(),
         }
     }
@@ -123,7 +136,7 @@ impl<P: Pages> Collection<P> {
 
     /// Sets a field. Returns whether it is new.
     pub fn set(&mut self, field: Bytes, value: Bytes) -> Result<bool> {
-        check_size("field or member", &field, MEMBER_BYTES_MAX)?;
+        check_size("field or member", &field, self.member_bytes_max())?;
         if !self.can_buffer(ELEMENTS, Change { key: &field, former: None, value: Some(&value) }) {
             return Ok(self.set_in(ELEMENTS, field, value)?.is_none());
         }
@@ -154,7 +167,7 @@ impl<P: Pages> Collection<P> {
         self.remove_ranks_from(ELEMENTS, ranks)
     }
 
-    /// Returns elements, at most [`ELEMENTS_PER_COMMAND_MAX`].
+    /// Returns elements, at most [`ELEMENTS_PER_COMMAND_MAX`] with 40 MiB.
     pub fn cells(&self, ranks: Range<u64>) -> Result<Vec<Cell>> {
         self.cells_of(ELEMENTS, ranks)
     }
@@ -198,6 +211,10 @@ impl<P: Pages> Collection<P> {
         runs.rev().try_for_each(|run| self.remove_ranks_from(table, run[0]..run[0] + run.len() as u64))
     }
 
+    fn member_bytes_max(&self) -> usize {
+        if self.has_long_members { MEMBER_BYTES_MAX } else { FORMER_MEMBER_BYTES_MAX }
+    }
+
     fn root(&self, table: usize) -> &Page {
         &self.head.tables[table]
     }
@@ -216,11 +233,16 @@ impl<P: Pages> Collection<P> {
         let count = ranks.end.min(root.totals.count).saturating_sub(ranks.start);
         check_count(count)?;
         let mut cells = Vec::with_capacity(count as usize);
+        let mut bytes = 0;
         let mut collect = |_, cell: &Cell| {
+            bytes += cell.size();
             cells.push(cell.clone());
-            ControlFlow::Continue(())
+            if bytes > HELD_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        root.visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| cells)
+        if root.visit(&self.pages, 0, &ranks, false, &mut collect)?.is_break() {
+            return Err(too_many_bytes().into());
+        }
+        Ok(cells)
     }
 
     fn set_in(&mut self, table: usize, key: Bytes, value: Bytes) -> Result<Option<Bytes>> {
@@ -268,6 +290,9 @@ impl<P: Pages> Collection<P> {
             ))
             .into());
         }
+        if let Edit::Put(_, cell) = &edit {
+            check_cell(cell, self.member_bytes_max())?;
+        }
         self.head.apply(&self.pages, table, edit, &mut self.unused)
     }
 }
@@ -283,6 +308,13 @@ pub fn check_count(count: u64) -> std::result::Result<(), Error> {
     )))
 }
 
+fn too_many_bytes() -> Error {
+    let max = HELD_BYTES_MAX >> 20;
+    Error::invalid(format!(
+        "the command needs more than {max} MiB of elements at once: use HSCAN, SSCAN, ZSCAN or a smaller range"
+    ))
+}
+
 fn check_size(what: &str, bytes: &[u8], max: usize) -> Result<()> {
     match bytes.len() {
         len if len > max => Err(Error::invalid(format!("the {what} has {len} bytes; the maximum is {max}")).into()),
@@ -290,7 +322,7 @@ fn check_size(what: &str, bytes: &[u8], max: usize) -> Result<()> {
     }
 }
 
-fn check_cell(Cell { key, value }: &Cell) -> Result<()> {
+fn check_cell(Cell { key, value }: &Cell, member_bytes_max: usize) -> Result<()> {
     // A key can have a score or an id beside its member.
-    check_size("name", key, MEMBER_BYTES_MAX + 64).and(check_size("element", value, VALUE_BYTES_MAX))
+    check_size("name", key, member_bytes_max + 64).and(check_size("element", value, VALUE_BYTES_MAX))
 }

@@ -76,7 +76,8 @@ impl Part {
                 "a part of a collection may have {ITEMS_MAX} elements and {BATCH_BYTES_MAX} bytes"
             )));
         }
-        let mut collection = Collection { edit_bytes_max: usize::MAX, ..Collection::new(self.summary.kind, NoPages) };
+        let empty = Collection::new(self.summary.kind, NoPages);
+        let mut collection = Collection { edit_bytes_max: usize::MAX, has_long_members: true, ..empty };
         match collection.load(0, &self.elements) {
             Err(Failure::Refused(error)) if self.position == 0 || self.summary.kind != Kind::Stream => Err(error),
             _ => Ok(()),

@@ -1,14 +1,17 @@
 //! Sorted sets. The keys of the elements are a score and a member. A second table has the score of
 //! each member. A score has eight bytes that sort as its number does.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::{Buf, Bytes};
 
-use super::{Cell, Collection, ELEMENTS, Pages, Result, check_size};
-use crate::limits::MEMBER_BYTES_MAX;
+use super::change::Change;
+use super::edit::Edit;
+use super::internal::LeanReads;
+use super::{Cell, Collection, ELEMENTS, Pages, Result, check_count, check_size};
 
 pub(super) const SCORES: usize = 1;
+pub(super) const SCORE_BYTES: usize = size_of::<u64>();
 const SIGN: u64 = 1 << 63;
 
 /// A member with its score.
@@ -49,11 +52,18 @@ impl<P: Pages> Collection<P> {
     pub fn update_score(&mut self, member: Bytes, update: impl FnOnce(Option<f64>) -> Option<f64>) -> Result<()> {
         let former = self.get_in(SCORES, &member)?;
         let Some(score) = update(former.clone().as_mut().map(take_score)) else { return Ok(()) };
-        check_size("member", &member, MEMBER_BYTES_MAX)?;
+        check_size("member", &member, self.member_bytes_max())?;
         let key = key_of(score, &member);
-        self.change(SCORES, &member, former.as_deref(), Some(&key.slice(..size_of::<u64>())))?;
+        // No buffer takes such a member, so one edit can stand for both tables.
+        let is_written_once = self.has_long_members && !Change { key: &key, former: None, value: None }.is_small();
+        if !is_written_once {
+            self.change(SCORES, &member, former.as_deref(), Some(&key.slice(..SCORE_BYTES)))?;
+        }
         if let Some(former) = former {
             self.change(ELEMENTS, &[former, member].concat().into(), Some(&[]), None)?;
+        }
+        if is_written_once {
+            return self.edit(ELEMENTS, Edit::Scored(key)).map(drop);
         }
         self.change(ELEMENTS, &key, None, Some(&Bytes::new()))
     }
@@ -83,11 +93,18 @@ impl<P: Pages> Collection<P> {
         if ranks == (0..self.len()) {
             return self.remove_ranks_from(SCORES, ranks);
         }
-        let members = self.scored(ranks)?;
-        if let [(member, score)] = &members[..] {
-            return self.change(SCORES, member, Some(&sortable(*score).to_be_bytes()), None);
+        let count = ranks.end.min(self.len()).saturating_sub(ranks.start);
+        check_count(count)?;
+        if count == 1
+            && let Some((member, score)) = self.scored(ranks.clone())?.pop()
+        {
+            return self.change(SCORES, &member, Some(&sortable(score).to_be_bytes()), None);
         }
-        let ranks = members.iter().map(|(member, _)| self.rank_in(SCORES, member)).collect::<Result<_>>()?;
-        self.remove_each_from(SCORES, ranks)
+        let mut found = Vec::with_capacity(count as usize);
+        self.try_visit(ranks, |element| {
+            found.push(self.rank_in(SCORES, &scored(element.clone()).0)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.remove_each_from(SCORES, found)
     }
 }

@@ -277,6 +277,14 @@ impl<P: Pages> Collection<P> {
         self.remove_from(PENDING_BY_CONSUMER, &id_key(&[group, &consumer], id)).map(|_| true)
     }
 
+    pub(super) fn ranks_of_groups(&self) -> Result<Range<u64>> {
+        self.ranks_with_prefix(RECORDS, &[GROUP])
+    }
+
+    pub(super) fn ranks_of_consumers(&self, group: &Bytes) -> Result<Range<u64>> {
+        self.ranks_with_prefix(RECORDS, &key(&[CONSUMER], &[group], &[]))
+    }
+
     fn ranks_between(&self, table: usize, names: &[&Bytes], ids: RangeInclusive<Id>) -> Result<Range<u64>> {
         let start = self.rank_in(table, &id_key(names, *ids.start()))?;
         Ok(start..self.rank_in(table, &key(&id_key(names, *ids.end()), &[], &[0]))?.max(start))

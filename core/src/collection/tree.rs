@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::change::Change;
 use super::fields::{compare, put_string};
+use super::internal::steps_for;
 use super::page::{Cell, Finger, Growth, Item, Page, Place, Subtree, Totals};
 use super::{Pages, Result};
 use crate::error::Error;
@@ -25,6 +26,8 @@ const PAGE_BYTES_MAX: usize = 1_024;
 const BUFFER_BYTES_MAX: usize = 192;
 /// Most rounds end before a buffer has this size, and so read no page to change it.
 const DRAFT_BUFFER_BYTES_MAX: usize = 1_024;
+/// Visiting so many items counts as a step of work.
+const ITEMS_PER_STEP: u64 = 8;
 
 /// The place for a cell.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +61,7 @@ type Siblings = Vec<(Bytes, Page)>;
 impl Page {
     /// Returns the number of cells with lower keys, and the value of the key.
     pub(super) fn find(&self, pages: &dyn Pages, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
+        pages.spend(steps_for(key.len()))?;
         if self.height == 0 {
             let (place, found) = self.cell_for(Target::Key, key)?;
             return Ok((place.rank, found.map(|cell| self.record.slice_ref(cell.value))));
@@ -85,6 +89,7 @@ impl Page {
         visit: &mut dyn FnMut(u64, &Cell) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>> {
         let mut items = self.items(&self.own_ranks(ranks, first))?.into_iter();
+        pages.spend(1 + items.len() as u64 / ITEMS_PER_STEP)?;
         while let Some(item) = if reverse { items.next_back() } else { items.next() } {
             let rank = first + item.place.rank;
             let flow = match self.height {
@@ -215,6 +220,7 @@ impl Page {
             self.edited.insert(at, (place.position, page));
         }
         let (mut changes, below) = (self.changes(&buffer), Arc::make_mut(&mut self.edited[at].1));
+        editor.pages.spend(steps_for(below.record.len()))?;
         changes.try_for_each(|change| below.change(editor, change?))?;
         let result = edit(below, editor)?;
         self.totals = self.totals + below.totals - former;
@@ -331,6 +337,9 @@ impl Page {
         let mut below = self.below(pages, link)?;
         if is_on(Mutation::BufferNotRead) {
             return Ok(below);
+        }
+        if !link.value.is_empty() {
+            pages.spend(steps_for(below.record.len()))?;
         }
         let editor = &mut Editor { pages, unused: &mut Vec::new(), buffer_bytes_max: usize::MAX };
         self.changes(link.value).try_for_each(|change| below.to_mut().change(editor, change?))?;

@@ -11,7 +11,10 @@
 //!    [`Inbox::round_finished`](crate::Inbox::round_finished);
 //! 4. tells the [woken](FinishedRound::woken) clients, on any node, to send their tasks again.
 
+#[doc(hidden)]
+pub mod internal;
 pub(crate) mod message;
+mod meter;
 pub mod overlay;
 pub(crate) mod round;
 mod source;

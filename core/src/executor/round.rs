@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+pub(crate) use super::source::Moment;
 use super::source::Source;
 use super::waiters::{Waiter, Waiters};
 use super::{Interpreter, Outcome, Overlay, Task, Turns};
@@ -83,10 +84,11 @@ pub(crate) struct Queued {
 pub struct Round {
     pub(crate) executor: ExecutorName,
     pub(crate) group: GroupId,
-    pub(crate) clock_ms: u64,
+    pub(crate) moment: Moment,
     pub(crate) tasks: Turns<Queued>,
     pub(crate) size: RoundSize,
-    pub(crate) may_buffer: bool,
+    /// The format of the cluster.
+    pub(crate) format: u16,
     pub(crate) waiters: Waiters,
 }
 
@@ -112,12 +114,24 @@ pub(crate) struct RoundWrite {
     pub receipts: Vec<Receipt>,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
+    /// When the first of the compared keys expires.
+    pub first_expiry_ms: Option<u64>,
+    /// The time with which its entry must be stamped, if the round has run ahead.
+    pub stamp_ms: Option<u64>,
     bytes: usize,
 }
 
 impl RoundWrite {
     pub fn is_empty(&self) -> bool {
         self.edits.steps.is_empty()
+    }
+
+    /// Sets the time of a write that has waited behind a fence. One without effects only moves the clock.
+    pub fn schedule(&mut self, stamp_ms: u64) {
+        self.stamp_ms = Some(stamp_ms);
+        if self.is_empty() {
+            self.edits.compare.clear();
+        }
     }
 
     /// Returns the write, without its receipts. Without collections, it is one that older members read.
@@ -145,8 +159,8 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, clock_ms, tasks, size, may_buffer, waiters } = self;
-        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), clock_ms), waiters, may_buffer);
+        let Round { executor, group, moment, tasks, size, format, waiters } = self;
+        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), moment), waiters, format);
         let (ran, write, failure, waiters, woken) = Default::default();
         let mut round = FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken };
         round.failure = round.run_tasks(size, &mut overlay, interpreter).err();
@@ -211,6 +225,7 @@ impl FinishedRound {
             write.edits.adds_data |= adds_data;
             write.uses_collections |= overlay.uses_collections;
             write.has_scanned |= reads.has_scanned;
+            write.first_expiry_ms = write.first_expiry_ms.into_iter().chain(reads.first_expiry_ms).min();
             write.bytes += bytes;
             read_bytes += reads.bytes;
             let is_last = !fits || queued.is_alone || read_bytes > TASK_READ_BYTES_MAX / 4;

@@ -6,18 +6,21 @@ use std::{fmt, mem};
 
 use bytes::Bytes;
 
+use super::meter::Meter;
 use super::overlay::Unread;
+use super::overlay::bound::FullBucket;
 use crate::collection::Pages;
 use crate::collection::head::Head;
+use crate::collection::internal::steps_for;
 use crate::error::Error;
 use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_BYTES_MAX, TASK_READ_BYTES_MAX};
 use crate::machine::keys::DataPrefix;
-use crate::machine::{Failure, ScanEnd, StoredPages};
+use crate::machine::{Failure, ScanEnd, StoredPages, ValueRecord};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
-use crate::types::GroupId;
+use crate::types::{GroupId, Version};
 
 /// About the memory of an entry in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
@@ -27,10 +30,34 @@ pub(super) struct Source {
     view: Arc<StateView>,
     group: GroupId,
     pub bucket: BucketName,
-    clock_ms: u64,
+    moment: Moment,
     /// The reads of the current task.
     pub reads: Reads,
-    pages: Arc<Mutex<ReadPages>>,
+    shared: Arc<Shared>,
+}
+
+/// The time of a round, on the clock of its group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Moment {
+    /// The time at which it begins. Keys exist until the view has seen them expire.
+    Present(u64),
+    /// The time with which its write will be stamped. Keys that expire until then do not exist.
+    Future(u64),
+}
+
+impl Moment {
+    fn clock_ms(self) -> u64 {
+        match self {
+            Moment::Present(clock_ms) | Moment::Future(clock_ms) => clock_ms,
+        }
+    }
+}
+
+/// What a round shares with its collections.
+#[derive(Default)]
+struct Shared {
+    pages: Mutex<ReadPages>,
+    meter: Meter,
 }
 
 /// The pages of a bucket in the view of a round.
@@ -38,7 +65,7 @@ pub(super) struct Source {
 pub struct ViewPages {
     view: Arc<StateView>,
     heap: DataPrefix,
-    read: Arc<Mutex<ReadPages>>,
+    shared: Arc<Shared>,
 }
 
 /// The pages that a round has read. Each counts once.
@@ -46,26 +73,30 @@ pub struct ViewPages {
 struct ReadPages {
     by_id: BTreeMap<u64, Bytes>,
     bytes_of_task: usize,
+    /// The size of the current task's keys and values, which leave less memory for pages.
+    other_bytes_of_task: usize,
 }
 
 fn locked(pages: &Mutex<ReadPages>) -> MutexGuard<'_, ReadPages> {
     pages.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn too_much_read() -> Error {
+    let max = TASK_PAGE_BYTES_MAX >> 20;
+    Error::invalid(format!("more than {max} MiB of elements and values were read: use HSCAN or a smaller range"))
+}
+
 impl Pages for ViewPages {
     fn read(&self, id: u64) -> Result<Bytes, Failure> {
-        let mut read = locked(&self.read);
+        let mut read = locked(&self.shared.pages);
         if let Some(page) = read.by_id.get(&id) {
             return Ok(page.clone());
         }
-        if read.bytes_of_task > TASK_PAGE_BYTES_MAX {
-            let max = TASK_PAGE_BYTES_MAX >> 20;
-            return Err(Error::invalid(format!(
-                "more than {max} MiB of elements were read: use HSCAN or a smaller range"
-            ))
-            .into());
+        if read.bytes_of_task + read.other_bytes_of_task > TASK_PAGE_BYTES_MAX {
+            return Err(too_much_read().into());
         }
         let page = StoredPages { reader: &*self.view.store, heap: self.heap }.read(id)?;
+        self.spend(steps_for(page.len()))?;
         read.bytes_of_task += page.len() + ENTRY_OVERHEAD_BYTES;
         read.by_id.insert(id, page.clone());
         Ok(page)
@@ -74,6 +105,10 @@ impl Pages for ViewPages {
     fn are_drafts(&self) -> bool {
         true
     }
+
+    fn spend(&self, steps: u64) -> Result<(), Failure> {
+        Ok(self.shared.meter.spend(steps)?)
+    }
 }
 
 /// The reads of a task.
@@ -81,17 +116,34 @@ impl Pages for ViewPages {
 pub(super) struct Reads {
     pub bytes: usize,
     pub has_scanned: bool,
+    /// When the first of the keys that it has found expires.
+    pub first_expiry_ms: Option<u64>,
     /// Why a read has failed. After an error of the store, the shard must stop.
     pub failure: Option<Result<Error, StoreError>>,
 }
 
 impl Source {
-    pub fn new(view: Arc<StateView>, group: GroupId, bucket: BucketName, clock_ms: u64) -> Source {
-        Source { view, group, bucket, clock_ms, reads: Reads::default(), pages: Arc::default() }
+    pub fn new(view: Arc<StateView>, group: GroupId, bucket: BucketName, moment: Moment) -> Source {
+        Source { view, group, bucket, moment, reads: Reads::default(), shared: Arc::default() }
+    }
+
+    pub fn meter(&self) -> &Meter {
+        &self.shared.meter
+    }
+
+    /// Returns the size of the bucket, if that is full and has no history.
+    pub fn full_bucket(&self) -> Option<FullBucket> {
+        let catalog = self.view.catalog(self.group).ok()?;
+        let max_bytes = catalog.bucket(&self.bucket).ok()?.max_bytes?;
+        let bytes = catalog.bounded_size(&self.bucket)?;
+        (bytes >= max_bytes && !catalog.has_history(&self.bucket)).then_some(FullBucket { max_bytes, bytes })
     }
 
     pub fn take_reads(&mut self) -> Reads {
-        self.reads.bytes += mem::take(&mut locked(&self.pages).bytes_of_task);
+        let mut pages = locked(&self.shared.pages);
+        self.reads.bytes += mem::take(&mut pages.bytes_of_task);
+        pages.other_bytes_of_task = 0;
+        self.shared.meter.restart();
         mem::take(&mut self.reads)
     }
 
@@ -103,7 +155,7 @@ impl Source {
         Ok(ViewPages {
             view: Arc::clone(&self.view),
             heap: catalog.heap_of(&self.bucket)?,
-            read: Arc::clone(&self.pages),
+            shared: Arc::clone(&self.shared),
         })
     }
 
@@ -113,14 +165,43 @@ impl Source {
 
     /// Returns the entry of a key, and the head of its collection.
     pub fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<Head>)>, Unread> {
-        let Source { view, bucket, reads, .. } = self;
-        let key = key.as_bytes();
-        let catalog = reads.check(view.catalog(self.group).map(Ok))?;
-        let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key)))?;
-        reads.count(key.len() + record.as_ref().map_or(0, |record| record.value.len()))?;
+        let (record, key) = (self.find(key)?, key.as_bytes());
+        let bytes = key.len() + record.as_ref().map_or(0, |record| record.value.len());
+        self.reads.count(bytes)?;
+        self.share_memory_with_pages()?;
         let Some(record) = record else { return Ok(None) };
-        let head = reads.check(record.head(key).map(Ok))?;
-        Ok(Some((record.entry(key, self.clock_ms.max(catalog.clock_ms)), head)))
+        let head = self.reads.check(record.head(key).map(Ok))?;
+        let applied_ms = self.view.catalog(self.group).map_or(0, |catalog| catalog.clock_ms);
+        Ok(Some((record.entry(key, self.moment.clock_ms().max(applied_ms)), head)))
+    }
+
+    /// Returns the version of a key, or 0 if it does not exist.
+    pub fn version(&mut self, key: &Key) -> Result<Version, Unread> {
+        let record = self.find(key)?;
+        self.reads.count(key.as_bytes().len())?;
+        Ok(record.map_or(Version(0), |record| record.version))
+    }
+
+    fn find(&mut self, key: &Key) -> Result<Option<ValueRecord>, Unread> {
+        let Source { view, bucket, reads, .. } = self;
+        let catalog = reads.check(view.catalog(self.group).map(Ok))?;
+        let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key.as_bytes())))?;
+        self.shared.meter.count(steps_for(record.as_ref().map_or(0, |record| record.value.len())));
+        let record = match self.moment {
+            Moment::Present(_) => record,
+            Moment::Future(clock_ms) => record.filter(|record| record.lives_at(clock_ms)),
+        };
+        let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
+        reads.first_expiry_ms = reads.first_expiry_ms.into_iter().chain(expiry_ms).min();
+        Ok(record)
+    }
+
+    /// Fails if the task's keys, values and pages together are more than it may hold.
+    fn share_memory_with_pages(&mut self) -> Result<(), Unread> {
+        let mut pages = locked(&self.shared.pages);
+        pages.other_bytes_of_task = self.reads.bytes;
+        let fits = pages.bytes_of_task + self.reads.bytes <= TASK_PAGE_BYTES_MAX;
+        self.reads.check(Ok(if fits { Ok(()) } else { Err(too_much_read()) }))
     }
 
     /// Returns the first `limit` entries of a range. 0 means all.
@@ -130,8 +211,9 @@ impl Source {
         let scan = view.catalog(self.group).map(|catalog| catalog.scan(bucket, range, limit as u64, false, keys_only));
         let (mut scan, mut entries) = (reads.check(scan)?, Vec::new());
         loop {
-            let (page, end) = reads.check(scan.page(&*view.store, self.clock_ms).map(Ok))?;
+            let (page, end) = reads.check(scan.page(&*view.store, self.moment.clock_ms()).map(Ok))?;
             page.iter().try_for_each(|entry| reads.count(entry.key.len() + entry.value.len()))?;
+            self.shared.meter.count(page.len() as u64);
             if end == ScanEnd::More && page.len() < SCAN_PAGE_ENTRIES_MAX {
                 // The page has walked over large values or expired keys, which takes time.
                 reads.count(SCAN_PAGE_READ_BYTES_MAX / 4)?;

@@ -134,6 +134,11 @@ impl Catalog {
         self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
     }
 
+    /// Returns the size of a bucket that has a bound and is fully counted.
+    pub(crate) fn bounded_size(&self, name: &BucketName) -> Option<u64> {
+        self.sizes.get(&self.buckets.get(name)?.data_version()).copied()
+    }
+
     /// Returns the time up to which expired keys do not exist, even if the store still has them.
     pub(super) fn hidden_ms(&self, name: &BucketName) -> u64 {
         self.histories.get(name).map_or(self.clock_ms, |history| history.hidden_ms)

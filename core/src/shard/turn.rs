@@ -52,7 +52,7 @@ impl Inbox {
 
     /// Adds the result of [`Effects::run_round`].
     pub fn round_finished(&mut self, round: FinishedRound) {
-        self.of_tasks.push(TaskInput::Finished(round));
+        self.of_tasks.push(TaskInput::Finished(Box::new(round)));
     }
 
     /// Adds the result of [`Effects::spool`].

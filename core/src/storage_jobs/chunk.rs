@@ -11,7 +11,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::limits::{BATCH_OPS_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{BATCH_OPS_MAX, MEMBER_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
 use crate::machine::{Cursor, DecodeError, Meta};
@@ -26,6 +26,8 @@ const LAST: u8 = 1;
 /// batch.
 const RECORD_VALUE_BYTES_MAX: usize = REPLY_BYTES_MAX + 64 * BATCH_OPS_MAX;
 const _: () = assert!(RECORD_VALUE_BYTES_MAX > VALUE_BYTES_MAX + 1 + 8 + 8);
+// A page with long separators has at most three links, and the first has none.
+const _: () = assert!(RECORD_VALUE_BYTES_MAX > 2 * MEMBER_BYTES_MAX + (4 << 10));
 
 /// A chunk that is being built.
 pub(super) struct ChunkBuilder {

@@ -17,6 +17,7 @@ use crate::name::{BucketName, Key};
 use crate::operation::{Entry, Owner};
 use crate::store::StoreError;
 use crate::types::Version;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS};
 
 /// A task that has written so much buffers no more changes: a removal by rank takes less room in the log.
 const BUFFERED_BYTES_MAX: usize = 64 << 10;
@@ -27,8 +28,11 @@ impl Overlay {
         let head = if self.get(key)?.is_some() { self.head(key).cloned() } else { None };
         self.uses_collections |= head.is_some();
         let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
-        if let Some(found) = found.as_mut().filter(|_| self.may_buffer) {
-            found.buffered_bytes_max = BUFFERED_BYTES_MAX.saturating_sub(self.pending.bytes);
+        if let Some(found) = &mut found {
+            found.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
+            if self.format >= FORMAT_WITH_BUFFERS {
+                found.buffered_bytes_max = BUFFERED_BYTES_MAX.saturating_sub(self.pending.bytes);
+            }
         }
         Ok(found)
     }
@@ -36,7 +40,9 @@ impl Overlay {
     /// Returns an empty collection. Fails if the bucket cannot have any.
     pub fn new_collection(&self, kind: Kind) -> Result<Collection<ViewPages>, Error> {
         let source = self.source.as_ref().ok_or_else(|| Error::invalid("only a task can use collections"))?;
-        Ok(Collection::new(kind, source.pages()?))
+        let mut collection = Collection::new(kind, source.pages()?);
+        collection.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
+        Ok(collection)
     }
 
     /// Writes the changes of a collection, if it has any. A new one replaces the value of the key. Any
@@ -120,6 +126,7 @@ impl Overlay {
 
     pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
         (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
+        self.is_worker = false;
         task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
     }
 
@@ -149,8 +156,7 @@ impl Overlay {
             version: Version(0),
             ttl_ms,
         };
-        self.pending
-            .set(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
+        self.write(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
     }
 
     fn push_step(&mut self, step: Step) {

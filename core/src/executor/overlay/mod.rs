@@ -4,7 +4,9 @@
 //! comparisons of one transaction, and the writes become its operations. So several commands, or a
 //! whole script, are atomic, although only one node runs them.
 
+pub(super) mod bound;
 mod collections;
+pub(super) mod limits;
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +22,9 @@ use crate::collection::write::{Expected, Step};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::name::{Key, KeyRange};
 use crate::operation::{BatchOp, Condition, Entry, Owner};
+use crate::wire::format::FORMAT_WITH_COLLECTIONS;
+use bound::FullBucket;
+use limits::{Savepoint, TaskView};
 
 /// The version of a key that an earlier task of the round has written. Its real one is not known yet.
 const WRITTEN: Version = Version(u64::MAX);
@@ -39,15 +44,6 @@ pub struct Writes {
     growth: i64,
 }
 
-impl Writes {
-    fn set(&mut self, key: &Key, pending: Pending) {
-        self.bytes += pending.bytes();
-        if let Some(before) = self.by_key.insert(key.clone(), pending) {
-            self.bytes -= before.bytes();
-        }
-    }
-}
-
 /// The keys that a computation uses, with its pending writes.
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -63,13 +59,20 @@ pub struct Overlay {
     written: BTreeMap<Key, Option<Entry>>,
     /// The keys that the current task was the first to read.
     newly_read: Vec<Key>,
+    /// The keys of which the current task only knows the version.
+    probed: BTreeMap<Key, Version>,
+    savepoint: Savepoint,
+    write_count: u64,
     /// The collections among the keys that were read, or that earlier tasks have written.
     heads: BTreeMap<Key, Head>,
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
-    /// Whether all members know buffered changes.
-    may_buffer: bool,
+    /// The format of the cluster.
+    format: u16,
+    full_bucket: Option<FullBucket>,
+    /// Whether the current task may use the reserve of a full bucket.
+    is_worker: bool,
     pub(super) waiters: Waiters,
     /// Those of the current task.
     owner: Option<Owner>,
@@ -93,8 +96,19 @@ impl Pending {
 }
 
 impl Overlay {
-    pub(super) fn on(source: Source, waiters: Waiters, may_buffer: bool) -> Overlay {
-        Overlay { source: Some(source), waiters, may_buffer, ..Overlay::default() }
+    pub(super) fn on(source: Source, waiters: Waiters, format: u16) -> Overlay {
+        // Only a write of collections can say that it adds no data.
+        let full_bucket = if format >= FORMAT_WITH_COLLECTIONS { source.full_bucket() } else { None };
+        Overlay { source: Some(source), waiters, format, full_bucket, ..Overlay::default() }
+    }
+
+    /// All writes of keys go through here.
+    fn write(&mut self, key: &Key, pending: Pending) {
+        self.write_count += 1;
+        self.pending.bytes += pending.bytes();
+        let former = self.pending.by_key.insert(key.clone(), pending);
+        self.pending.bytes -= former.as_ref().map_or(0, Pending::bytes);
+        self.savepoint.keep(key, former);
     }
 
     /// Returns the value and the time to live of a key, including the writes so far. The version is
@@ -148,7 +162,7 @@ impl Overlay {
     pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
         let ttl_ms = ttl_ms.or_else(|| self.default_ttl_ms());
         let entry = Entry { key: key.as_bytes().clone(), value, version: Version(0), ttl_ms };
-        self.pending.set(key, Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true });
+        self.write(key, Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true });
     }
 
     /// Sets a key. If it exists, it keeps its time to live.
@@ -159,7 +173,7 @@ impl Overlay {
         };
         let ttl_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.ttl_changed);
         let entry = Some(Entry { value, ..before });
-        self.pending.set(key, Pending { entry, head: None, value_changed: true, ttl_changed });
+        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed });
         Ok(())
     }
 
@@ -168,7 +182,7 @@ impl Overlay {
         let Some(before) = self.get(key)?.cloned() else { return Ok(false) };
         let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
         let entry = Some(Entry { ttl_ms, ..before });
-        self.pending.set(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
+        self.write(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
         Ok(true)
     }
 
@@ -176,7 +190,7 @@ impl Overlay {
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let existed = self.get(key)?.is_some();
         if existed {
-            self.pending.set(key, Pending { entry: None, head: None, value_changed: true, ttl_changed: true });
+            self.write(key, Pending { entry: None, head: None, value_changed: true, ttl_changed: true });
         }
         Ok(existed)
     }
@@ -190,6 +204,7 @@ impl Overlay {
     pub fn set_pending(&mut self, pending: Writes) {
         self.steps.truncate(pending.steps);
         self.pending = pending;
+        self.set_savepoint();
     }
 
     /// Returns the size of the values that were written so far.
@@ -207,7 +222,7 @@ impl Overlay {
     /// Starts again, with the entries that were read so far.
     pub fn restart(&mut self) {
         self.used.clear();
-        self.pending = Writes::default();
+        self.set_pending(Writes::default());
         self.unread.clear();
     }
 
@@ -275,17 +290,21 @@ impl Overlay {
     }
 
     pub(super) fn is_untouched_by_task(&self) -> bool {
-        self.newly_read.is_empty() && self.pending.by_key.is_empty()
+        self.newly_read.is_empty() && self.probed.is_empty() && self.pending.by_key.is_empty()
     }
 
     /// Returns the comparisons and operations that a task adds to its round. Later tasks see its
     /// writes.
     pub(super) fn end_task(&mut self) -> Edits {
+        let is_admitted = self.admit_to_full_bucket();
         let comparison = |key: Key| {
             let version = self.read[&key].as_ref().map_or(Version(0), |entry| entry.version);
             Expected { key, version }
         };
-        let (compare, operations) = (self.newly_read.drain(..).map(comparison).collect(), self.operations());
+        let mut compare: Vec<Expected> = self.newly_read.drain(..).map(comparison).collect();
+        let only_probed = std::mem::take(&mut self.probed).into_iter().filter(|(key, _)| !self.read.contains_key(key));
+        compare.extend(only_probed.map(|(key, version)| Expected { key, version }));
+        let operations = self.operations();
         let (Writes { by_key, growth, .. }, mut steps) =
             (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));
         steps.extend(operations.into_iter().map(Step::Op));
@@ -297,7 +316,9 @@ impl Overlay {
             self.written.insert(key, entry.map(|entry| Entry { version: WRITTEN, ..entry }));
         }
         let puts = steps.iter().any(|step| matches!(step, Step::Op(BatchOp::Put { .. } | BatchOp::Replace { .. })));
-        Edits { adds_data: growth > 0 || puts, compare, steps }
+        self.uses_collections |= puts && is_admitted == Some(true);
+        self.set_savepoint();
+        Edits { adds_data: is_admitted.map_or(growth > 0 || puts, |is_admitted| !is_admitted), compare, steps }
     }
 }
 
@@ -338,6 +359,23 @@ mod tests {
         let compared: Vec<_> = overlay.comparisons().collect();
         let versions = [("a", 7), ("b", 7), ("c", 0)];
         assert_eq!(compared, versions.map(|(name, version)| (key(name), Condition::VersionIs(Version(version)))));
+    }
+
+    #[test]
+    fn a_roll_back_returns_to_the_last_savepoint() {
+        let mut overlay = overlay();
+        overlay.put(&key("a"), "kept".into(), None);
+        let (operations, bytes) = (overlay.operations(), overlay.pending_bytes());
+        overlay.set_savepoint();
+        for value in ["lost", "also lost", "lost again"] {
+            overlay.put(&key("a"), value.into(), Some(5));
+            overlay.put(&key("c"), value.into(), None);
+            assert_eq!(overlay.delete(&key("b")), Ok(value != "also lost"));
+            if value != "lost" {
+                overlay.roll_back();
+                assert_eq!((overlay.operations(), overlay.pending_bytes()), (operations.clone(), bytes));
+            }
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::machine::record::{Lineage, ValueRecord};
 use crate::name::{BucketName, Key};
 use crate::operation::{BatchOp, Reply};
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// A collection that a write changes. Its pages are stored once, however many edits it gets.
 struct Opened {
@@ -149,6 +150,7 @@ impl Applier<'_> {
         let mut collection = Collection::open(opened.head, self.pages(target.data_version));
         // The log has the part instead of its edits.
         collection.edit_bytes_max = usize::MAX;
+        collection.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
         collection.load(part.position, &part.elements)?;
         (opened.head, opened.unused) = (collection.head, collection.unused);
         // It must not expire between its parts.

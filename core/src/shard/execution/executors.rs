@@ -9,8 +9,9 @@ use std::mem;
 
 use super::Purpose;
 use super::calls::{Requester, Work};
+use super::look_ahead::LookAhead;
 use crate::error::Error;
-use crate::executor::round::{ExecutorName, Queued, RoundSize, RoundWrite};
+use crate::executor::round::{ExecutorName, Moment, Queued, RoundSize, RoundWrite};
 use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
 use crate::limits::REQUESTS_PENDING_MAX;
@@ -24,10 +25,12 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_BUFFERS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
+use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
 
 /// The longest time for which a fence holds writes.
 const FENCE_MS_MAX: u64 = 3_000;
+/// How far ahead a round may run. Its fence lasts a little longer.
+const LEAD_MS_MAX: u64 = FENCE_MS_MAX - PRECAUTION_MS_MAX;
 /// The number of rounds that have a fence after one has needed it. All but the first have a short one.
 const FENCED_ROUNDS: u32 = 16;
 const PRECAUTION_MS_MAX: u64 = 50;
@@ -51,6 +54,7 @@ pub(super) struct Executor {
     waiting: Turns<Queued>,
     step: Step,
     size: RoundSize,
+    look_ahead: LookAhead,
     /// When the last write was proposed, and the number of its tasks.
     proposed: Option<(u64, usize)>,
     /// Whether a read index was reached after all tasks of the round had arrived.
@@ -78,7 +82,10 @@ enum Step {
     Confirming(Turns<Queued>),
     /// The tasks wait for the writes in front of the fence, which end at this index.
     Ready(Turns<Queued>, Option<LogIndex>),
-    Running,
+    /// With the time of its write, if the round runs ahead.
+    Running(Option<u64>),
+    /// The write of a round that has run ahead waits for its time.
+    Due(Ran, RoundWrite, u64),
     /// The write is under way, with receipts for these ids.
     Committing(Ran, Vec<WriteId>),
 }
@@ -100,6 +107,12 @@ impl Executor {
         self.waiting.sort_by_key(|queued| place(queued).ok_or(()));
         (self.woken, self.awaits_until_ms) = Default::default();
         None
+    }
+
+    fn run_again_behind_fence(&mut self, ran: Ran) {
+        self.fence_until_ms = None;
+        self.fenced_rounds = FENCED_ROUNDS;
+        self.run_again(ran, false);
     }
 
     fn run_again(&mut self, ran: Ran, alone: bool) {
@@ -167,7 +180,7 @@ impl Shard {
             executor.fenced_rounds -= 1;
             executor.fence_until_ms = Some(now.mono_ms + if is_needed { FENCE_MS_MAX } else { PRECAUTION_MS_MAX });
         }
-        if name.term.is_some() && executor.writing_rounds >= WRITING_ROUNDS_MIN {
+        if name.term.is_some() && executor.writing_rounds >= WRITING_ROUNDS_MIN && !executor.look_ahead.is_planned() {
             return executor.step = Step::Ready(tasks, None);
         }
         executor.step = Step::Confirming(tasks);
@@ -179,7 +192,7 @@ impl Shard {
 
     /// Starts the rounds that wait for nothing. The writes of this turn are proposed by now.
     pub(in crate::shard) fn start_rounds(&mut self, now: Tick) {
-        let may_buffer = self.cluster_format() >= FORMAT_WITH_BUFFERS;
+        let format = self.cluster_format();
         for (name, executor) in &mut self.execution.executors {
             let Step::Ready(tasks, index) = &mut executor.step else { continue };
             let group = group_of(&name.bucket, self.config.groups);
@@ -194,9 +207,16 @@ impl Shard {
             let recent = executor.proposed.take().filter(|(at_ms, _)| now.mono_ms <= at_ms + BALANCED_COMMIT_MS_MAX);
             let size = recent.map_or(executor.size, |(_, count)| executor.size.balanced(count, tasks.iter().count()));
             let waiters = mem::take(&mut executor.waiters);
-            let round = Round { executor: name.clone(), group, clock_ms, tasks, size, may_buffer, waiters };
+            let write_ms = executor.look_ahead.begin(clock_ms);
+            let write_ms = if has_fence && executor.is_confirmed { write_ms } else { None };
+            if let Some(write_ms) = write_ms {
+                let until_ms = now.mono_ms + (write_ms - clock_ms) + PRECAUTION_MS_MAX;
+                executor.fence_until_ms = executor.fence_until_ms.max(Some(until_ms));
+            }
+            let moment = write_ms.map_or(Moment::Present(clock_ms), Moment::Future);
+            let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters };
             self.execution.rounds.push(round);
-            executor.step = Step::Running;
+            executor.step = Step::Running(write_ms);
         }
     }
 
@@ -206,12 +226,21 @@ impl Shard {
         let is_final = |outcome: &Outcome| matches!(outcome, Outcome::Stopped(_) | Outcome::Unsupported);
         let ended = ran.extract_if(.., |(_, outcome)| is_final(outcome)).collect();
         self.end_tasks(now, ended, out);
-        let is_deposed = self.is_deposed(&name);
+        let (is_deposed, clock_ms) = (self.is_deposed(&name), self.clock_ms(&name, now));
         let Some(executor) = self.execution.executors.get_mut(&name) else { return };
         executor.waiting.resume(rest, last_owner);
         executor.waiters = waiters;
         executor.woken.extend(woken);
-        executor.step = Step::Idle;
+        if let Step::Running(Some(write_ms)) = mem::take(&mut executor.step)
+            && !ran.is_empty()
+        {
+            // Even without effects, it has seen a state that is not true yet.
+            if clock_ms <= write_ms {
+                return executor.step = Step::Due(ran, write, write_ms);
+            }
+            executor.look_ahead.missed(clock_ms, LEAD_MS_MAX);
+            return executor.run_again_behind_fence(ran);
+        }
         let had_fence = executor.fence_until_ms.take().is_some();
         // No comparison covers the reads of a task that has failed.
         let has_failed = ran.iter().any(|(_, outcome)| matches!(outcome, Outcome::Failed(_)));
@@ -222,15 +251,44 @@ impl Shard {
             executor.writing_rounds = 0;
             self.end_tasks(now, ran, out);
         } else if is_deposed || (write.has_scanned && !had_fence && name.term.is_some()) {
-            executor.fenced_rounds = FENCED_ROUNDS;
-            executor.run_again(ran, false);
+            executor.run_again_behind_fence(ran);
         } else {
-            let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
-            executor.proposed = Some((now.mono_ms, ran.len()));
-            executor.step = Step::Committing(ran, write.receipts.iter().map(|receipt| receipt.id).collect());
-            if let Err(error) = self.commit(now, &name, deadline_ms, write, out) {
-                self.executor_answered(now, &name, Err(error), out);
+            executor.look_ahead.proposed(clock_ms, write.first_expiry_ms);
+            self.begin_commit(now, &name, ran, write, out);
+        }
+    }
+
+    /// Commits the rounds that have run ahead, once their time has come. No entry with a later stamp
+    /// was proposed before, because a turn proposes its entries after this.
+    pub(super) fn commit_due_rounds(&mut self, now: Tick, out: &mut Vec<Output>) {
+        let write_ms =
+            |executor: &Executor| if let Step::Due(.., write_ms) = executor.step { Some(write_ms) } else { None };
+        let waiting = self.execution.executors.iter().filter_map(|(name, it)| Some((write_ms(it)?, name.clone())));
+        for (write_ms, name) in waiting.collect::<Vec<_>>() {
+            let (is_deposed, clock_ms) = (self.is_deposed(&name), self.clock_ms(&name, now));
+            if clock_ms < write_ms && !is_deposed {
+                let (group, at_ms) = (group_of(&name.bucket, self.config.groups), now.mono_ms + (write_ms - clock_ms));
+                self.with_replica(now, group, out, |_, turn| turn.wake_at(at_ms));
+                continue;
             }
+            let Some(executor) = self.execution.executors.get_mut(&name) else { continue };
+            let Step::Due(ran, mut write, _) = mem::take(&mut executor.step) else { continue };
+            if executor.fence_until_ms.take().is_none() || is_deposed {
+                executor.run_again_behind_fence(ran);
+                continue;
+            }
+            write.schedule(write_ms);
+            self.begin_commit(now, &name, ran, write, out);
+        }
+    }
+
+    fn begin_commit(&mut self, now: Tick, name: &ExecutorName, ran: Ran, write: RoundWrite, out: &mut Vec<Output>) {
+        let Some(executor) = self.execution.executors.get_mut(name) else { return };
+        let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
+        executor.proposed = Some((now.mono_ms, ran.len()));
+        executor.step = Step::Committing(ran, write.receipts.iter().map(|receipt| receipt.id).collect());
+        if let Err(error) = self.commit(now, name, deadline_ms, write, out) {
+            self.executor_answered(now, name, Err(error), out);
         }
     }
 
@@ -298,6 +356,7 @@ impl Shard {
             }
             (Step::Committing(ran, _), Ok(Reply::Txn { succeeded: true, .. })) => {
                 executor.size.won();
+                executor.look_ahead.won();
                 executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
                 if name.term.is_none() && executor.writing_rounds.is_multiple_of(ROUNDS_BEFORE_REST) {
                     executor.rests_until_ms = now.mono_ms + REST_MS;
@@ -308,13 +367,13 @@ impl Shard {
                 // A stand-in loses against other nodes, whatever its size.
                 if name.term.is_some() {
                     executor.size.lost(ran.len());
+                    executor.look_ahead.lost(ran.len(), LEAD_MS_MAX);
                 }
                 let id_of = |result: &OpResult| ids.get(result.affected as usize).copied();
                 let used: Vec<WriteId> = results.iter().filter_map(id_of).collect();
                 let refused =
                     ran.extract_if(.., |(queued, _)| queued.id.is_some_and(|id| used.contains(&id))).collect();
-                executor.fenced_rounds = FENCED_ROUNDS;
-                executor.run_again(ran, false);
+                executor.run_again_behind_fence(ran);
                 self.fail_tasks(now, refused, &Error::SessionExpired, out);
             }
             (
@@ -326,7 +385,9 @@ impl Shard {
             (Step::Committing(ran, _), answer) => {
                 self.fail_tasks(now, ran, &answer.err().unwrap_or(Error::OutcomeUnknown), out);
             }
-            (Step::Idle | Step::Ready(..) | Step::Running, _) => unreachable!("the executor has asked for nothing"),
+            (Step::Idle | Step::Ready(..) | Step::Running(_) | Step::Due(..), _) => {
+                unreachable!("the executor has asked for nothing")
+            }
         }
     }
 
@@ -338,6 +399,12 @@ impl Shard {
             executor.waiters.advance(now.mono_ms);
             mem::take(&mut executor.has_run_since_tick) || !executor.is_idle() || !executor.waiters.is_empty()
         });
+    }
+
+    /// Returns the time on the clock of an executor's group.
+    fn clock_ms(&self, name: &ExecutorName, now: Tick) -> u64 {
+        let replica = self.replicas.get(&group_of(&name.bucket, self.config.groups));
+        replica.map_or(0, |replica| replica.clock_estimate_ms(now))
     }
 
     fn is_deposed(&self, name: &ExecutorName) -> bool {

@@ -3,9 +3,11 @@
 //! - [`calls`] is the side of the node that receives them. It brings each one to the leader with an
 //!   id from [`sessions`], and finds out what became of it if the leader is lost.
 //! - [`executors`] is the side of the node that runs tasks. It forms rounds and commits them.
+//!   With [`look_ahead`], they also win where keys keep expiring.
 
 mod calls;
 mod executors;
+mod look_ahead;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ pub(super) use calls::Work;
 pub(super) enum TaskInput {
     Task { id: RequestId, deadline_ms: u64, task: Task },
     Message(NodeId, Message),
-    Finished(FinishedRound),
+    Finished(Box<FinishedRound>),
 }
 
 /// The reason for a request that a shard makes to itself.
@@ -78,7 +80,7 @@ impl Shard {
             (TaskInput::Message(from, message), None) => self.task_message(now, from, message, out),
             (TaskInput::Finished(mut round), None) => match round.failure.take() {
                 Some(error) => self.storage_done(now, crate::storage_jobs::StorageDone::Failed(error), out),
-                None => self.execution.finished.push(round),
+                None => self.execution.finished.push(*round),
             },
         }
     }
@@ -97,6 +99,7 @@ impl Shard {
         for round in mem::take(&mut self.execution.finished) {
             self.round_finished(now, round, out);
         }
+        self.commit_due_rounds(now, out);
         if has_ticked {
             self.tick_calls(now, out);
             self.tick_executors(now);

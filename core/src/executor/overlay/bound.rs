@@ -1,0 +1,51 @@
+//! What the tasks of a full bucket may still write.
+//!
+//! A task that leaves the bucket no larger may always run. A worker has to note the job that it has
+//! taken, and nothing else would ever free the space. So it may also use a reserve.
+
+use super::{Overlay, Pending};
+use crate::collection::head::Head;
+use crate::limits::BATCH_BYTES_MAX;
+use crate::name::Key;
+use crate::operation::Entry;
+
+/// A bucket that has reached its maximum size.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::executor) struct FullBucket {
+    pub max_bytes: u64,
+    /// Its size after the round's tasks so far.
+    pub bytes: u64,
+}
+
+impl FullBucket {
+    /// The last write before a bucket is full can exceed its size by a whole batch.
+    fn has_reserve(self) -> bool {
+        self.bytes - self.bytes.min(self.max_bytes) < self.max_bytes / 8 + BATCH_BYTES_MAX as u64
+    }
+}
+
+impl Overlay {
+    /// Returns whether the current task may write to its full bucket. None if the bucket is not full.
+    pub(super) fn admit_to_full_bucket(&mut self) -> Option<bool> {
+        let bucket = self.full_bucket?;
+        let growth: i64 = self.pending.by_key.iter().map(|(key, pending)| self.growth_of(key, pending)).sum();
+        let is_admitted = growth <= 0 || (self.is_worker && bucket.has_reserve());
+        if is_admitted {
+            self.full_bucket = Some(FullBucket { bytes: bucket.bytes.saturating_add_signed(growth), ..bucket });
+        }
+        Some(is_admitted)
+    }
+
+    /// A key that was written without a read counts as new.
+    fn growth_of(&self, key: &Key, pending: &Pending) -> i64 {
+        let former = self.written.get(key).or_else(|| self.read.get(key)).and_then(Option::as_ref);
+        size(pending.entry.as_ref(), pending.head.as_ref()) - size(former, self.heads.get(key))
+    }
+}
+
+/// Returns the size of a key as the bound of its bucket counts it.
+fn size(entry: Option<&Entry>, head: Option<&Head>) -> i64 {
+    let Some(entry) = entry else { return 0 };
+    let value_bytes = head.map_or(entry.value.len() as u64, |head| head.summary().bytes);
+    entry.key.len() as i64 + value_bytes as i64
+}

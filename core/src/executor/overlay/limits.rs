@@ -1,0 +1,124 @@
+//! The means by which an interpreter keeps its commands within their limits, and without effects beyond.
+
+use std::collections::BTreeMap;
+
+use super::{Overlay, Pending, Unread, WRITTEN};
+use crate::error::Error;
+use crate::executor::meter::TimeCheck;
+use crate::name::Key;
+use crate::types::Version;
+
+/// The writes of a task at an earlier moment.
+#[derive(Debug, Default)]
+pub(super) struct Savepoint {
+    /// Whether the task had written something. Otherwise no former write needs to be kept.
+    has_writes: bool,
+    /// The keys that were written since, with their former writes.
+    replaced: BTreeMap<Key, Option<Pending>>,
+    bytes: usize,
+    steps: usize,
+    growth: i64,
+}
+
+impl Savepoint {
+    /// Takes the write of a key that another one replaces.
+    pub fn keep(&mut self, key: &Key, former: Option<Pending>) {
+        if self.has_writes {
+            self.replaced.entry(key.clone()).or_insert(former);
+        }
+    }
+}
+
+/// The view of a task.
+pub trait TaskView {
+    /// Counts the following steps as those of a new command. Now and then, they call `time_check`.
+    fn begin_command(&self, time_check: TimeCheck);
+
+    /// Counts work that no collection does, before it is done. Fails if the command must stop.
+    fn spend(&self, steps: u64) -> Result<(), Error>;
+
+    /// Returns the steps of the round so far.
+    fn steps(&self) -> u64;
+
+    /// Returns the version of a key, which is 0 if it does not exist. Unlike [`Overlay::get`], it keeps no
+    /// value in memory.
+    fn current_version(&mut self, key: &Key) -> Result<Version, Unread>;
+
+    /// Marks the moment to which [`TaskView::roll_back`] returns, in place of any earlier one.
+    fn set_savepoint(&mut self);
+
+    /// Takes back the writes since the savepoint.
+    fn roll_back(&mut self);
+
+    /// Returns a number that each write changes.
+    fn writes(&self) -> u64;
+
+    /// Says that the task begins by taking something out of its bucket, as the worker of a queue
+    /// does. It may then use the reserve of a full bucket.
+    fn mark_as_worker(&mut self);
+}
+
+impl TaskView for Overlay {
+    fn begin_command(&self, time_check: TimeCheck) {
+        self.source.iter().for_each(|source| source.meter().begin_command(time_check));
+    }
+
+    fn spend(&self, steps: u64) -> Result<(), Error> {
+        self.source.as_ref().map_or(Ok(()), |source| source.meter().spend(steps))
+    }
+
+    fn steps(&self) -> u64 {
+        self.source.as_ref().map_or(0, |source| source.meter().steps())
+    }
+
+    fn current_version(&mut self, key: &Key) -> Result<Version, Unread> {
+        if let Some(pending) = self.pending.by_key.get(key) {
+            return Ok(if pending.entry.is_some() { WRITTEN } else { Version(0) });
+        }
+        let is_known = self.written.contains_key(key) || self.read.contains_key(key);
+        let source = match &mut self.source {
+            Some(source) if !is_known => source,
+            _ => return Ok(self.get(key)?.map_or(Version(0), |entry| entry.version)),
+        };
+        let version = match self.probed.get(key) {
+            Some(version) => *version,
+            None => source.version(key)?,
+        };
+        self.probed.insert(key.clone(), version);
+        Ok(version)
+    }
+
+    fn set_savepoint(&mut self) {
+        let savepoint = &mut self.savepoint;
+        savepoint.has_writes = !self.pending.by_key.is_empty();
+        // Unlike `clear`, this keeps the map's memory for the next command.
+        while savepoint.replaced.pop_first().is_some() {}
+        savepoint.bytes = self.pending.bytes;
+        savepoint.steps = self.pending.steps;
+        savepoint.growth = self.pending.growth;
+    }
+
+    fn roll_back(&mut self) {
+        if !self.savepoint.has_writes {
+            self.pending.by_key.clear();
+        }
+        while let Some((key, former)) = self.savepoint.replaced.pop_first() {
+            match former {
+                Some(former) => self.pending.by_key.insert(key, former),
+                None => self.pending.by_key.remove(&key),
+            };
+        }
+        self.pending.bytes = self.savepoint.bytes;
+        self.pending.steps = self.savepoint.steps;
+        self.pending.growth = self.savepoint.growth;
+        self.steps.truncate(self.savepoint.steps);
+    }
+
+    fn writes(&self) -> u64 {
+        self.write_count
+    }
+
+    fn mark_as_worker(&mut self) {
+        self.is_worker = true;
+    }
+}
