@@ -17,7 +17,7 @@ use crate::checkers::Violation;
 use crate::checkers::collections::{MODEL, agrees, decode, model_key};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use tasks::{CHANGE, DIFFERS, POP, PUSH};
+use tasks::{CHANGE, DIFFERS, POP, PUSH, REFUSED};
 
 pub(super) const CLIENTS: usize = 5;
 /// The first clients take from the queue.
@@ -93,6 +93,7 @@ impl Collections {
                     read.of(bucket()),
                 );
             }
+            6..10 => return task(REFUSED, self.rng.next_u64()),
             _ => return task(CHANGE, self.rng.next_u64()),
         };
         write(None, Write::Batch { ops })
@@ -161,6 +162,7 @@ impl Workload for Collections {
             (_, Answer::Reply(Reply::Created { .. })) => self.has_bucket = true,
             (_, Answer::Reply(Reply::Page(page))) => check_page(&page.entries)?,
             (_, Answer::Reply(Reply::Entry(Some(_)) | Reply::Batch { .. }) | Answer::Refused | Answer::Unknown) => {}
+            (State::Idle, Answer::Error(Error::InvalidArgument(why))) if why.starts_with("the element has") => {}
             // A seed can have older members, or tiny segments.
             (_, Answer::Error(Error::InvalidArgument(why)))
                 if why.contains("upgraded") || why.contains("log segment") => {}

@@ -3,8 +3,10 @@
 use bytes::{Buf, Bytes};
 use drey_core::collection::stream::{Delivery, Group, Id};
 use drey_core::collection::{Collection, Failure, Kind};
+use drey_core::executor::internal::TaskView;
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{Outcome, Overlay, Task, ViewPages, Waiter};
+use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::Key;
 use drey_core::operation::Owner;
 
@@ -16,15 +18,21 @@ use crate::rng::Rng;
 pub(super) const CHANGE: u8 = 0;
 pub(super) const PUSH: u8 = 1;
 pub(super) const POP: u8 = 2;
+/// Changes, of which some meet a limit halfway, and are taken back.
+pub(super) const REFUSED: u8 = 3;
 
 /// The beginning of the reply to a task that has found a difference.
 pub(super) const DIFFERS: &[u8] = b"differs: ";
+/// Only the refused parts of tasks write this key.
+const REFUSED_KEY: &str = "refused";
 const NAMES: u64 = 200;
 
 enum Stop {
     Unread,
     Failed(Failure),
     Differs(String),
+    /// The task ends like a script that is stopped.
+    AtLimit,
 }
 
 impl From<Unread> for Stop {
@@ -113,8 +121,42 @@ fn change(view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
     Ok(pair.save(view)?)
 }
 
+/// Makes changes, takes the first job, and then meets a limit. It leaves the models wrong.
+fn change_until_refused(view: &mut Overlay, rng: &mut Rng) -> Result<Failure, Stop> {
+    view.put(&Key::new(REFUSED_KEY).expect("a good key"), Bytes::new(), None);
+    (0..rng.below(3)).try_for_each(|_| change(view, rng))?;
+    let mut jobs = Pair::open(view, (queue(), Kind::List))?;
+    jobs.remove(0, 1)?;
+    view.save(&jobs.key, &mut jobs.real, "change")?;
+    let too_large = Bytes::from(vec![0; VALUE_BYTES_MAX + 1]);
+    let accepted = || Stop::Differs("an element above the limit was accepted".to_owned());
+    jobs.real.insert(0, too_large).err().ok_or_else(accepted)
+}
+
+/// Runs a transaction that is refused as a whole, or a pipeline of which only that part is.
+fn refuse(view: &mut Overlay, rng: &mut Rng) -> Result<Bytes, Stop> {
+    (0..rng.below(3)).try_for_each(|_| change(view, rng))?;
+    view.set_savepoint();
+    let failure = change_until_refused(view, rng)?;
+    match rng.below(4) {
+        _ if matches!(failure, Failure::Store(_)) => Err(failure.into()),
+        0 => Err(failure.into()),
+        1 => Err(Stop::AtLimit),
+        _ => {
+            view.roll_back();
+            (0..rng.below(3)).try_for_each(|_| change(view, rng)).map(|()| Bytes::new())
+        }
+    }
+}
+
 fn interpret(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Result<Bytes, Stop> {
     let number = (&task.program[1..]).get_u64();
+    if view.get(&Key::new(REFUSED_KEY).expect("a good key"))?.is_some() {
+        return Err(Stop::Differs("a refused transaction has left one of its writes".to_owned()));
+    }
+    if task.program[0] == REFUSED {
+        return refuse(view, &mut Rng::new(number));
+    }
     if task.program[0] == CHANGE {
         let mut rng = Rng::new(number);
         return (0..rng.between(1, 3)).try_for_each(|_| change(view, &mut rng)).map(|()| Bytes::new());
@@ -147,6 +189,7 @@ pub(crate) fn run(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Out
     match interpret(task, view, blocked) {
         Ok(reply) => Outcome::Replied(reply),
         Err(Stop::Differs(seen)) => Outcome::Replied([DIFFERS, seen.as_bytes()].concat().into()),
+        Err(Stop::AtLimit) => Outcome::Stopped(Bytes::new()),
         Err(Stop::Failed(Failure::Refused(error))) => Outcome::Failed(error),
         // The round knows why a read has failed.
         Err(stop) => {
