@@ -35,6 +35,13 @@ pub(crate) struct Batch<'a> {
     pub watched: Option<&'a [(Key, Version)]>,
 }
 
+impl Batch<'_> {
+    /// Returns whether this error of one command is that of all.
+    pub(crate) fn fails_at(&self, refusal: &Refusal) -> bool {
+        self.watched.is_some() && refusal.is_limit()
+    }
+}
+
 /// A command on keys, with its arguments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Invocation<'a> {
@@ -101,13 +108,13 @@ pub(crate) async fn run_atomically(call: &Call, batch: Batch<'_>) -> Result<Opti
 }
 
 async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
-    let (Batch { bucket, invocations, .. }, watched) = (batch, batch.watched.unwrap_or_default());
+    let (invocations, watched) = (batch.invocations, batch.watched.unwrap_or_default());
     let only_reads = invocations.iter().all(|invocation| matches!(invocation.command.action, Action::Read(_)));
     if only_reads && watched.is_empty() {
-        if let Some(replies) = read(call, bucket, invocations).await? {
+        if let Some(replies) = read(call, batch).await? {
             return Ok(Some(replies));
         }
-    } else if let Some(planned) = plan(invocations, watched) {
+    } else if let Some(planned) = plan(batch) {
         match write(call, batch, planned).await {
             Err(error) if matches!(error.plain(), Error::InvalidArgument(_)) => {}
             done => return done,
@@ -133,8 +140,10 @@ pub(crate) async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error
     buckets::create(call, bucket.as_bytes().clone(), None, options).await.map(drop)
 }
 
-/// Runs commands that only read keys. None if they need the executor, because they have found a collection.
-async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) -> Result<Option<Vec<Value>>, Error> {
+/// Runs commands that only read keys. None if they need the executor: for a collection, or for more
+/// keys or larger values than one read may have.
+async fn read(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
+    let Batch { bucket, invocations, .. } = batch;
     let mut wanted = Vec::with_capacity(invocations.len());
     let mut look_up = |Invocation { command, arguments }: &Invocation<'_>| {
         let before = wanted.len();
@@ -150,20 +159,19 @@ async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) 
         Ok(wanted.len() - before)
     };
     let counts: Vec<Result<usize, Refusal>> = invocations.iter().map(&mut look_up).collect();
+    if let Some(refusal) =
+        counts.iter().filter_map(|count| count.as_ref().err()).find(|refusal| batch.fails_at(refusal))
+    {
+        return Err(refusal.of_transaction());
+    }
     let count = wanted.len();
     let found = match <[Key; 1]>::try_from(wanted) {
         Ok([key]) => kv::find(call, ReadMode::Linearizable, bucket.clone(), key).await.map(|entry| vec![entry]),
         Err(keys) if keys.is_empty() => Ok(Vec::new()),
-        Err(keys) => {
-            match (kv::get_many(call, ReadMode::Linearizable, bucket.clone(), keys.clone()).await, invocations) {
-                (Err(Error::InvalidArgument(_)), [one]) if !one.command.needs_values() => {
-                    read_in_parts(call, bucket, keys).await
-                }
-                (found, _) => found,
-            }
-        }
+        Err(keys) => kv::get_many(call, ReadMode::Linearizable, bucket.clone(), keys).await,
     };
     let found = match found {
+        Err(Error::InvalidArgument(_)) if invocations.iter().any(|one| !one.command.needs_values()) => return Ok(None),
         Err(error) if is_unwritten(bucket, &error) => vec![None; count],
         found => found?,
     };
@@ -182,25 +190,6 @@ async fn read(call: &Call, bucket: &BucketName, invocations: &[Invocation<'_>]) 
     Ok(Some(replies.map(Value::from).collect()))
 }
 
-/// Reads keys whose values are too large for one read. Returns the entries without their values.
-async fn read_in_parts(call: &Call, bucket: &BucketName, keys: Vec<Key>) -> Result<Vec<Option<Entry>>, Error> {
-    let mut found = Vec::with_capacity(keys.len());
-    let mut parts = vec![keys];
-    while let Some(mut part) = parts.pop() {
-        match kv::get_many(call, ReadMode::Linearizable, bucket.clone(), part.clone()).await {
-            Err(Error::InvalidArgument(_)) if part.len() > 1 => {
-                let second = part.split_off(part.len() / 2);
-                parts.extend([second, part]);
-            }
-            entries => {
-                let without_value = |entry: Entry| Entry { value: Bytes::new(), ..entry };
-                found.extend(entries?.into_iter().map(|entry| entry.map(without_value)));
-            }
-        }
-    }
-    Ok(found)
-}
-
 fn reply_to_read(command: &Command, arguments: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal> {
     match &command.action {
         Action::Read(reply) => reply(arguments, found),
@@ -215,8 +204,10 @@ struct Planned {
     outcomes: Vec<Result<(Outcome, usize), Refusal>>,
 }
 
-/// Plans one write for several commands. Returns `None` if one of them needs a read first.
-fn plan(invocations: &[Invocation<'_>], watched: &[(Key, Version)]) -> Option<Planned> {
+/// Plans one write for several commands. Returns `None` if they need the executor: for a read before
+/// the write, or to refuse a whole transaction.
+fn plan(batch: Batch<'_>) -> Option<Planned> {
+    let (invocations, watched) = (batch.invocations, batch.watched.unwrap_or_default());
     let mut direct = Direct::default();
     let mut outcomes = Vec::with_capacity(invocations.len());
     for Invocation { command, arguments } in invocations {
@@ -237,6 +228,7 @@ fn plan(invocations: &[Invocation<'_>], watched: &[(Key, Version)]) -> Option<Pl
             Ok(Outcome::NeedsRead) => return None,
             Ok(_) if !direct.compare.is_empty() && !is_alone => return None,
             Ok(outcome) => outcomes.push(Ok((outcome, direct.success.len() - before))),
+            Err(refusal) if batch.fails_at(&refusal) => return None,
             Err(refusal) => {
                 direct.success.truncate(before);
                 outcomes.push(Err(refusal));

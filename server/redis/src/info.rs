@@ -141,7 +141,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 10;
 /// `CONFIG GET`.
 pub(crate) async fn settings(patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
     if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
-        return Err(Refusal::error(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
+        return Err(Refusal::limit(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
     }
     let longest = SETTINGS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     let (mut is_wanted, mut slice) = ([false; SETTINGS.len()], TimeSlice::begin());
@@ -162,8 +162,8 @@ pub(crate) fn set(parameters: &[bytes::Bytes]) -> Result<Value, Refusal> {
     let (settings @ [_, ..], []) = parameters.as_chunks() else { return Err(Refusal::arity("CONFIG|SET")) };
     for [name, value] in settings {
         if !is(name, NOTIFICATIONS) {
-            return Err(Refusal::new(
-                "ERR only notify-keyspace-events can be set: the options of 'drey start' are the other settings",
+            return Err(Refusal::limit(
+                "only notify-keyspace-events can be set: the options of 'drey start' are the other settings",
             ));
         }
         if !value.iter().all(|flag| NOTIFICATION_FLAGS.contains(flag)) {

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::executor::internal::TaskView;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Command, Entry, Owner, Reply, Write};
@@ -18,7 +19,6 @@ use crate::cursors;
 use crate::refusal::Refusal;
 use crate::task::Context;
 use crate::value::Value;
-use drey_core::system::Permission;
 
 /// The default number of keys that `SCAN` examines.
 pub(crate) const SCAN_COUNT_DEFAULT: u64 = 10;
@@ -26,10 +26,14 @@ pub(crate) const SCAN_COUNT_DEFAULT: u64 = 10;
 /// The maximum length of a pattern. Each byte of the longest key can have a set or an escape.
 const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
 
+const UNKNOWN_CURSOR: &str =
+    "the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0";
+
 /// The keys to return.
 struct Filter {
     /// The beginning of all matches, and their pattern.
     pattern: Option<(Bytes, Matcher)>,
+    pattern_bytes: usize,
     /// The name of their type.
     kind: Option<Bytes>,
 }
@@ -37,8 +41,15 @@ struct Filter {
 pub(crate) fn checked_pattern(pattern: &Bytes) -> Result<Pattern, Refusal> {
     match pattern.len() {
         0..=PATTERN_BYTES_MAX => Ok(Pattern::new(pattern.clone())),
-        bytes => Err(Refusal::error(format_args!("the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"))),
+        bytes => Err(Refusal::limit(format_args!("the pattern has {bytes} bytes; the maximum is {PATTERN_BYTES_MAX}"))),
     }
+}
+
+/// Returns the steps of work that it takes to match a text. Each of its bytes passes through a word
+/// for every 64 bytes of the pattern.
+pub(crate) fn matching_steps(pattern_bytes: usize, text_bytes: usize) -> u64 {
+    const WORDS_PER_STEP: usize = 64;
+    (text_bytes * (pattern_bytes.min(text_bytes) / 64 + 1) / WORDS_PER_STEP) as u64
 }
 
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Refusal> {
@@ -52,7 +63,9 @@ pub(crate) fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
 impl Filter {
     fn new(pattern: Option<&Bytes>, kind: Option<Bytes>) -> Result<Filter, Refusal> {
         let pattern = pattern.filter(|pattern| *pattern != "*").map(checked_pattern).transpose()?;
-        Ok(Filter { pattern: pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX))), kind })
+        let pattern_bytes = pattern.as_ref().map_or(0, |pattern| pattern.as_bytes().len());
+        let pattern = pattern.map(|pattern| (pattern.prefix(), pattern.matcher(KEY_BYTES_MAX)));
+        Ok(Filter { pattern, pattern_bytes, kind })
     }
 
     fn matches(&self, entry: &Entry) -> bool {
@@ -61,8 +74,15 @@ impl Filter {
     }
 
     /// Like [`Filter::select`], on a thread that has no other clients.
-    fn select_at_once(&self, entries: Vec<Entry>) -> Vec<Value> {
-        entries.into_iter().filter(|entry| self.matches(entry)).map(|entry| Value::Bytes(entry.key)).collect()
+    fn select_at_once(&self, entries: Vec<Entry>, view: &Overlay) -> Result<Vec<Value>, Error> {
+        let mut keys = Vec::new();
+        for entry in entries {
+            view.spend(matching_steps(self.pattern_bytes, entry.key.len()))?;
+            if self.matches(&entry) {
+                keys.push(Value::Bytes(entry.key));
+            }
+        }
+        Ok(keys)
     }
 
     /// Returns the keys of a page that match.
@@ -118,30 +138,29 @@ fn parse_step(owner: Owner, bucket: &BucketName, arguments: &[Bytes]) -> Result<
     let filter = Filter::new(pattern, kind)?;
     let last_key = match cursor {
         0 => None,
-        cursor => Some(cursors::last_key(owner, bucket, cursor).ok_or(Refusal::new(
-            "ERR the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0",
-        ))?),
+        cursor => Some(cursors::last_key(owner, bucket, cursor).ok_or_else(|| Refusal::limit(UNKNOWN_CURSOR))?),
     };
     Ok(Step { range: filter.range(last_key)?, filter, limit: count.min(SCAN_PAGE_ENTRIES_MAX as u64) })
 }
 
 /// `SCAN` in a script.
 pub(crate) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments: &[Bytes]) -> Result<Value, Stop> {
-    context.require(Permission::Read)?;
+    context.begin_listing(view)?;
     let Step { filter, range, limit } = parse_step(context.owner, &context.bucket, arguments)?;
     let mut entries = view.scan(&range, limit as usize + 1, true)?;
     let has_more = entries.len() as u64 > limit;
     entries.truncate(limit as usize);
     let last = entries.last().filter(|_| has_more);
     let cursor = last.map_or(0, |last| cursors::remember(context.owner, &context.bucket, &last.key));
-    Ok(scanned(cursor, filter.select_at_once(entries)))
+    Ok(scanned(cursor, filter.select_at_once(entries, view)?))
 }
 
 /// `KEYS` in a script.
 pub(crate) fn keys_in_view(context: &mut Context, view: &mut Overlay, pattern: &Bytes) -> Result<Value, Stop> {
-    context.require(Permission::Read)?;
+    context.begin_listing(view)?;
     let filter = Filter::new(Some(pattern), None)?;
-    Ok(Value::Array(filter.select_at_once(view.scan(&filter.range(None)?, usize::MAX, true)?)))
+    let entries = view.scan(&filter.range(None)?, usize::MAX, true)?;
+    Ok(Value::Array(filter.select_at_once(entries, view)?))
 }
 
 /// `SCAN`.

@@ -10,17 +10,25 @@ use drey_core::printable::printable;
 /// The maximum length of an unknown command in an error message, as in Redis.
 const REPEATED_CHARS_MAX: usize = 128;
 
+const MODULES: &str = "modules";
 /// What Redis has and drey lacks, with the beginnings of its commands.
 const MISSING_FAMILIES: [(&str, &str); 4] = [
     ("geospatial indexes", "GEO"),
     ("HyperLogLog", "PF"),
     ("functions: use EVAL", "FUNCTION FCALL"),
-    ("modules", "MODULE JSON. FT. TS. BF. CF. CMS. TOPK. TDIGEST. GRAPH."),
+    (MODULES, "MODULE JSON. FT. TS. BF. CF. CMS. TOPK. TDIGEST. GRAPH."),
 ];
+
+/// The other commands that a script can call in Redis 7.2, and that drey lacks.
+const MISSING_COMMANDS: &str = "CLUSTER DUMP LASTSAVE LCS LOLWUT MEMORY MIGRATE MOVE OBJECT READONLY READWRITE \
+                                RESTORE SLOWLOG SPUBLISH SWAPDB WAIT WAITAOF";
 
 /// An error as clients see it: a code in capital letters, then a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal(Cow<'static, str>);
+pub(crate) struct Refusal {
+    text: Cow<'static, str>,
+    is_limit: bool,
+}
 
 impl Refusal {
     pub(crate) const SYNTAX: Refusal = Refusal::new("ERR syntax error");
@@ -31,24 +39,40 @@ impl Refusal {
         Refusal::new("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
 
-    /// Creates an error from a text with its code in front.
+    /// Creates an error that Redis has too, from a text with its code in front.
     pub(crate) const fn new(text: &'static str) -> Refusal {
-        Refusal(Cow::Borrowed(text))
+        Refusal { text: Cow::Borrowed(text), is_limit: false }
     }
 
-    /// Creates an error with the code `ERR`.
+    /// Creates an error that Redis has too, with the code `ERR`.
     pub(crate) fn error(message: impl fmt::Display) -> Refusal {
-        Refusal(format!("ERR {message}").into())
+        Refusal::of_text(format!("ERR {message}"))
+    }
+
+    /// Creates an error for a reason that Redis does not have. Every [`Error`] of drey is one, too.
+    pub(crate) fn limit(message: impl fmt::Display) -> Refusal {
+        Refusal { is_limit: true, ..Refusal::error(message) }
+    }
+
+    /// Returns whether Redis lacks the reason. No program expects such an error, so the whole
+    /// transaction or script fails with it, and has no effects.
+    pub(crate) fn is_limit(&self) -> bool {
+        self.is_limit
+    }
+
+    /// Returns the error of a transaction in which a command has met this limit.
+    pub(crate) fn of_transaction(&self) -> Error {
+        Error::Refused(format!("{} (the transaction has no effects)", self.text.trim_start_matches("ERR ")))
     }
 
     /// Creates the error of a script, from a text with its code in front.
     pub(crate) fn of_text(text: String) -> Refusal {
-        Refusal(text.into())
+        Refusal { text: text.into(), is_limit: false }
     }
 
     /// Returns the length of the text.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.len()
+        self.text.len()
     }
 
     pub(crate) fn arity(command: &str) -> Refusal {
@@ -59,7 +83,9 @@ impl Refusal {
         let starts_with =
             |start: &str| name.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()));
         if let Some((family, _)) = MISSING_FAMILIES.iter().find(|(_, starts)| starts.split(' ').any(starts_with)) {
-            return Refusal::error(format_args!("unknown command '{}': drey does not support {family}", repeat(name)));
+            let message = format!("unknown command '{}': drey does not support {family}", repeat(name));
+            // Scripts probe for modules, which Redis may lack as well.
+            return if *family == MODULES { Refusal::error(message) } else { Refusal::limit(message) };
         }
         let mut beginning = String::new();
         for argument in arguments {
@@ -68,12 +94,15 @@ impl Refusal {
             }
             beginning += &format!("'{}' ", repeat(argument));
         }
-        Refusal::error(format_args!("unknown command '{}', with args beginning with: {beginning}", repeat(name)))
+        let message = format!("unknown command '{}', with args beginning with: {beginning}", repeat(name));
+        let is_missing = MISSING_COMMANDS.split(' ').any(|missing| name.eq_ignore_ascii_case(missing.as_bytes()));
+        if is_missing { Refusal::limit(message) } else { Refusal::error(message) }
     }
 
+    /// Redis either has the subcommand, or discards its transaction.
     pub(crate) fn unknown_subcommand(command: &str, name: &[u8]) -> Refusal {
         let name = repeat(name);
-        Refusal::error(format_args!("unknown subcommand '{name}'. Try COMMAND DOCS {command}."))
+        Refusal::limit(format_args!("unknown subcommand '{name}'. Try COMMAND DOCS {command}."))
     }
 }
 
@@ -86,7 +115,7 @@ pub(crate) fn repeat(argument: &[u8]) -> String {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
@@ -94,7 +123,7 @@ impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         if let Error::Unauthenticated(why) = &error {
             // Client libraries look for this text.
-            return Refusal(format!("NOAUTH Authentication required: {why}").into());
+            return Refusal { text: format!("NOAUTH Authentication required: {why}").into(), is_limit: true };
         }
         let code = match error.plain() {
             Error::BucketNotFound(_) => "NOBUCKET",
@@ -116,12 +145,11 @@ impl From<Error> for Refusal {
             // `plain` never returns `Explained`.
             | Error::Explained { .. } => "ERR",
         };
-        Refusal(format!("{code} {error}").into())
+        Refusal { text: format!("{code} {error}").into(), is_limit: true }
     }
 }
 
 /// Returns the code at the start of an error's message, for the reference.
 pub fn code_of(error: Error) -> String {
-    let Refusal(message) = Refusal::from(error);
-    message.split(' ').next().unwrap_or_default().to_owned()
+    Refusal::from(error).text.split(' ').next().unwrap_or_default().to_owned()
 }

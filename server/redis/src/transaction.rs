@@ -6,7 +6,6 @@ use bytes::Bytes;
 use drey_core::Version;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::Entry;
 use drey_service::Client;
 use drey_service::budgets::in_transit::Reserved;
 
@@ -77,42 +76,62 @@ pub(crate) struct Watched {
     /// The same keys, to find them.
     names: BTreeSet<Key>,
     bytes: usize,
+    /// Whether a `WATCH` has failed, so that `EXEC` lacks one of its guards.
+    has_failed: bool,
 }
 
 impl Watched {
-    /// Adds keys with the versions of their entries. Keys that are already watched keep their
+    /// Makes the next `EXEC` fail.
+    pub(crate) fn fail(&mut self) {
+        *self = Watched { has_failed: true, ..Watched::default() };
+    }
+
+    /// Fails if a connection cannot watch so many keys.
+    pub(crate) fn check_count(keys: usize) -> Result<(), Refusal> {
+        if keys <= GET_MANY_KEYS_MAX { Ok(()) } else { Err(too_many_watched()) }
+    }
+
+    /// Returns the keys that `EXEC` must compare in this bucket.
+    pub(crate) fn for_exec(&self, bucket: &BucketName) -> Result<&[(Key, Version)], Refusal> {
+        if self.has_failed {
+            return Err(Refusal::new("EXECABORT Transaction discarded because WATCH has failed."));
+        }
+        self.check_bucket(bucket).map(|()| &self.keys[..])
+    }
+
+    /// Adds keys with their versions. Keys that are already watched keep their
     /// version.
     pub(crate) fn add(
         &mut self,
         bucket: &BucketName,
-        found: impl Iterator<Item = (Key, Option<Entry>)>,
+        found: impl Iterator<Item = (Key, Version)>,
     ) -> Result<(), Refusal> {
-        self.in_bucket(bucket)?;
+        self.check_bucket(bucket)?;
         self.bucket = Some(bucket.clone());
-        for (key, entry) in found {
+        for (key, version) in found {
             // Copy the key, because the buffer in which it arrived is much larger.
             let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
             if self.names.insert(key.clone()) {
                 self.bytes += key.as_bytes().len();
-                self.keys.push((key, entry.map_or(Version(0), |entry| entry.version)));
+                self.keys.push((key, version));
             }
         }
-        if self.keys.len() > GET_MANY_KEYS_MAX || self.bytes > BATCH_BYTES_MAX {
-            *self = Watched::default();
-            return Err(Refusal::error(format_args!(
-                "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
-            )));
-        }
-        Ok(())
+        if self.bytes > BATCH_BYTES_MAX { Err(too_many_watched()) } else { Watched::check_count(self.keys.len()) }
     }
 
-    /// Returns the watched keys. Fails if they are in another bucket.
-    pub(crate) fn in_bucket(&self, bucket: &BucketName) -> Result<&[(Key, Version)], Refusal> {
+    /// Fails if the watched keys are in another bucket.
+    fn check_bucket(&self, bucket: &BucketName) -> Result<(), Refusal> {
         match &self.bucket {
-            Some(watched) if watched != bucket => Err(Refusal::error(format_args!(
+            Some(watched) if watched != bucket => Err(Refusal::limit(format_args!(
                 "the watched keys are in bucket \"{watched}\", and not in \"{bucket}\""
             ))),
-            _ => Ok(&self.keys),
+            _ => Ok(()),
         }
     }
+}
+
+fn too_many_watched() -> Refusal {
+    Refusal::limit(format_args!(
+        "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
+    ))
 }

@@ -1,6 +1,7 @@
 //! Replies, and their encoding in both versions of the protocol.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use drey_core::collection::internal::Fields;
 
 use crate::refusal::Refusal;
 
@@ -33,6 +34,8 @@ pub(crate) enum Value {
     NullArray,
     /// Several values.
     Array(Vec<Value>),
+    /// The fields of a stream's entry, as an array.
+    Fields(Fields),
     /// A message that is not the reply to a command. In RESP2, it is an array.
     Push(Vec<Value>),
     /// Names and values. In RESP2, they alternate in an array.
@@ -99,6 +102,7 @@ impl Value {
             Value::Map(pairs) | Value::Pairs(pairs) | Value::Streams(pairs) => {
                 pairs.iter().map(|(name, value)| name.size(overhead) + value.size(overhead)).sum()
             }
+            Value::Fields(fields) => fields.bytes() + overhead * fields.count(),
             Value::Error(refusal) => refusal.bytes(),
         };
         overhead + content
@@ -163,6 +167,10 @@ impl Value {
                     name.encode(protocol, out);
                     value.encode(protocol, out);
                 }
+            }
+            Value::Fields(fields) => {
+                number_line(b'*', fields.count() as i64, out);
+                fields.iter().for_each(|field| string(b'$', field, out));
             }
             Value::Status(text) => one_line(b'+', text, out),
             Value::Error(refusal) => one_line(b'-', &refusal.to_string(), out),

@@ -8,7 +8,7 @@ use crate::refusal::Refusal;
 use crate::task::Context;
 use crate::value::Value;
 
-const NO_SCRIPTS: Refusal = Refusal::new("ERR this drey was built without the feature `scripts`");
+const NO_SCRIPTS: &str = "this drey was built without the feature `scripts`";
 
 pub(crate) struct Sources;
 
@@ -19,15 +19,15 @@ impl Sources {
 }
 
 pub(crate) fn resolve(_: &Call, _: &str, _: &[Bytes]) -> Result<(Bytes, Bytes), Refusal> {
-    Err(NO_SCRIPTS)
+    Err(Refusal::limit(NO_SCRIPTS))
 }
 
 pub(crate) fn run(_: &str, _: &[Bytes], _: &Sources, _: &mut Context, _: &mut Overlay) -> Result<Value, Refusal> {
-    Err(NO_SCRIPTS)
+    Err(Refusal::limit(NO_SCRIPTS))
 }
 
 pub(crate) async fn manage(_: &Call, _: &Bytes, _: &[Bytes]) -> Result<Value, Refusal> {
-    Err(NO_SCRIPTS)
+    Err(Refusal::limit(NO_SCRIPTS))
 }
 
 pub(crate) fn kill(_: Option<u64>) -> u32 {

@@ -45,11 +45,11 @@ fn run_all(client: &mut Redis, commands: &[&str]) -> Vec<String> {
         .collect()
 }
 
-fn drey(cluster: &Cluster, line: &str) -> CommandResult {
+pub(super) fn drey(cluster: &Cluster, line: &str) -> CommandResult {
     finish(command(cluster.address(0), line.split_whitespace()).spawn().unwrap())
 }
 
-fn single() -> (Cluster, Redis) {
+pub(super) fn single() -> (Cluster, Redis) {
     let cluster = Cluster::start_single();
     drey(&cluster, "ls").done();
     let client = connect(&cluster, 0);

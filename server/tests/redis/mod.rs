@@ -4,6 +4,7 @@ mod cluster;
 mod collections;
 mod commands;
 mod hostile;
+mod limits;
 mod notifications;
 mod scripts;
 mod server;

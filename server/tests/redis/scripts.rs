@@ -163,6 +163,55 @@ fn a_script_that_exceeds_a_limit_fails() {
 }
 
 #[test]
+fn no_depth_of_a_script_overflows_a_stack() {
+    /// What stands before and behind an operand, and one more link of a chain behind that.
+    const SHAPES: [(&str, &str, &str); 8] = [
+        ("(", ")", "+a"),
+        ("(", ")", " or a"),
+        ("(", ")", ".a"),
+        ("(", ")", "()"),
+        ("(", ")", ":a''"),
+        ("not {", "}", "==a"),
+        ("function() return ", " end", " and a"),
+        ("a[", "]", "[a]"),
+    ];
+    let server = Server::start();
+    let mut client = server.connect();
+    for (before, after, link) in SHAPES {
+        // The deepest that reach the compiler, and some that do not.
+        for (levels, links) in [(3, 380), (330, 1), (480, 0), (990, 0), (20, 500), (100, 800)] {
+            let nest = |inner| format!("{before}{inner}{after}{}", link.repeat(links));
+            let expression = (0..levels).fold("a".to_owned(), |inner, _| nest(inner));
+            eval_long(&mut client, &format!("local a if a then return {expression} end return 1"));
+            let line = client.line();
+            assert!(levels * links <= 1_200 || line.contains("more than 1200 levels"), "{before} {link}: {line}");
+            client.check("PING", "+PONG");
+        }
+    }
+    let deepest = "local text = string.rep('[', 127) .. string.rep(']', 127) \
+                   local function f(depth) \
+                     if depth == 0 then return cjson.encode(cmsgpack.unpack(cmsgpack.pack(cjson.decode(text)))) end \
+                     return (string.gsub('a', 'a', function() return f(depth - 1) end)) \
+                   end return #f(190)";
+    eval(&mut client, deepest, "");
+    client.expect(":32");
+}
+
+#[test]
+fn a_script_cannot_turn_the_optimizer_on() {
+    let server = Server::start();
+    let mut client = server.connect();
+    // The optimizer would put the body of `f` in place of its call, and the error would name no line.
+    let script = "local function f() error('here', 2) end\nf()";
+    for comment in ["--!optimize 2", "--!native"] {
+        eval_long(&mut client, &format!("{comment}\n{script}"));
+        assert_eq!(client.line(), "-ERR user_script:3: here");
+    }
+    eval_long(&mut client, &format!("@native {script}"));
+    assert_eq!(client.line(), "-ERR Error compiling script: unexpected symbol '@'");
+}
+
+#[test]
 fn scripts_handle_errors_and_many_arguments_as_in_redis() {
     let server = Server::start();
     let mut client = server.connect();

@@ -22,7 +22,7 @@ pub(crate) fn describe(arguments: &[Bytes]) -> Result<Value, Refusal> {
     let named = if names.is_empty() { all() } else { named };
     match subcommand.to_ascii_uppercase().as_slice() {
         b"DOCS" | b"INFO" if names.len() > DESCRIBED_MAX => {
-            Err(Refusal::error(format_args!("name at most {DESCRIBED_MAX} commands, or none for all of them")))
+            Err(Refusal::limit(format_args!("name at most {DESCRIBED_MAX} commands, or none for all of them")))
         }
         b"COUNT" => Ok(Value::Integer(Command::all().count() as i64)),
         b"DOCS" => {

@@ -114,7 +114,7 @@ fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let mut replaces = false;
     for option in &arguments[2..] {
         if is(option, "DB") {
-            return Err(Refusal::new("ERR COPY works within one bucket: leave DB out").into());
+            return Err(Refusal::limit("COPY works within one bucket: leave DB out").into());
         }
         replaces = is(option, "REPLACE");
         if !replaces {

@@ -4,7 +4,7 @@
 //!   entries of these keys, which never wait;
 //! - [`collections`] has those on hashes, lists, sets, sorted sets, streams and bits;
 //! - [`on_view`] runs planned commands in scripts;
-//! - [`options`] parses their common options;
+//! - [`options`] parses their common options, and [`room`] measures their replies;
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
 //!   [`session`](crate::session) runs;
 //! - [`docs`] and [`describe`] describe all commands for clients.
@@ -17,12 +17,15 @@ mod keys;
 mod numbers;
 mod on_view;
 mod options;
+pub(crate) mod room;
 mod server;
 mod strings;
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use drey_core::Version;
+use drey_core::executor::internal::TaskView;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_core::store::StoreError;
@@ -246,6 +249,16 @@ impl Command {
         matches!(self.action, Action::Plan(_) | Action::Update(_) | Action::Script)
     }
 
+    /// Returns whether the command takes something out of a bucket, or hands it to a worker.
+    pub(crate) fn takes(&self) -> bool {
+        matches!(self.name, "DEL" | "DELETE" | "UNLINK" | "GETDEL" | "RENAME" | "RENAMENX" | "HDEL")
+            || matches!(self.name, "LPOP" | "RPOP" | "BLPOP" | "BRPOP" | "LMPOP" | "BLMPOP" | "LREM" | "LTRIM")
+            || matches!(self.name, "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" | "SPOP" | "SREM" | "SMOVE")
+            || matches!(self.name, "ZPOPMIN" | "ZPOPMAX" | "BZPOPMIN" | "BZPOPMAX" | "ZMPOP" | "BZMPOP")
+            || matches!(self.name, "ZREM" | "ZREMRANGEBYRANK" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYLEX")
+            || matches!(self.name, "XDEL" | "XTRIM" | "XACK" | "XREADGROUP" | "XCLAIM" | "XAUTOCLAIM")
+    }
+
     /// Returns whether the command needs the values of its keys, and not only their existence.
     pub(crate) fn needs_values(&self) -> bool {
         !matches!(self.name, "EXISTS" | "TOUCH")
@@ -302,6 +315,13 @@ impl Command {
         match &self.action {
             Action::Plan(plan) => on_view::run(*plan, arguments, view),
             Action::Query(run) | Action::Update(run) => run(arguments, view),
+            Action::Read(_) if !self.needs_values() => {
+                let exists = |name| {
+                    view.spend(1)?;
+                    Ok(i64::from(view.current_version(&key(name)?)? != Version(0)))
+                };
+                self.keys(arguments).map(exists).sum::<Result<_, Stop>>().map(Value::Integer)
+            }
             Action::Read(reply) => {
                 let found = self.keys(arguments).map(|name| Ok(view.get(&key(name)?)?.cloned()));
                 let found = found.collect::<Result<Vec<_>, Stop>>()?;

@@ -23,7 +23,7 @@ pub(crate) fn is(argument: &[u8], word: &str) -> bool {
 pub(super) fn value(value: &Bytes) -> Result<Bytes, Refusal> {
     match value.len() {
         0..=VALUE_BYTES_MAX => Ok(value.clone()),
-        bytes => Err(Refusal::error(format_args!("the value has {bytes} bytes; the maximum is {VALUE_BYTES_MAX}"))),
+        bytes => Err(Refusal::limit(format_args!("the value has {bytes} bytes; the maximum is {VALUE_BYTES_MAX}"))),
     }
 }
 
@@ -69,7 +69,7 @@ impl Unit {
         match u64::try_from(time_ms.checked_sub(now_ms).ok_or_else(invalid)?) {
             Ok(ttl_ms @ 1..=TTL_MS_MAX) => Ok(Expiry::In(ttl_ms)),
             Ok(0) | Err(_) => Ok(Expiry::Past),
-            Ok(_) => Err(Refusal::error(format_args!(
+            Ok(_) => Err(Refusal::limit(format_args!(
                 "invalid expire time in '{}' command: the maximum is 100 years",
                 command.to_lowercase()
             ))),

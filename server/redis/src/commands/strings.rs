@@ -1,13 +1,13 @@
 //! Commands on values.
 
 use bytes::Bytes;
-use drey_core::limits::TASK_REPLY_BYTES_MAX;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry};
 use drey_service::Overlay;
 
 use super::collections::text::{Text, span};
 use super::options::{Expiry, Unit, integer, is, value};
+use super::room::Room;
 use super::{Action, Command, Direct, Keys, Outcome, Stop, key};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -165,16 +165,16 @@ fn getrange(arguments: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refus
 pub(super) fn read_texts(command: &str, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     match (command, arguments) {
         ("MGET", _) => {
-            let mut room = TASK_REPLY_BYTES_MAX;
-            let get = |name| {
-                let value = match Text::get(view, name) {
-                    Err(Stop::Refused(refusal)) if refusal == Refusal::WRONG_TYPE => None,
-                    value => value?,
-                };
-                room = room
-                    .checked_sub(value.as_ref().map_or(0, Bytes::len))
-                    .ok_or(Refusal::new("ERR the reply is too large: ask for fewer keys"))?;
-                Ok(Value::of_bytes(value))
+            let mut room = Room::WHOLE;
+            let get = |name| match Text::open(view, name) {
+                Ok(text) if text.exists => {
+                    let len = text.len()?;
+                    room.take_string(len)?;
+                    text.read(0..len).map(Value::Bytes)
+                }
+                Ok(_) => Ok(Value::Null),
+                Err(Stop::Refused(refusal)) if refusal == Refusal::WRONG_TYPE => Ok(Value::Null),
+                Err(stop) => Err(stop),
             };
             arguments.iter().map(get).collect::<Result<_, _>>().map(Value::Array)
         }

@@ -17,7 +17,7 @@ use crate::doubles::redis_text;
 use crate::keyspace;
 use crate::refusal::Refusal;
 use crate::subscriptions::{hub, publish};
-use crate::task::Context;
+use crate::task::{Context, TimeLimit};
 use crate::value::{Protocol, Value};
 
 /// The time limit of a run.
@@ -29,6 +29,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(1);
 pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// The arguments of a command share a buffer up to this size. A key that was read keeps all of it.
 const SHARED_BYTES_MAX: usize = 256;
+
+const NOT_ALLOWED: &str = "This Redis command is not allowed from script";
 
 /// The scripts of this process that have become slow, with their owners.
 static SLOW: Mutex<Vec<(u64, Weak<AtomicBool>)>> = Mutex::new(Vec::new());
@@ -49,9 +51,11 @@ pub(super) struct Execution {
     pub protocol: Protocol,
     /// The reason to stop, if there is one.
     pub stopped: Option<Refusal>,
+    /// Whether the error that is being raised is that of a limit.
+    pub has_met_limit: bool,
     is_read_only: bool,
     /// None between two scripts.
-    began: Option<Instant>,
+    time_limit: Option<TimeLimit>,
     is_killed: Option<Arc<AtomicBool>>,
     published_bytes: usize,
 }
@@ -59,21 +63,23 @@ pub(super) struct Execution {
 impl Execution {
     pub(super) fn begin(view: Overlay, context: Context, is_read_only: bool) -> Execution {
         steps::check_after(CHECK_EVERY);
-        Execution { view, context, is_read_only, began: Some(Instant::now()), ..Execution::default() }
+        let time_limit = TimeLimit { subject: "script", began: Instant::now(), max: RUN_MAX };
+        time_limit.apply();
+        Execution { view, context, is_read_only, time_limit: Some(time_limit), ..Execution::default() }
     }
 
     /// Fails once the script must stop, even if the script catches errors.
     pub(super) fn check(&mut self) -> mlua::Result<()> {
         if self.stopped.is_none() && steps::is_check_due() {
             steps::check_after(CHECK_EVERY);
-            if let Some(took) = self.began.map(|began| began.elapsed()).filter(|took| *took >= QUICK_MAX) {
-                self.check_slow(took);
+            if let Some(time_limit) = self.time_limit.filter(|limit| limit.began.elapsed() >= QUICK_MAX) {
+                self.check_slow(time_limit);
             }
         }
         self.stopped.as_ref().map_or(Ok(()), |why| Err(mlua::Error::runtime(why)))
     }
 
-    fn check_slow(&mut self, took: Duration) {
+    fn check_slow(&mut self, time_limit: TimeLimit) {
         let is_killed = self.is_killed.get_or_insert_with(|| {
             let (is_killed, mut slow) = (Arc::default(), SLOW.lock().unwrap_or_else(PoisonError::into_inner));
             slow.retain(|(_, flag)| flag.strong_count() > 0);
@@ -82,14 +88,15 @@ impl Execution {
             is_killed
         });
         if is_killed.load(Ordering::Relaxed) {
-            self.stop("ERR Script killed by user with SCRIPT KILL.");
-        } else if took >= RUN_MAX {
-            self.stop("ERR the script was stopped: it may run for 2 seconds");
+            self.stop(Refusal::limit("Script killed by user with SCRIPT KILL."));
+        } else if let Err(error) = time_limit.check() {
+            self.stop(error.into());
         }
     }
 
-    fn stop(&mut self, why: &'static str) {
-        self.stopped.get_or_insert(Refusal::new(why));
+    /// Ends the script at a limit, without effects.
+    pub(super) fn stop(&mut self, limit: Refusal) {
+        self.stopped.get_or_insert(limit);
         steps::check_after(Duration::ZERO);
     }
 
@@ -98,20 +105,21 @@ impl Execution {
         let reply = match strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings)) {
             // One value can be in a reply thousands of times.
             Ok(reply) if reply.bytes() > MEMORY_BYTES_MAX => {
-                Value::Error(Refusal::new("ERR the reply is larger than the memory of a script"))
+                Value::Error(Refusal::limit("the reply is larger than the memory of a script"))
             }
             Ok(reply) => reply,
             Err(Stop::Refused(refusal)) => Value::Error(refusal),
             Err(Stop::Blocked(blocked)) => blocked.1,
-            Err(Stop::Unread | Stop::Store(_)) => {
-                self.stop("ERR the script cannot read its bucket");
-                Value::Null
-            }
+            Err(Stop::Unread | Stop::Store(_)) => Value::Error(Refusal::limit("the script cannot read its bucket")),
         };
-        if self.view.is_too_large() {
-            self.stop("ERR the script writes too much: the maximum is 4096 keys and 2 MiB");
+        if let Value::Error(refusal) = &reply
+            && refusal.is_limit()
+        {
+            self.stop(refusal.clone());
+        } else if self.view.is_too_large() {
+            self.stop(Refusal::limit("the script writes too much: the maximum is 4096 keys and 2 MiB"));
         } else if self.published_bytes > REPLY_BYTES_MAX {
-            self.stop("ERR the script publishes too much: the maximum is 3 MiB");
+            self.stop(Refusal::limit("the script publishes too much: the maximum is 3 MiB"));
         }
         self.check().map(|()| reply)
     }
@@ -141,7 +149,11 @@ impl Execution {
             ("SCAN", _) => keyspace::scan_in_view(context, view, arguments),
             ("TIME", _) => Ok(crate::session::time()),
             ("PING" | "ECHO", _) => Ok(arguments.first().cloned().map_or(Value::Simple("PONG"), Value::Bytes)),
-            _ => Err(Refusal::new("ERR This Redis command is not allowed from script").into()),
+            // Redis allows these.
+            ("SELECT" | "DBSIZE" | "RANDOMKEY" | "FLUSHDB" | "FLUSHALL" | "INFO" | "COMMAND" | "PUBSUB", _) => {
+                Err(Refusal::limit(NOT_ALLOWED).into())
+            }
+            _ => Err(Refusal::error(NOT_ALLOWED).into()),
         }
     }
 }
@@ -160,7 +172,7 @@ fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
     let parts = || texts.iter().map(Text::as_bytes);
     let bytes: usize = parts().map(<[u8]>::len).sum();
     if bytes > REQUEST_BYTES_MAX {
-        return Err(Refusal::error(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
+        return Err(Refusal::limit(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
     }
     if bytes > SHARED_BYTES_MAX {
         return Ok(parts().map(Bytes::copy_from_slice).collect());

@@ -1,9 +1,9 @@
 -- Keeps the functions of the standard library within the time limit. Luau checks it in Lua code and
 -- between the steps of a pattern match. The functions here could work for hours without either.
--- `find_text` searches in linear time.
+-- `find_text` searches in linear time. After `meet_limit`, the next error stops the script.
 --
 -- A script can replace the environment of any function, so these use only local names.
-local find_text = ...
+local find_text, meet_limit = ...
 local error, getmetatable, pcall, rawget, select = error, getmetatable, pcall, rawget, select
 local tonumber, tostring, type, unpack = tonumber, tostring, type, unpack
 local find, split = string.find, string.split
@@ -37,6 +37,12 @@ local function results(ok, ...)
   return ...
 end
 
+-- Raises an error that Redis does not have.
+local function refuse(why, level)
+  meet_limit()
+  error(why, level + 1)
+end
+
 -- A number counts as its text, which has at most 32 bytes.
 local function length(text)
   return type(text) == 'string' and #text or 32
@@ -45,7 +51,7 @@ end
 -- One step of a match can compare a whole set, or a whole capture, with each byte of the text.
 local function check_pattern(text, pattern)
   if length(text) * length(pattern) > COMPARED_MAX and contains_any(pattern, SETS_AND_CAPTURES) then
-    error('the pattern is too long for a text of this size', 3)
+    refuse('the pattern is too long for a text of this size', 3)
   end
 end
 
@@ -91,7 +97,7 @@ end
 
 function string.split(text, separator)
   if separator and length(text) * length(separator) > COMPARED_MAX then
-    error('the separator is too long for a text of this size', 2)
+    refuse('the separator is too long for a text of this size', 2)
   end
   return results(pcall(split, text, separator))
 end
@@ -114,7 +120,7 @@ for library, names in { [math] = { 'max', 'min' }, [string] = { 'char', 'format'
         bytes += length(values[at])
       end
       if bytes > ARGUMENT_BYTES_MAX then
-        error('the arguments are too long', 2)
+        refuse('the arguments are too long', 2)
       end
       return results(pcall(convert, unpack(values, 1, count)))
     end
@@ -165,7 +171,7 @@ end
 function table.move(source, first, last, ...)
   local from, to = tonumber(first), tonumber(last)
   if from and to and not (to - from < MOVED_MAX and abs(from) < 2 ^ 31 and abs(to) < 2 ^ 31) then
-    error('too many elements to move', 2)
+    refuse('too many elements to move', 2)
   end
   return results(pcall(move, source, first, last, ...))
 end

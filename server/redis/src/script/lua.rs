@@ -9,10 +9,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use drey_service::Overlay;
-use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, VmState};
 
-use super::codecs::{json, msgpack};
+use super::codecs::{self, json, msgpack};
+use super::compiler::compile;
 use super::execution::{Execution, MEMORY_BYTES_MAX};
 use super::memory::{self, KEPT_BYTES_MAX};
 use super::{Check, Name, Script, replies, sha1_hex, steps};
@@ -23,9 +23,11 @@ use crate::value::{Protocol, Value};
 /// The number of compiled scripts with which an interpreter runs a further script.
 const COMPILED_MAX: usize = 2_000;
 
-/// The ends of the errors with which Luau reports that a script has reached one of its limits.
-const EXHAUSTED: [&str; 6] =
-    ["not enough memory", "stack overflow", "table overflow", "length overflow", "block too big", "string too large"];
+/// The ends of the errors with which Luau reports that a script has no more memory.
+const OUT_OF_MEMORY: [&str; 5] =
+    ["not enough memory", "table overflow", "length overflow", "block too big", "string too large"];
+/// The end of the error for too many calls. Redis has it too, so a script may catch it.
+const OUT_OF_STACK: &str = "stack overflow";
 
 thread_local! {
     static INTERPRETER: Cell<Option<Interpreter>> = const { Cell::new(None) };
@@ -38,29 +40,16 @@ pub(super) fn check(source: &[u8]) -> Result<(), Refusal> {
     compile(&lua, source).map(drop)
 }
 
-fn compile(lua: &Lua, source: &[u8]) -> Result<Function, Refusal> {
-    // Accept only text, because compiled code could do anything.
-    let chunk = lua.load(source).set_name("=user_script").set_mode(ChunkMode::Text);
-    // No limit applies to the compiler. Its optimizer copies a constant string to each use of it,
-    // which can take minutes and gigabytes.
-    let function = chunk.set_compiler(Compiler::new().set_optimization_level(0)).into_function();
-    function.map_err(|error| Refusal::error(format_args!("Error compiling script: {error}")))
-}
-
-/// Runs a script on a view. It has no effects if it is stopped.
+/// Runs a script on a view. After an error, its writes must not count. One that the script itself
+/// raises is its reply.
 pub(super) fn run(script: &Script<'_>, context: &mut Context, view: &mut Overlay) -> Result<Value, Refusal> {
-    let mut interpreter = INTERPRETER.take().map_or_else(Interpreter::new, Ok).map_err(Refusal::error)?;
-    let before = view.pending();
+    let mut interpreter = INTERPRETER.take().map_or_else(Interpreter::new, Ok).map_err(Refusal::limit)?;
     interpreter.execution.replace(Execution::begin(mem::take(view), mem::take(context), script.is_read_only));
     let result = interpreter.evaluate(script);
     let ended = interpreter.execution.take();
     (*view, *context) = (ended.view, ended.context);
-    let result = ended.stopped.map_or_else(|| result.map_err(|error| Refusal::error(text_of(error))), Err);
-    context.was_stopped = result.is_err();
-    if context.was_stopped {
-        view.set_pending(before);
-        context.published.clear();
-    } else if interpreter.can_continue() {
+    let result = ended.stopped.map_or_else(|| result.map_err(|error| Refusal::limit(text_of(error))), Err);
+    if result.is_ok() && interpreter.can_continue() {
         INTERPRETER.set(Some(interpreter));
     }
     result
@@ -84,8 +73,8 @@ impl Interpreter {
         lua.set_interrupt(move |_| checked.borrow_mut().check().map(|()| VmState::Continue));
         let load = |name: &str, source: &'static str| lua.load(source).set_name(name);
         load("=packages", include_str!("packages.lua")).call::<()>((codecs(&lua, &execution)?, mlua::Value::NULL))?;
-        load("=library", include_str!("library.lua"))
-            .call::<()>(lua.create_function(|_, search| Ok(find_text(search)))?)?;
+        let find = lua.create_function(|_, search| Ok(find_text(search)))?;
+        load("=library", include_str!("library.lua")).call::<()>((find, limit_marker(&lua, &execution)?))?;
         let (execute, metatable) =
             load("=prelude", include_str!("prelude.lua")).call(host(&lua, &execution, &is_retired)?)?;
         steps::install(&lua)?;
@@ -103,7 +92,12 @@ impl Interpreter {
             Entry::Occupied(compiled) => compiled.into_mut(),
             Entry::Vacant(place) => match compile(lua, script.body) {
                 Ok(function) => place.insert(function),
-                Err(refusal) => return Ok(Value::Error(refusal)),
+                Err(refusal) => {
+                    if refusal.is_limit() {
+                        self.execution.borrow_mut().stop(refusal.clone());
+                    }
+                    return Ok(Value::Error(refusal));
+                }
             },
         };
         let strings = |strings: &[Bytes]| {
@@ -115,7 +109,7 @@ impl Interpreter {
         let (result, error): (mlua::Value, Option<LuaString>) = self.execute.call(inputs)?;
         if let Some(error) = error.map(|error| error.to_string_lossy()) {
             let first_line = error.lines().next().unwrap_or_default();
-            return match EXHAUSTED.iter().any(|end| first_line.ends_with(end)) {
+            return match first_line.ends_with(OUT_OF_STACK) {
                 true => Err(mlua::Error::runtime(first_line)),
                 false => Ok(Value::Error(Refusal::error(error))),
             };
@@ -146,12 +140,38 @@ fn host(lua: &Lua, execution: &Rc<RefCell<Execution>>, is_retired: &Rc<Cell<bool
     };
     Ok((
         lua.create_function(call)?,
-        lua.create_function(move |_, ()| checked.borrow_mut().check())?,
+        lua.create_function(move |_, error: mlua::Value| check_caught(&mut checked.borrow_mut(), error))?,
+        limit_marker(lua, execution)?,
         lua.create_function(|lua, text: LuaString| lua.create_string(sha1_hex(&text.as_bytes())))?,
         lua.create_function(move |_, ()| Ok(retired.replace(true)))?,
         lua.create_function(use_resp3)?,
         crate::info::REDIS_VERSION,
     ))
+}
+
+/// Returns a function with which Lua code says that its next error is that of a limit.
+fn limit_marker(lua: &Lua, execution: &Rc<RefCell<Execution>>) -> mlua::Result<Function> {
+    let execution = Rc::clone(execution);
+    lua.create_function(move |_, ()| {
+        execution.borrow_mut().has_met_limit = true;
+        Ok(())
+    })
+}
+
+/// Takes an error that was caught, or nil. Fails if the script must stop, as it must at a limit.
+fn check_caught(execution: &mut Execution, error: mlua::Value) -> mlua::Result<()> {
+    /// The texts of limits are shorter, and those of a script can be huge.
+    const TEXT_BYTES_MAX: usize = 1_024;
+    let text = match error {
+        mlua::Value::String(text) if text.as_bytes().len() <= TEXT_BYTES_MAX => text.to_string_lossy(),
+        mlua::Value::Error(error) => text_of(*error),
+        _ => String::new(),
+    };
+    let first_line = text.lines().next().unwrap_or_default();
+    if execution.has_met_limit || OUT_OF_MEMORY.iter().any(|end| first_line.ends_with(end)) {
+        execution.stop(Refusal::limit(first_line));
+    }
+    execution.check()
 }
 
 /// Returns the native functions of `packages.lua`.
@@ -182,7 +202,10 @@ fn native<A: FromLuaMulti, R: IntoLuaMulti>(
     let execution = Rc::clone(execution);
     lua.create_function(move |lua, arguments| match function(lua, arguments, &|| execution.borrow_mut().check()) {
         Ok(results) => (mlua::Nil, results).into_lua_multi(lua),
-        Err(error) => text_of(error).into_lua_multi(lua),
+        Err(error) => {
+            execution.borrow_mut().has_met_limit |= error.downcast_ref::<codecs::Limit>().is_some();
+            text_of(error).into_lua_multi(lua)
+        }
     })
 }
 
@@ -191,6 +214,7 @@ fn text_of(error: mlua::Error) -> String {
         mlua::Error::RuntimeError(text) | mlua::Error::MemoryError(text) => {
             text.lines().next().unwrap_or_default().to_owned()
         }
+        mlua::Error::CallbackError { cause, .. } => text_of((*cause).clone()),
         error => error.to_string(),
     }
 }

@@ -1,11 +1,13 @@
 //! `EVAL`: scripts that are written for Lua 5.1, and run by Luau at the executor of their bucket.
 //!
-//! - [`lua`] is the interpreter, and [`execution`] the state of a running script;
+//! - [`compiler`] checks sources, [`lua`] is the interpreter, and [`execution`] the state of a running
+//!   script;
 //! - [`steps`] and `library.lua` keep a script within its time, and [`memory`] within its space;
 //! - [`shebang`], [`numbers`], [`replies`], [`codecs`], `packages.lua` and `prelude.lua` give it
 //!   what it finds in Redis.
 
 mod codecs;
+mod compiler;
 mod execution;
 mod lua;
 mod memory;
@@ -130,7 +132,7 @@ pub(crate) async fn manage(call: &Call, subcommand: &Bytes, arguments: &[Bytes])
 fn check_size(source: &[u8]) -> Result<(), Refusal> {
     match source.len() {
         0..=SOURCE_BYTES_MAX => Ok(()),
-        bytes => Err(Refusal::error(format_args!(
+        bytes => Err(Refusal::limit(format_args!(
             "the script has {bytes} bytes; the maximum is {SOURCE_BYTES_MAX}: pass its data as arguments"
         ))),
     }

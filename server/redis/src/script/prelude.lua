@@ -1,6 +1,7 @@
 -- The environment of scripts, in addition to the standard libraries of Lua 5.1. `run` runs a
--- command, and `check` fails when the script must stop. After `retire`, no other script runs here.
-local run, check, sha1hex, retire, use_resp3, version = ...
+-- command. `check` takes a caught error, and fails when the script must stop. After `meet_limit`, the
+-- next error stops it. After `retire`, no other script runs here.
+local run, check, meet_limit, sha1hex, retire, use_resp3, version = ...
 local error, ipairs, pcall, tostring, type, xpcall = error, ipairs, pcall, tostring, type, xpcall
 
 redis = {
@@ -48,7 +49,7 @@ end
 -- A script must not catch the error that stops it. If it catches the error of a command, it gets
 -- the text.
 local function checked(ok, result, ...)
-  check()
+  check(not ok and result)
   if not ok and type(result) == 'table' and result.err then
     result = result.err
   end
@@ -59,8 +60,13 @@ function _G.pcall(...)
   return checked(pcall(...))
 end
 
-function _G.xpcall(...)
-  return checked(xpcall(...))
+-- The handler could replace the error of a limit.
+function _G.xpcall(body, handler, ...)
+  local function handle(why)
+    check(why)
+    return handler(why)
+  end
+  return checked(xpcall(body, if type(handler) == 'function' then handle else handler, ...))
 end
 
 -- The environment of a shared function would outlive the script. Levels count from the caller.
@@ -81,11 +87,16 @@ collectgarbage, newproxy, string.dump = nil, nil, nil
 
 -- The global variables of the running script.
 local variables
+-- The variables that scripts find in Redis, and not here.
+local MISSING = { collectgarbage = true, coroutine = true, load = true, loadstring = true, os = true, struct = true }
 local clear, randomseed, rawget = table.clear, math.randomseed, rawget
 
 local function find_variable(_, name)
   local value = variables and rawget(variables, name)
   if value == nil and variables then
+    if MISSING[name] then
+      meet_limit()
+    end
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end
   return value
@@ -100,6 +111,9 @@ local function execute(script, environment, keys, arguments, seed)
   clear(environment)
   variables, environment.KEYS, environment.ARGV = environment, keys, arguments
   local ok, result = pcall(script)
+  if not ok then
+    check(result)
+  end
   if ok or type(result) == 'table' and result.err then
     return result
   end

@@ -46,6 +46,7 @@ pub(super) fn to_lua(lua: &Lua, reply: Value, protocol: Protocol) -> mlua::Resul
             (1..).zip(values).try_for_each(|(at, value)| table.raw_seti(at, to_lua(lua, value, protocol)?))?;
             Ok(mlua::Value::Table(table))
         }
+        Value::Fields(fields) => lua.create_sequence_from(fields.iter().map(LuaString::wrap)).map(mlua::Value::Table),
         _ => Err(mlua::Error::runtime("a script cannot take the reply to this command")),
     }
 }

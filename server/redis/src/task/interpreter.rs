@@ -1,20 +1,25 @@
 //! Runs the commands of a program on the executor's view.
+//!
+//! A command that fails has no effects. If it has met a [limit](Refusal::is_limit), nor has the script
+//! or the transaction around it.
 
 use std::mem;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use drey_core::Error;
+use drey_core::executor::internal::TaskView;
 use drey_core::executor::overlay::Writes;
 use drey_core::executor::{Outcome, Overlay, Task};
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
+use drey_core::{Error, Version};
 use drey_service::collections::Kind;
 use prost::Message;
 
 use super::program::{Line, Program, Reply, Report, Wait, Watch};
+use super::time_limit::{self, TimeLimit};
 use crate::clients;
 use crate::commands::{Action, Command, Stop, key};
 use crate::refusal::Refusal;
@@ -26,8 +31,8 @@ use crate::value::{Protocol, Value};
 const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
 /// After this time, the rest of a pipeline waits for a later round.
 const PIPELINE_MAX: Duration = Duration::from_millis(10);
-/// After this time, no further command of a transaction begins, and it fails.
-const TRANSACTION_MAX: Duration = Duration::from_secs(5);
+/// The time limit of a command, and of a transaction.
+const RUN_MAX: Duration = Duration::from_secs(5);
 
 /// The client of a program, and what its commands do apart from their view.
 #[derive(Debug)]
@@ -36,8 +41,8 @@ pub(crate) struct Context {
     pub bucket: BucketName,
     /// Pairs of channel and message.
     pub published: Vec<Bytes>,
-    /// Whether the last script has exceeded a limit, or was killed.
-    pub was_stopped: bool,
+    /// Whether the first write of the current transaction, script or command has taken something.
+    begins_by_taking: Option<bool>,
     read_denial: Option<String>,
     write_denial: Option<String>,
     was_denied: bool,
@@ -45,9 +50,15 @@ pub(crate) struct Context {
 
 impl Default for Context {
     fn default() -> Context {
-        let (owner, bucket) = (Owner::ANONYMOUS, BucketName::DEFAULT);
-        let (published, was_stopped, read_denial, write_denial, was_denied) = Default::default();
-        Context { owner, bucket, published, was_stopped, read_denial, write_denial, was_denied }
+        Context {
+            owner: Owner::ANONYMOUS,
+            bucket: BucketName::DEFAULT,
+            published: Vec::new(),
+            begins_by_taking: None,
+            read_denial: None,
+            write_denial: None,
+            was_denied: false,
+        }
     }
 }
 
@@ -58,15 +69,26 @@ impl Context {
         denial.clone().map_or(Ok(()), |denial| Err(Refusal::of_text(denial)))
     }
 
+    /// Begins a command that lists keys, if the client may.
+    pub(crate) fn begin_listing(&mut self, view: &Overlay) -> Result<(), Refusal> {
+        view.begin_command(time_limit::check);
+        self.require(Permission::Read)
+    }
+
     /// Runs a command on keys, if the client may.
     pub(crate) fn run(&mut self, command: &Command, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         self.require(if command.is_write() { Permission::Write } else { Permission::Read })?;
+        let writes = view.writes();
+        view.begin_command(time_limit::check);
         let reply = command.run(arguments, view);
+        if view.writes() != writes {
+            self.begins_by_taking.get_or_insert_with(|| command.takes());
+        }
         if !command.is_write()
             && reply.is_ok()
             && let Some(Ok(key)) = command.keys(arguments).next().map(key)
         {
-            clients::count_lookups(1, view.get(&key)?.is_some().into());
+            clients::count_lookups(1, (view.current_version(&key)? != Version(0)).into());
         }
         reply.map_err(|stop| if let Stop::Store(error) = stop { view.fail(error).into() } else { stop })
     }
@@ -88,13 +110,21 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
         write_denial: program.write_denial.take(),
         ..Context::default()
     };
-    match run(&program, &commands, &sources, &mut context, view) {
-        Ok(report) if context.was_stopped && report.replies.len() == 1 => {
+    let began = Instant::now();
+    match run(&program, &commands, &sources, &mut context, view, began) {
+        // Such a task has no effects, and must not take its time again.
+        Ok(Ending::AtLimit(report)) if began.elapsed() > PIPELINE_MAX => {
             Outcome::Stopped(report.encode_to_vec().into())
         }
-        Ok(report) => Outcome::Replied(report.encode_to_vec().into()),
+        Ok(Ending::AtLimit(report) | Ending::Done(report)) => Outcome::Replied(report.encode_to_vec().into()),
         Err(error) => Outcome::Failed(error),
     }
+}
+
+enum Ending {
+    Done(Report),
+    /// All that has run was refused, and has no effects.
+    AtLimit(Report),
 }
 
 fn is_script(command: &Command, line: &Line) -> bool {
@@ -115,34 +145,46 @@ fn run(
     sources: &Sources,
     context: &mut Context,
     view: &mut Overlay,
-) -> Result<Report, Error> {
+    began: Instant,
+) -> Result<Ending, Error> {
+    let subject = if program.is_transaction { "transaction" } else { "command" };
+    let time_limit = TimeLimit { subject, began, max: RUN_MAX };
+    time_limit.apply();
     for Watch { key, version } in &program.watched {
-        if view.get(&Key::new(key.clone())?).map(|entry| entry.map_or(0, |entry| entry.version.0)) != Ok(*version) {
-            return Ok(Report { has_watched_changed: true, ..Report::default() });
+        time_limit.check()?;
+        if view.current_version(&Key::new(key.clone())?) != Ok(Version(*version)) {
+            return Ok(Ending::Done(Report { has_watched_changed: true, ..Report::default() }));
         }
     }
     let protocol = if program.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-    let (began, mut replies, mut reply_bytes, mut encoded) = (Instant::now(), Vec::new(), 0, BytesMut::new());
+    let (mut replies, mut reply_bytes, mut encoded) = (Vec::new(), 0, BytesMut::new());
+    let (mut limits_met, mut is_worker) = (0, true);
     for (command, line) in commands.iter().zip(&program.lines) {
         if !replies.is_empty() && began.elapsed() > PIPELINE_MAX {
             if !program.is_transaction {
                 break;
             }
-            if began.elapsed() > TRANSACTION_MAX {
-                return Err(Error::Refused(format!("the transaction was stopped: it may run for {TRANSACTION_MAX:?}")));
+            if let Err(error) = time_limit.check() {
+                return Ok(refuse_transaction(program, &error.into(), view));
             }
         }
-        let reply = match &line.refusal {
-            Some(refusal) => Err(Refusal::of_text(refusal.clone()).into()),
-            None if is_script(command, line) => {
-                Ok(script::run(command.name, &line.arguments, sources, context, view).into())
+        let reply = run_line(command, line, sources, context, view);
+        time_limit.apply();
+        if let Err(Stop::Refused(refusal)) = &reply
+            && refusal.is_limit()
+        {
+            if program.is_transaction {
+                return Ok(refuse_transaction(program, refusal, view));
             }
-            None => context.run(command, &line.arguments, view),
-        };
+            limits_met += 1;
+        }
+        if !program.is_transaction {
+            is_worker &= context.begins_by_taking.take().unwrap_or(true);
+        }
         if program.may_block
             && let Some(report) = keep_waiting(program, command, &reply, view)
         {
-            return Ok(report);
+            return Ok(Ending::Done(report));
         }
         let reply = match reply {
             Ok(value) => value,
@@ -157,7 +199,7 @@ fn run(
         reply_bytes += (bytes + published.iter().map(Bytes::len).sum::<usize>()) as u64;
         if reply_bytes > program.reply_bytes_max {
             view.set_pending(Writes::default());
-            return Ok(Report { excess_reply_bytes: reply_bytes, uses_collections, ..Report::default() });
+            return Ok(Ending::Done(Report { excess_reply_bytes: reply_bytes, uses_collections, ..Report::default() }));
         }
         if view.pending_bytes() > PENDING_BYTES_MAX {
             return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
@@ -165,7 +207,44 @@ fn run(
         reply.encode(protocol, &mut encoded);
         replies.push(Reply { encoded: encoded.split().freeze(), published });
     }
-    Ok(Report { replies, was_denied: context.was_denied, ..Report::default() })
+    if is_worker && context.begins_by_taking.unwrap_or(true) {
+        view.mark_as_worker();
+    }
+    let is_at_limit = limits_met > 0 && limits_met == replies.len();
+    let report = Report { replies, was_denied: context.was_denied, ..Report::default() };
+    Ok(if is_at_limit { Ending::AtLimit(report) } else { Ending::Done(report) })
+}
+
+/// Runs a command or a script, which has no effects if it is refused. An error that a script raises
+/// or returns is its reply.
+fn run_line(
+    command: &Command,
+    line: &Line,
+    sources: &Sources,
+    context: &mut Context,
+    view: &mut Overlay,
+) -> Result<Value, Stop> {
+    view.set_savepoint();
+    let reply = match &line.refusal {
+        Some(refusal) => Err(Refusal::of_text(refusal.clone()).into()),
+        None if is_script(command, line) => {
+            script::run(command.name, &line.arguments, sources, context, view).map_err(Stop::from)
+        }
+        None => context.run(command, &line.arguments, view),
+    };
+    if matches!(reply, Err(Stop::Refused(_))) {
+        view.roll_back();
+        context.published.clear();
+    }
+    reply
+}
+
+fn refuse_transaction(program: &Program, limit: &Refusal, view: &mut Overlay) -> Ending {
+    view.set_pending(Writes::default());
+    let reply =
+        |_| Reply { encoded: Bytes::from_static(b"-ERR the transaction has no effects\r\n"), published: Vec::new() };
+    let replies = program.lines.iter().map(reply).collect();
+    Ending::AtLimit(Report { replies, limit: Some(limit.to_string()), ..Report::default() })
 }
 
 /// Returns the report of a blocking command that does not end with this reply.

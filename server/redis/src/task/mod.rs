@@ -1,8 +1,10 @@
 //! Sends commands that read, compute and write to the [executor](drey_core::executor) of their
-//! bucket. [`program`] has the messages, and [`interpreter`] runs the commands there.
+//! bucket. [`program`] has the messages, and [`interpreter`] runs the commands there,
+//! within their [`time_limit`].
 
 mod interpreter;
 mod program;
+mod time_limit;
 
 use bytes::Bytes;
 use drey_core::Error;
@@ -21,6 +23,7 @@ use crate::value::{Protocol, Value};
 pub(crate) use interpreter::{Context, interpret};
 pub(crate) use program::Wait;
 use program::{Line, Program, Reply, Report, Watch};
+pub(crate) use time_limit::TimeLimit;
 
 /// The result of a blocking command's task.
 pub(crate) enum Attempt {
@@ -39,6 +42,9 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     let report = complete(call, batch, &mut program, sources, None).await?;
     if report.has_watched_changed {
         return Ok(None);
+    }
+    if let Some(limit) = report.limit {
+        return Err(Refusal::of_text(limit).of_transaction());
     }
     let fewest = if program.is_transaction { program.lines.len() } else { 1 };
     if !(fewest..=program.lines.len()).contains(&report.replies.len()) {
@@ -72,8 +78,9 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
     let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
     let watched = batch.watched.unwrap_or_default().iter();
     let mut sources = Vec::new();
+    let lines = batch.invocations.iter().map(|invocation| line_of(call, batch, invocation, &mut sources));
     let program = Program {
-        lines: batch.invocations.iter().map(|invocation| line_of(call, invocation, &mut sources)).collect(),
+        lines: lines.collect::<Result<_, _>>()?,
         watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
         is_transaction: batch.watched.is_some(),
         is_resp3: batch.protocol == Protocol::Resp3,
@@ -116,7 +123,13 @@ async fn complete(
     Ok(report)
 }
 
-fn line_of(call: &Call, Invocation { command, arguments }: &Invocation<'_>, sources: &mut Vec<Bytes>) -> Line {
+fn line_of(
+    call: &Call,
+    batch: Batch<'_>,
+    invocation: &Invocation<'_>,
+    sources: &mut Vec<Bytes>,
+) -> Result<Line, Error> {
+    let Invocation { command, arguments } = invocation;
     let mut line =
         Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), refusal: None };
     if matches!(command.action, Action::Script) {
@@ -125,10 +138,11 @@ fn line_of(call: &Call, Invocation { command, arguments }: &Invocation<'_>, sour
                 line.arguments[0] = name;
                 sources.push(source);
             }
+            Err(refusal) if batch.fails_at(&refusal) => return Err(refusal.of_transaction()),
             Err(refusal) => (line.arguments, line.refusal) = (Vec::new(), Some(refusal.to_string())),
         }
     }
-    line
+    Ok(line)
 }
 
 async fn send(call: &Call, batch: Batch<'_>, program: &Program, waiter: Option<Waiter>) -> Result<Report, Error> {

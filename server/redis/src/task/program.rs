@@ -98,6 +98,9 @@ pub(super) struct Report {
     /// Whether the excess is that of collections, whose replies may be larger.
     #[prost(bool, tag = "7")]
     pub uses_collections: bool,
+    /// The limit that a transaction has met. For nodes that do not know this field, each reply is an error.
+    #[prost(string, optional, tag = "8")]
+    pub limit: Option<String>,
 }
 
 #[derive(Message)]

@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use drey_core::collection::internal::steps_for;
+use drey_core::executor::internal::TaskView;
 use drey_core::limits::BITMAP_BYTES_MAX;
 use drey_service::Overlay;
 
@@ -71,12 +73,32 @@ fn select(
     Ok((start * unit..end * unit, text))
 }
 
-/// Returns the bytes of these bits in parts, each with its first bit. The `wanted` bits are 1 in them.
-fn windows(text: &Text, bits: Range<u64>, wanted: bool) -> impl Iterator<Item = Result<(u64, Vec<u8>), Stop>> {
-    let (start, end) = ((bits.start / 8) as usize, bits.end.div_ceil(8) as usize);
-    (start..end).step_by(WINDOW_BYTES).map(move |offset| {
-        let mut bytes = Vec::from(text.read(offset..end.min(offset + WINDOW_BYTES))?);
-        if !wanted {
+/// Reads bits in parts.
+struct Windows {
+    bits: Range<u64>,
+    /// The offset of the next byte.
+    offset: usize,
+    wanted: bool,
+}
+
+impl Windows {
+    fn new(bits: Range<u64>, wanted: bool) -> Windows {
+        Windows { offset: (bits.start / 8) as usize, bits, wanted }
+    }
+
+    /// Returns the first bit and the bytes of the next part, in which the `wanted` bits are 1. It may
+    /// skip parts without such a bit.
+    fn next(&mut self, text: &Text, view: &Overlay) -> Result<Option<(u64, Vec<u8>)>, Stop> {
+        let Windows { bits, wanted, .. } = self;
+        let (start, end) = ((bits.start / 8) as usize, bits.end.div_ceil(8) as usize);
+        let offset = if *wanted { text.skip_zeros(self.offset)?.unwrap_or(end) } else { self.offset };
+        if offset >= end {
+            return Ok(None);
+        }
+        self.offset = end.min(offset + WINDOW_BYTES);
+        view.spend(steps_for(self.offset - offset))?;
+        let mut bytes = Vec::from(text.read(offset..self.offset)?);
+        if !*wanted {
             bytes.iter_mut().for_each(|byte| *byte = !*byte);
         }
         if offset == start {
@@ -85,22 +107,25 @@ fn windows(text: &Text, bits: Range<u64>, wanted: bool) -> impl Iterator<Item = 
         if let Some(last) = bytes.get_mut(end - 1 - offset) {
             *last &= 0xff << (end as u64 * 8 - bits.end);
         }
-        Ok((offset as u64 * 8, bytes))
-    })
+        Ok(Some((offset as u64 * 8, bytes)))
+    }
 }
 
 fn count(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let (bits, text) = select(view, &arguments[0], &arguments[1..], span)?;
-    let ones = |(_, bytes): (_, Vec<u8>)| u64::from(bytes.iter().map(|byte| byte.count_ones()).sum::<u32>());
-    windows(&text, bits, true).map(|window| window.map(ones)).sum::<Result<_, _>>().map(number)
+    let (mut windows, mut ones) = (Windows::new(bits, true), 0);
+    while let Some((_, bytes)) = windows.next(&text, view)? {
+        ones += u64::from(bytes.iter().map(|byte| byte.count_ones()).sum::<u32>());
+    }
+    Ok(number(ones))
 }
 
 fn position(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     integer(&arguments[1])?;
     let wanted = either(&arguments[1], ["0", "1"]).map_err(|_| Refusal::new("ERR The bit argument must be 1 or 0."))?;
     let (bits, text) = select(view, &arguments[0], &arguments[2..], clamped_span)?;
-    for window in windows(&text, bits.clone(), wanted) {
-        let (first, bytes) = window?;
+    let mut windows = Windows::new(bits.clone(), wanted);
+    while let Some((first, bytes)) = windows.next(&text, view)? {
         if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
             return Ok(number(first + at as u64 * 8 + u64::from(bytes[at].leading_zeros())));
         }
@@ -123,14 +148,21 @@ fn combine(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let len = sources.iter().try_fold(0, |longest, source| source.len().map(|len| len.max(longest)))?;
     if len > READ_BYTES_MAX || len.saturating_mul(sources.len()) > BITMAP_BYTES_MAX {
         let (each, all) = (READ_BYTES_MAX >> 20, BITMAP_BYTES_MAX >> 20);
-        return Err(Refusal::error(format_args!(
+        return Err(Refusal::limit(format_args!(
             "the strings of BITOP may have {each} MiB each, and {all} MiB together"
         ))
         .into());
     }
     let mut result = vec![initial; len];
     for source in sources {
-        result.iter_mut().zip(&source.read(0..len)?).for_each(|(byte, other)| *byte = operation(*byte, *other));
+        let own_len = source.len()?;
+        view.spend(steps_for(own_len))?;
+        let (own, after) = result.split_at_mut(own_len);
+        own.iter_mut().zip(&source.read(0..own_len)?).for_each(|(byte, other)| *byte = operation(*byte, *other));
+        // Zeros follow a shorter string, which change only the result of AND.
+        if operation(0xff, 0) == 0 {
+            after.fill(0);
+        }
     }
     Text::store(view, &arguments[1], &result).map(|()| number(len as u64))
 }

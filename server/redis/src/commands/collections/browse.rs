@@ -3,18 +3,19 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use drey_core::executor::internal::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::arguments::negatable;
-use super::sorted_sets::scored_pair;
-use super::{Answer, open, strings};
+use super::{Answer, Open, open, strings};
+use crate::commands::room::Room;
 use crate::commands::{Stop, is};
 use crate::cursors;
 use crate::doubles::redis_text;
-use crate::keyspace::{SCAN_COUNT_DEFAULT, checked_pattern, parse_count, parse_cursor, scanned};
+use crate::keyspace::{SCAN_COUNT_DEFAULT, checked_pattern, matching_steps, parse_count, parse_cursor, scanned};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -41,6 +42,9 @@ pub(super) fn scan(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answe
     let (owner, bucket) = view.caller().ok_or(Stop::Unread)?;
     let from = cursors::last_key(owner, bucket, cursor).unwrap_or_default();
     let (cells, next) = found.scan(&from, if found.len() <= SMALL_MAX { SMALL_MAX } else { count }, STEP_BYTES_MAX)?;
+    if let Some(pattern) = &pattern {
+        view.spend(cells.iter().map(|cell| matching_steps(pattern.as_bytes().len(), cell.key.len())).sum())?;
+    }
     let longest = cells.iter().map(|cell| cell.key.len()).max().unwrap_or_default();
     let (matcher, mut values) = (pattern.map(|pattern| pattern.matcher(longest)), Vec::new());
     for cell in cells.into_iter().filter(|cell| matcher.as_ref().is_none_or(|matcher| matcher.matches(&cell.key))) {
@@ -62,6 +66,20 @@ pub(super) fn random_ranks(len: u64, count: i64) -> Result<Vec<u64>, Stop> {
     })
 }
 
+/// Returns a copy of a member, or of a field, for a reply. If it is wanted, also its score or its value.
+///
+/// Without a copy, each would keep its own version of a page with buffered changes.
+pub(super) fn pick(found: &Open, rank: u64, with_value: bool, room: &mut Room) -> Result<(Value, Value), Stop> {
+    let mut copy =
+        |string: &[u8]| room.take_string(string.len()).map(|()| Value::Bytes(Bytes::copy_from_slice(string)));
+    if found.kind() == Kind::SortedSet {
+        let (member, score) = found.scored(rank..rank + 1)?.pop().unwrap_or_default();
+        return Ok((copy(&member)?, if with_value { Value::Double(redis_text(score)) } else { Value::Null }));
+    }
+    let cell = found.cells(rank..rank + 1)?.pop().unwrap_or_default();
+    Ok((copy(&cell.key)?, if with_value { copy(&cell.value)? } else { Value::Null }))
+}
+
 pub(super) fn random(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answer {
     if kind == Kind::Set && arguments.len() > 2 {
         return Err(Refusal::SYNTAX.into());
@@ -72,15 +90,9 @@ pub(super) fn random(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Ans
         [_, _, option] if is(option, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => true,
         _ => return Err(Refusal::SYNTAX.into()),
     };
-    let (found, mut chosen) = (open(view, &arguments[0], kind)?, Vec::new());
-    for rank in random_ranks(found.len(), count.unwrap_or(1))? {
-        match kind {
-            Kind::SortedSet => chosen.extend(found.scored(rank..rank + 1)?.into_iter().map(scored_pair)),
-            _ => chosen.extend(
-                found.cells(rank..rank + 1)?.into_iter().map(|cell| (Value::Bytes(cell.key), Value::Bytes(cell.value))),
-            ),
-        }
-    }
+    let (found, mut room) = (open(view, &arguments[0], kind)?, Room::WHOLE);
+    let ranks = random_ranks(found.len(), count.unwrap_or(1))?.into_iter();
+    let mut chosen: Vec<_> = ranks.map(|rank| pick(&found, rank, with_values, &mut room)).collect::<Result<_, _>>()?;
     Ok(match count {
         None => chosen.pop().map_or(Value::Null, |(member, _)| member),
         Some(_) if with_values => Value::Pairs(chosen),

@@ -1,6 +1,7 @@
 //! Commands on the pending entries of a group: those that were delivered, and not acknowledged.
 
 use bytes::Bytes;
+use drey_core::collection::internal::LeanReads;
 use drey_core::limits::ELEMENTS_PER_COMMAND_MAX;
 use drey_service::Overlay;
 use drey_service::collections::stream::{Delivery, Group, Id};
@@ -53,12 +54,13 @@ pub(super) fn pending(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let (_, stream) = open_group(view, &arguments[0], group, "")?;
     let (mut ranks, mut found) = (stream.ranks_of_deliveries(group, consumer.first(), ids)?, Vec::new());
     while !ranks.is_empty() && found.len() < count {
-        let step = stream.deliveries(group, consumer.first(), End::First.slice(ranks.clone(), 0..STEP))?;
+        let step_len = if idle_ms > 0 { STEP } else { STEP.min((count - found.len()) as u64) };
+        let step = stream.deliveries(group, consumer.first(), End::First.slice(ranks.clone(), 0..step_len))?;
         found.extend(
             step.into_iter().filter(|(_, delivery)| elapsed_ms(delivery.time_ms) >= idle_ms).take(count - found.len()),
         );
         check_count(found.len() as u64)?;
-        ranks.start += STEP;
+        ranks.start += step_len;
     }
     let describe = |(id, Delivery { consumer, time_ms, count })| {
         Value::Array(vec![
@@ -115,7 +117,7 @@ impl<'a> Claim<'a> {
 
     fn take(&mut self, stream: &mut Open, id: Id) -> Result<(), Stop> {
         let [group, consumer] = self.member;
-        let Some(fields) = stream.entry(id)? else {
+        let Some(fields) = stream.stored_entry(id)? else {
             self.deleted.extend(stream.acknowledge(group, id)?.then(|| id_reply(id)));
             return Ok(());
         };

@@ -1,8 +1,10 @@
 //! Commands on hashes.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use drey_service::Overlay;
-use drey_service::collections::Kind;
+use drey_service::collections::{Kind, check_count};
 
 use super::arguments::float;
 use super::{Answer, browse, length, number, open, query, update};
@@ -51,9 +53,7 @@ pub(super) static COMMANDS: &[Command] = &[
     query("HGETALL", "key", "2.0.0", "Returns all fields with their values.", |arguments, view| {
         Ok(Value::Map(all(arguments, view)?.collect()))
     }),
-    query("HKEYS", "key", "2.0.0", "Returns all fields.", |arguments, view| {
-        Ok(Value::Array(all(arguments, view)?.map(|(field, _)| field).collect()))
-    }),
+    query("HKEYS", "key", "2.0.0", "Returns all fields.", fields),
     query("HVALS", "key", "2.0.0", "Returns the values of all fields.", |arguments, view| {
         Ok(Value::Array(all(arguments, view)?.map(|(_, value)| value).collect()))
     }),
@@ -81,6 +81,17 @@ fn get_many(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 fn all(arguments: &[Bytes], view: &mut Overlay) -> Result<impl Iterator<Item = (Value, Value)>, Stop> {
     let cells = open(view, &arguments[0], Kind::Hash)?.cells(0..u64::MAX)?;
     Ok(cells.into_iter().map(|cell| (Value::Bytes(cell.key), Value::Bytes(cell.value))))
+}
+
+/// Unlike [`all`], it works with values of any size.
+fn fields(arguments: &[Bytes], view: &mut Overlay) -> Answer {
+    let (hash, mut fields) = (open(view, &arguments[0], Kind::Hash)?, Vec::new());
+    check_count(hash.len())?;
+    hash.visit(0..hash.len(), false, |_, cell| {
+        fields.push(Value::Bytes(cell.key.clone()));
+        ControlFlow::Continue(())
+    })?;
+    Ok(Value::Array(fields))
 }
 
 fn set(arguments: &[Bytes], view: &mut Overlay, name: &str) -> Answer {

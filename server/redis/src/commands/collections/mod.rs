@@ -50,6 +50,9 @@ pub(super) static GROUPS: &[(&str, &[Command])] = &[
 /// The events of changes for which Redis sends no notification.
 pub(crate) const SILENT_EVENTS: [&str; 3] = ["xack", "xclaim", "xreadgroup"];
 
+/// How much of a collection `COPY` reads at once.
+const COPIED_BYTES_MAX: usize = 256 << 10;
+
 type Answer = Result<Value, Stop>;
 
 /// A collection with its key.
@@ -144,7 +147,14 @@ pub(super) fn copy(view: &mut Overlay, from: &Key, to: &Key) -> Result<bool, Sto
     let Some(source) = view.collection(from)? else { return Ok(false) };
     check_count(source.len())?;
     let mut target = create(view, to.as_bytes(), source.kind())?;
-    target.load(0, &source.elements(0, usize::MAX)?.0)?;
+    // In parts, so that a copy that is too large stops early.
+    let (mut position, mut has_more) = (0, true);
+    while has_more {
+        let elements;
+        (elements, has_more) = source.elements(position, COPIED_BYTES_MAX)?;
+        target.load(position, &elements)?;
+        position += elements.len() as u64;
+    }
     target.save(view, "copy_to").map(|()| true)
 }
 

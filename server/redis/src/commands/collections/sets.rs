@@ -7,7 +7,8 @@ use drey_service::collections::Kind;
 use super::algebra::Operation::{Difference, Intersection, Union};
 use super::algebra::{count_of_sets, of_sets, store_of_sets};
 use super::arguments::optional_count;
-use super::{Answer, Open, browse, length, number, open, query, strings, update};
+use super::{Answer, Open, browse, length, number, open, query, update};
+use crate::commands::room::Room;
 use crate::commands::{Command, Keys, Stop};
 use crate::value::Value;
 
@@ -92,12 +93,13 @@ fn has(arguments: &[Bytes], view: &mut Overlay) -> Result<Vec<Value>, Stop> {
 fn pop(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let (count, mut set, mut taken) = (optional_count(arguments)?, open(view, &arguments[0], Kind::Set)?, Vec::new());
     let ranks = browse::random_ranks(set.len(), count.unwrap_or(1) as i64)?;
+    let mut room = Room::WHOLE;
     for &rank in &ranks {
-        taken.extend(set.cells(rank..rank + 1)?.into_iter().map(|cell| cell.key));
+        taken.push(browse::pick(&set, rank, false, &mut room)?.0);
     }
     set.remove_each(ranks)?;
     set.save(view, "spop")?;
-    Ok(if count.is_some() { Value::Set(strings(taken)) } else { Value::of_bytes(taken.pop()) })
+    Ok(if count.is_some() { Value::Set(taken) } else { taken.pop().unwrap_or(Value::Null) })
 }
 
 fn move_member(arguments: &[Bytes], view: &mut Overlay) -> Answer {

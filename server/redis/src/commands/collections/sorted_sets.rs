@@ -254,7 +254,7 @@ fn double(score: f64) -> Value {
     Value::Double(redis_text(score))
 }
 
-pub(super) fn scored_pair((member, score): Scored) -> (Value, Value) {
+fn scored_pair((member, score): Scored) -> (Value, Value) {
     (Value::Bytes(member), double(score))
 }
 

@@ -1,6 +1,7 @@
 //! `XINFO`.
 
 use bytes::Bytes;
+use drey_core::collection::internal::LeanReads;
 use drey_service::Overlay;
 use drey_service::collections::stream::{Consumer, Group, Id};
 
@@ -11,6 +12,7 @@ use super::pops::End;
 use super::streams::{entries_reply, entry_at, entry_reply, id_reply, open_existing};
 use super::subcommands::{bad_options, help};
 use super::{Answer, Open, number};
+use crate::commands::room::Room;
 use crate::commands::{Stop, integer, is};
 use crate::value::Value;
 
@@ -19,10 +21,18 @@ const COUNT_DEFAULT: u64 = 10;
 type Field = (&'static str, Value);
 
 fn map(fields: impl IntoIterator<Item = Field>) -> Value {
-    Value::Map(fields.into_iter().map(|(name, value)| (Value::text(name), value)).collect())
+    Value::Map(
+        fields.into_iter().map(|(name, value)| (Value::Bytes(Bytes::from_static(name.as_bytes())), value)).collect(),
+    )
 }
 
-fn each<T>(items: Vec<T>, describe: impl FnMut(T) -> Answer) -> Answer {
+/// Describes items, each within the room that those before it have left.
+fn each<T>(items: Vec<T>, mut room: Room, mut describe: impl FnMut(T, Room) -> Answer) -> Answer {
+    let describe = |item| {
+        let value = describe(item, room)?;
+        room.take_value(&value)?;
+        Ok(value)
+    };
     items.into_iter().map(describe).collect::<Result<_, _>>().map(Value::Array)
 }
 
@@ -59,15 +69,15 @@ fn position(extent: &Extent, group: Group) -> [Field; 3] {
 
 fn of_groups(stream: &Open) -> Answer {
     let extent = Extent::of(stream)?;
-    each(stream.groups()?, |(name, group)| {
-        let (consumers, pending) = (stream.consumers(&name)?.len() as u64, count_pending(stream, &name, None)?);
+    each(stream.groups()?, Room::WHOLE, |(name, group), _| {
+        let (consumers, pending) = (stream.count_consumers(&name)?, count_pending(stream, &name, None)?);
         let counts = [("name", Value::Bytes(name)), ("consumers", number(consumers)), ("pending", number(pending))];
         Ok(map(counts.into_iter().chain(position(&extent, group))))
     })
 }
 
 fn of_consumers(stream: &Open, group: &Bytes) -> Answer {
-    each(stream.consumers(group)?, |(name, Consumer { seen_ms, active_ms })| {
+    each(stream.consumers(group)?, Room::WHOLE, |(name, Consumer { seen_ms, active_ms }), _| {
         Ok(map([
             ("name", Value::Bytes(name.clone())),
             ("pending", number(count_pending(stream, group, Some(&name))?)),
@@ -79,7 +89,9 @@ fn of_consumers(stream: &Open, group: &Bytes) -> Answer {
 
 /// With a count, lists so many entries and deliveries.
 fn of_stream(stream: &Open, count: Option<u64>) -> Answer {
-    let (extent, groups) = (Extent::of(stream)?, stream.groups()?);
+    let extent = Extent::of(stream)?;
+    let describe_group =
+        |(name, group), room, count| of_whole_group(stream, &name, position(&extent, group), count, room);
     let mut fields = vec![
         ("length", number(stream.len())),
         // There is no such tree, but clients expect the fields.
@@ -93,21 +105,21 @@ fn of_stream(stream: &Open, count: Option<u64>) -> Answer {
     let entry = |end| entry_at(stream, end).map(|entry| entry.map_or(Value::Null, entry_reply));
     match count {
         None => fields.extend([
-            ("groups", number(groups.len() as u64)),
+            ("groups", number(stream.count_groups()?)),
             ("first-entry", entry(End::First)?),
             ("last-entry", entry(End::Last)?),
         ]),
         Some(count) => fields.extend([
-            ("entries", entries_reply(stream.entries(0..count)?)),
-            ("groups", each(groups, |(name, group)| of_whole_group(stream, &name, position(&extent, group), count))?),
+            ("entries", entries_reply(stream.stored_entries(0..count)?)),
+            ("groups", each(stream.groups()?, Room::WHOLE, |group, room| describe_group(group, room, count))?),
         ]),
     }
     Ok(map(fields))
 }
 
-fn of_whole_group(stream: &Open, group: &Bytes, position: [Field; 3], count: u64) -> Answer {
-    let consumers = each(stream.consumers(group)?, |(name, Consumer { seen_ms, active_ms })| {
-        let pending = of_deliveries(stream, group, Some(&name), count)?;
+fn of_whole_group(stream: &Open, group: &Bytes, position: [Field; 3], count: u64, mut room: Room) -> Answer {
+    let consumers = each(stream.consumers(group)?, room, |(name, Consumer { seen_ms, active_ms }), room| {
+        let pending = of_deliveries(stream, group, Some(&name), count, room)?;
         let own = [
             ("name", Value::Bytes(name)),
             ("seen-time", Value::Integer(seen_ms)),
@@ -115,18 +127,28 @@ fn of_whole_group(stream: &Open, group: &Bytes, position: [Field; 3], count: u64
         ];
         Ok(map(own.into_iter().chain(pending)))
     })?;
+    room.take_value(&consumers)?;
     let fields = [("name", Value::Bytes(group.clone()))].into_iter().chain(position);
-    Ok(map(fields.chain(of_deliveries(stream, group, None, count)?).chain([("consumers", consumers)])))
+    Ok(map(fields.chain(of_deliveries(stream, group, None, count, room)?).chain([("consumers", consumers)])))
 }
 
-fn of_deliveries(stream: &Open, group: &Bytes, consumer: Option<&Bytes>, count: u64) -> Result<[Field; 2], Stop> {
+fn of_deliveries(
+    stream: &Open,
+    group: &Bytes,
+    consumer: Option<&Bytes>,
+    count: u64,
+    room: Room,
+) -> Result<[Field; 2], Stop> {
     let ranks = stream.ranks_of_deliveries(group, consumer, Id::ALL)?;
-    let pending =
-        each(stream.deliveries(group, consumer, End::First.slice(ranks.clone(), 0..count))?, |(id, delivery)| {
+    let pending = each(
+        stream.deliveries(group, consumer, End::First.slice(ranks.clone(), 0..count))?,
+        room,
+        |(id, delivery), _| {
             let mut row = vec![id_reply(id)];
             row.extend(consumer.is_none().then_some(Value::Bytes(delivery.consumer)));
             row.extend([delivery.time_ms, delivery.count].map(Value::Integer));
             Ok(Value::Array(row))
-        })?;
+        },
+    )?;
     Ok([("pel-count", number(ranks.end - ranks.start)), ("pending", pending)])
 }

@@ -3,15 +3,16 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_core::collection::internal::LeanReads;
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_service::Overlay;
-use drey_service::collections::stream::{Delivery, Entry, Id};
+use drey_service::collections::stream::{Delivery, Id};
 use drey_service::collections::{Kind, check_count};
 
 use super::arguments::or_all;
 use super::consumer_groups::{Extent, now_ms, open_group, save_activity};
 use super::pops::{End, checked_timeout};
-use super::streams::{entries_reply, parse_id};
+use super::streams::{Entry, entries_reply, parse_id};
 use super::{Answer, Open, open};
 use crate::commands::{Stop, integer};
 use crate::refusal::{Refusal, repeat};
@@ -130,7 +131,7 @@ impl Read<'_> {
         );
         let mut entries = Vec::new();
         for (id, delivery) in stream.deliveries(group, Some(consumer), ranks)? {
-            let fields = stream.entry(id)?;
+            let fields = stream.stored_entry(id)?;
             if fields.is_some() {
                 stream.deliver(
                     group,
@@ -149,7 +150,7 @@ fn ids_after(id: Id) -> RangeInclusive<Id> {
 }
 
 fn entries_after(stream: &Open, id: Id, count: u64) -> Result<Vec<Entry>, Stop> {
-    Ok(stream.entries(End::First.slice(stream.ranks_of_ids(ids_after(id))?, 0..count))?)
+    Ok(stream.stored_entries(End::First.slice(stream.ranks_of_ids(ids_after(id))?, 0..count))?)
 }
 
 pub(super) fn read(arguments: &[Bytes], view: &mut Overlay, has_group: bool) -> Answer {

@@ -3,15 +3,16 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_core::collection::internal::{Fields, LeanReads};
 use drey_io::runtime;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
-use drey_service::collections::stream::{Entry, Id, State};
+use drey_service::collections::stream::{Id, State};
 
 use super::arguments::{or_all, pairs};
 use super::pops::End;
 use super::{
-    Answer, Open, consumer_groups, deliveries, length, number, open, query, stream_info, stream_reads, strings, update,
+    Answer, Open, consumer_groups, deliveries, length, number, open, query, stream_info, stream_reads, update,
 };
 use crate::commands::{Command, Keys, Stop, integer, is};
 use crate::refusal::Refusal;
@@ -107,6 +108,8 @@ pub(super) static COMMANDS: &[Command] = &[
 const TRIM_STEP: u64 = 100;
 const INVALID_ID: Refusal = Refusal::new("ERR Invalid stream ID specified as stream command argument");
 
+pub(super) type Entry = (Id, Fields);
+
 pub(super) fn parse_id(text: &[u8]) -> Result<Id, Refusal> {
     Id::parse(text, 0).ok_or(INVALID_ID)
 }
@@ -129,7 +132,7 @@ pub(super) fn id_reply(id: Id) -> Value {
 
 /// An entry without fields is one that was deleted.
 pub(super) fn entry_reply((id, fields): Entry) -> Value {
-    Value::Array(vec![id_reply(id), if fields.is_empty() { Value::NullArray } else { Value::Array(strings(fields)) }])
+    Value::Array(vec![id_reply(id), if fields.count() == 0 { Value::NullArray } else { Value::Fields(fields) }])
 }
 
 pub(super) fn entries_reply(entries: Vec<Entry>) -> Value {
@@ -137,7 +140,7 @@ pub(super) fn entries_reply(entries: Vec<Entry>) -> Value {
 }
 
 pub(super) fn entry_at(stream: &Open, end: End) -> Result<Option<Entry>, Stop> {
-    Ok(stream.entries(end.ranks(stream.len(), 1))?.pop())
+    Ok(stream.stored_entries(end.ranks(stream.len(), 1))?.pop())
 }
 
 pub(super) fn open_existing(view: &mut Overlay, name: &Bytes) -> Result<Open, Stop> {
@@ -325,5 +328,5 @@ fn range(arguments: &[Bytes], view: &mut Overlay, end: End) -> Answer {
     if count <= 0 && !stream.is_new() {
         return Ok(Value::NullArray);
     }
-    Ok(entries_reply(end.ordered(stream.entries(end.slice(stream.ranks_of_ids(ids)?, 0..count as u64))?)))
+    Ok(entries_reply(end.ordered(stream.stored_entries(end.slice(stream.ranks_of_ids(ids)?, 0..count as u64))?)))
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use drey_core::collection::internal::LeanReads;
 use drey_core::executor::ViewPages;
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::Key;
@@ -54,6 +55,14 @@ impl Text {
         })
     }
 
+    /// Returns the first offset from this one on at which a bit may be 1.
+    pub(super) fn skip_zeros(&self, offset: usize) -> Result<Option<usize>, Stop> {
+        Ok(match &self.form {
+            Form::Plain(_) => Some(offset),
+            Form::Chunks(chunks) => chunks.next_stored_offset(offset)?,
+        })
+    }
+
     /// The bytes after the end are zero.
     pub fn read(&self, range: Range<usize>) -> Result<Bytes, Stop> {
         Ok(match &self.form {
@@ -62,7 +71,7 @@ impl Text {
                     "the command needs {} bytes at once; the maximum is {READ_BYTES_MAX}: use a range",
                     range.len()
                 );
-                return Err(Refusal::error(why).into());
+                return Err(Refusal::limit(why).into());
             }
             Form::Plain(bytes) if range.end <= bytes.len() => bytes.slice(range),
             Form::Plain(bytes) => range.map(|at| bytes.get(at).copied().unwrap_or(0)).collect(),
@@ -78,7 +87,7 @@ impl Text {
                 let why = format!(
                     "string exceeds maximum allowed size: it would have {end} bytes, and at most {VALUE_BYTES_MAX}"
                 );
-                return Err(Refusal::error(why).into());
+                return Err(Refusal::limit(why).into());
             }
             Form::Plain(plain) => {
                 let mut bytes = Vec::from(std::mem::take(plain));

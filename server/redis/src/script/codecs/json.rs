@@ -6,7 +6,7 @@ use std::fmt;
 use mlua::{Lua, Table, Value};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{DEPTH_MAX, check_size, fail, number_of, shape_of};
+use super::{DEPTH_MAX, check_size, fail, limit, number_of, shape_of};
 use crate::script::Check;
 use crate::script::numbers::lua_text;
 
@@ -22,7 +22,7 @@ pub(in crate::script) fn encode(value: &Value, depth: usize, check: Check<'_>, o
         (Value::String(text), _) => encode_string(&text.as_bytes(), out)?,
         (Value::Boolean(truth), _) => out.extend(truth.to_string().bytes()),
         (Value::Table(_), _) if depth == DEPTH_MAX => {
-            return fail(format_args!("Cannot serialise, excessive nesting ({})", depth + 1));
+            return Err(limit(format_args!("Cannot serialise, excessive nesting ({})", depth + 1)));
         }
         (Value::Table(table), _) => encode_table(table, depth + 1, check, out)?,
         _ if value.is_nil() || value.is_null() => out.extend(b"null"),
@@ -89,7 +89,10 @@ pub(in crate::script) fn decode(lua: &Lua, text: &[u8], check: Check<'_>) -> mlu
     let builder = Builder { lua, check, has_raw_bytes: mapped.is_some(), error: Cell::new(None) };
     let value = builder.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
     value.map_err(|error| {
-        builder.error.take().unwrap_or_else(|| mlua::Error::runtime(format_args!("invalid JSON: {error}")))
+        let why = format!("invalid JSON: {error}");
+        // serde_json has no other sign of its limit.
+        let is_too_deep = why.contains("recursion limit exceeded");
+        builder.error.take().unwrap_or_else(|| if is_too_deep { limit(why) } else { mlua::Error::runtime(why) })
     })
 }
 

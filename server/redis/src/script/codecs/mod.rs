@@ -10,8 +10,17 @@ const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The maximum nesting, which is that of serde_json.
 const DEPTH_MAX: usize = 127;
 
+/// An error that the libraries of Redis do not have.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Limit(String);
+
+fn limit(why: impl ToString) -> mlua::Error {
+    mlua::Error::external(Limit(why.to_string()))
+}
+
 fn check_size(bytes: usize) -> mlua::Result<()> {
-    if bytes > TEXT_BYTES_MAX { fail("the encoded value is too large: the maximum is 8 MiB") } else { Ok(()) }
+    if bytes > TEXT_BYTES_MAX { Err(limit("the encoded value is too large: the maximum is 8 MiB")) } else { Ok(()) }
 }
 
 fn fail<T>(why: impl std::fmt::Display) -> mlua::Result<T> {

@@ -3,7 +3,7 @@
 use mlua::{ExternalResult, Lua, Value};
 use rmp::{Marker, decode, encode};
 
-use super::{DEPTH_MAX, check_size, fail, number_of, shape_of};
+use super::{DEPTH_MAX, check_size, fail, limit, number_of, shape_of};
 use crate::script::Check;
 
 /// Deeper tables are packed as nil, as in Redis.
@@ -58,7 +58,7 @@ pub(in crate::script) fn unpack(lua: &Lua, input: &mut &[u8], depth: usize, chec
             let length = whole(decode::read_str_len(input).ok())? as usize;
             Value::String(lua.create_string(whole(input.split_off(..length))?)?)
         }
-        _ if depth == DEPTH_MAX => return fail(format_args!("excessive nesting: the maximum is {DEPTH_MAX}")),
+        _ if depth == DEPTH_MAX => return Err(limit(format_args!("excessive nesting: the maximum is {DEPTH_MAX}"))),
         FixArray(_) | Array16 | Array32 => {
             let table = lua.create_table()?;
             for position in 1..=whole(decode::read_array_len(input).ok())? {

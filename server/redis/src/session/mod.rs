@@ -1,5 +1,7 @@
 //! The session of a client: the state of its connection, and the commands that use or change this
-//! state.
+//! state. [`exec`] has `WATCH` and `EXEC`.
+
+mod exec;
 
 use std::io;
 use std::time::Duration;
@@ -9,13 +11,13 @@ use drey_core::Error;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_io::runtime;
-use drey_service::{Call, TimeSlice, kv};
+use drey_service::{Call, kv};
 use futures_lite::future;
 
 use crate::batch::{self, Batch, Invocation};
 use crate::clients::{Registration, checked_name};
 use crate::commands::describe::describe;
-use crate::commands::{Action, Command, integer, is, key};
+use crate::commands::{Action, Command, integer, is};
 use crate::output::Connection;
 use crate::refusal::{Refusal, repeat};
 use crate::subscriptions::{self, Subscriptions, publish};
@@ -70,7 +72,7 @@ impl Session {
                 // The node may be ready for the next command, which the client has sent already.
                 let is_relied_on = self.transaction.is_some() || RELIED_ON.iter().any(|name| is(&requests[0][0], name));
                 self.has_ended = is_relied_on && matches!(error, Error::NotReady(_));
-                self.transaction.iter_mut().for_each(|transaction| transaction.is_broken = true);
+                self.note_refusal(&requests[0][0]);
                 connection.reply(call, self.protocol, [&Value::Error(error.into())]);
                 return 1;
             }
@@ -215,46 +217,13 @@ impl Session {
         }
     }
 
-    /// `EXEC`.
-    async fn execute(&mut self, call: &Call, transaction: Transaction, watched: Watched) -> Result<Value, Refusal> {
-        if transaction.is_broken {
-            return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
+    /// Notes that a request was refused before it could run. The `EXEC` that relies on it must fail.
+    pub(crate) fn note_refusal(&mut self, command: &[u8]) {
+        match &mut self.transaction {
+            Some(transaction) => transaction.is_broken = true,
+            None if is(command, "WATCH") => self.watched.fail(),
+            None => {}
         }
-        let watched = watched.in_bucket(&self.bucket)?;
-        let invocations = transaction.invocations();
-        let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
-        let on_keys: Vec<_> = invocations.iter().copied().filter(is_on_keys).collect();
-        let batch =
-            Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
-        let Some(done) = batch::run_atomically(call, batch).await? else { return Ok(Value::NullArray) };
-        let (mut done, mut replies) = (done.into_iter(), Vec::with_capacity(invocations.len()));
-        let (mut bytes, mut slice) = (0, TimeSlice::begin());
-        for invocation in invocations {
-            if let Some(reply) = is_on_keys(&invocation).then(|| done.next()).flatten() {
-                publish::publish_of_script(call, &self.bucket, &reply).await;
-                replies.push(reply);
-                continue;
-            }
-            // The writes are applied, so only the commands after the limit fail.
-            let reply = match call.check_reply_size(bytes) {
-                Ok(()) => Value::from(self.run_command(call, invocation).await),
-                Err(error) => Value::Error(error.into()),
-            };
-            bytes += reply.bytes();
-            replies.push(reply);
-            slice.yield_if_used().await;
-        }
-        Ok(Value::Array(replies))
-    }
-
-    async fn watch(&mut self, call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
-        let keys: Vec<Key> = names.iter().map(key).collect::<Result<_, _>>()?;
-        let found = match kv::get_many(call, ReadMode::Linearizable, self.bucket.clone(), keys.clone()).await {
-            Err(error) if batch::is_unwritten(&self.bucket, &error) => vec![None; keys.len()],
-            found => found?,
-        };
-        self.watched.add(&self.bucket, keys.into_iter().zip(found))?;
-        Ok(Value::OK)
     }
 
     fn reset(&mut self) {
@@ -304,7 +273,7 @@ impl Session {
             "COMMAND" => describe(arguments),
             "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => info::settings(&arguments[1..]).await,
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
-            "CONFIG" => Err(Refusal::new("ERR only CONFIG GET and CONFIG SET are supported")),
+            "CONFIG" => Err(Refusal::limit("only CONFIG GET and CONFIG SET are supported")),
             "INFO" => info::info(call, arguments).await,
             "DBSIZE" => keyspace::size(call, &self.bucket).await,
             "SCAN" => keyspace::scan_step(call, &self.bucket, arguments).await,

@@ -1,0 +1,46 @@
+//! The time limit of the commands that run on this thread. Their view checks it between their steps.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use drey_core::Error;
+
+/// A command that runs for longer gives way to the node's other work.
+const QUICK_MAX: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static CURRENT: Cell<Option<TimeLimit>> = const { Cell::new(None) };
+}
+
+/// How long something may run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeLimit {
+    /// What runs, for the error.
+    pub subject: &'static str,
+    pub began: Instant,
+    pub max: Duration,
+}
+
+impl TimeLimit {
+    /// Makes this the limit of the thread's next commands.
+    pub(crate) fn apply(self) {
+        CURRENT.set(Some(self));
+    }
+
+    /// Fails if the time is up.
+    pub(crate) fn check(self) -> Result<(), Error> {
+        let took = self.began.elapsed();
+        if took >= QUICK_MAX {
+            drey_io::lower_task_priority();
+        }
+        if took < self.max {
+            return Ok(());
+        }
+        Err(Error::Refused(format!("the {} was stopped: it may run for {} seconds", self.subject, self.max.as_secs())))
+    }
+}
+
+/// Fails if the time of this thread's command is up.
+pub(super) fn check() -> Result<(), Error> {
+    CURRENT.get().map_or(Ok(()), TimeLimit::check)
+}
