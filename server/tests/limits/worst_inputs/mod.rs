@@ -7,6 +7,7 @@
 mod etcd;
 mod grpc;
 mod measured_node;
+mod redis;
 mod rest;
 mod target;
 
