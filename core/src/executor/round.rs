@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::overlay::Writes;
 pub(crate) use super::source::Moment;
 use super::source::Source;
 use super::waiters::{Waiter, Waiters};
@@ -195,10 +196,11 @@ impl FinishedRound {
             let Outcome::Replied(reply) = &outcome else {
                 let is_untouched = outcome == Outcome::Unsupported && overlay.is_untouched_by_task();
                 self.ran.push((queued, outcome));
-                // Otherwise the view has reads and writes that must not count.
+                // Otherwise the view has reads and writes that must not count, not even for waking clients.
                 if is_untouched {
                     continue;
                 }
+                overlay.set_pending(Writes::default());
                 break;
             };
             let Edits { adds_data, compare, steps } = overlay.end_task();
