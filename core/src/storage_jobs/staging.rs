@@ -228,7 +228,9 @@ impl Staging {
                 }
                 KIND_EXPIRY => self.check_expiry(&key, &value, &records)?,
                 KIND_SESSION => match SessionRecord::check(&key[1..], value.clone())? {
-                    SessionRecord::Session(id) => records.sessions.push(self.check_session(id)?),
+                    // Any other number is possible: that of an owner's session is a hash.
+                    SessionRecord::Session(0) => return Err(DecodeError("a session's number is not possible")),
+                    SessionRecord::Session(id) => records.sessions.push(id),
                     SessionRecord::Reply(id) if self.sessions.contains(&id) || records.sessions.contains(&id) => {}
                     SessionRecord::IdempotencyKey => {}
                     SessionRecord::Reply(_) => return Err(DecodeError("an answer without its session")),
@@ -259,13 +261,6 @@ impl Staging {
         let numbers: Vec<Version> = history.former_data_versions().chain([history.id]).collect();
         let is_possible = numbers.iter().chain([&history.version()]).all(|number| *number <= self.meta.version);
         if is_possible { Ok(numbers) } else { Err(DecodeError("a history's version is not possible")) }
-    }
-
-    fn check_session(&self, id: u64) -> Result<u64, DecodeError> {
-        if id == 0 || Version(id) > self.meta.version {
-            return Err(DecodeError("a session's number is not possible"));
-        }
-        Ok(id)
     }
 
     fn check_value(&self, key: &[u8], value: Bytes, new: &Records) -> Result<(), DecodeError> {

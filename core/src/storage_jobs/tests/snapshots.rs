@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::{Bucket, Meta, ValueRecord};
 use crate::name::KeyRange;
-use crate::operation::{ReadOp, Reply};
+use crate::operation::{Owner, ReadOp, Reply};
 use crate::storage_jobs::chunk::ChunkBuilder;
 use crate::storage_jobs::{AppliedClock, Staged};
 use crate::store::{Read, Store, WriteSet};
@@ -70,6 +70,14 @@ fn a_snapshot_makes_equal_states() {
         }
         assert_eq!(from.hash(), to.hash());
     }
+}
+
+#[test]
+fn a_snapshot_has_the_sessions_of_owners() {
+    let (mut from, mut to) = (source(), target());
+    from.apply_next(&[Command::open_session_for(Owner(10), BucketName::DEFAULT)]);
+    transfer(&mut from, &mut to, 1_000);
+    assert_eq!(to.hash(), from.hash());
 }
 
 #[test]
