@@ -268,10 +268,16 @@ fn adds_data(command: &Command) -> bool {
     }
 }
 
+/// A lease does not count toward the size of its keyspace, but takes space.
+fn grants_lease(command: &Command) -> bool {
+    let write = &command.write;
+    write.is_of_keyspace() && matches!(write.extended(), Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Grant { .. }))))
+}
+
 /// Refuses writes to a full bucket, and those that can never fit into it.
 pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<(), Error> {
     let Some(BucketBound { max_bytes, is_full }) = bounds.get(&command.bucket) else { return Ok(()) };
-    if !adds_data(command) || is_on(Mutation::BoundsIgnored) {
+    if !(adds_data(command) || grants_lease(command)) || is_on(Mutation::BoundsIgnored) {
         return Ok(());
     }
     let bucket = command.bucket.as_str();
@@ -332,6 +338,15 @@ mod tests {
     fn put() -> Command {
         let (key, value) = (key(), "v".into());
         write(Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false })
+    }
+
+    #[test]
+    fn a_full_keyspace_grants_no_lease_but_renews_and_revokes_them() {
+        let bounds = [(BucketName::DEFAULT, BucketBound { max_bytes: 1, is_full: true })].into();
+        let check = |of: KeyspaceWrite| check_bound(&write(of.into_write()?), &bounds);
+        assert!(matches!(check(KeyspaceWrite::Grant { id: 1, ttl_ms: 1 }), Err(Error::QuotaExceeded(_))));
+        assert_eq!(check(KeyspaceWrite::Renew { ids: vec![1] }), Ok(()));
+        assert_eq!(check(KeyspaceWrite::Revoke { id: 1 }), Ok(()));
     }
 
     fn delete() -> Command {
