@@ -1,6 +1,6 @@
 //! The state that writes see and change while entries are applied.
 //!
-//! The write set under construction overlays the store, so that a command sees the changes of the
+//! The pending writes overlay the store, so that a command sees the changes of the
 //! commands before it. A blind put (without a condition, a time to live, or the previous value in
 //! its reply) reads nothing.
 //!
@@ -9,24 +9,24 @@
 //! ([`Applier::leave_to_purge`]). The edits of a collection call its two halves: each edit is a change
 //! for watchers, but the head is stored once.
 
-use std::collections::BTreeSet;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::limits::CHANGES_APPLIED_BYTES_MAX;
-use crate::machine::collections::Heap;
 use crate::machine::cursor::DecodeError;
-use crate::machine::history::{Recorder, Savepoint, State};
+use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
+use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, Undo};
 use crate::machine::recent_changes::{RecentChange, RecentKind};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
+use crate::machine::reply_sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{Entry, Reply};
-use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
+use crate::store::{Read, StoreError};
 use crate::types::{LogIndex, Term, Version};
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// Why a write is not applied, or a read is not answered.
 #[derive(Debug)]
@@ -66,8 +66,12 @@ pub(super) type Outcome = Result<Reply, Failure>;
 /// Applies the commands of entries to a group's state.
 pub(super) struct Applier<'a> {
     pub(super) machine: &'a mut Machine,
-    reader: &'a dyn Read,
-    pub(super) writes: WriteSet,
+    pub(super) store: Access<'a>,
+    pub(super) writes: PendingWrites,
+    pub(super) bounds: &'a MemoryBounds,
+    /// The store has failed during a spill or a rollback. Each later read fails, too.
+    pub(super) spill_failure: Option<StoreError>,
+    pub(super) footprint: Footprint<'a>,
     /// The index and the term of the entry that is being applied.
     pub(super) index: LogIndex,
     pub(super) term: Term,
@@ -75,26 +79,14 @@ pub(super) struct Applier<'a> {
     pub(super) format: u16,
     /// The changes of this entry, for watchers.
     pub(super) changes: Vec<RecentChange>,
-    /// The size of all changes of this entry. Above [`CHANGES_APPLIED_BYTES_MAX`], none are kept.
+    /// Their size, with those of earlier entries of this job. Above their bound, none are kept.
     pub(super) changes_bytes: usize,
+    /// The size of the changes that this job has kept for the watchers of histories.
+    pub(super) watched_history_bytes: usize,
     pub(super) recorder: Recorder,
+    pub(super) replies: ReplySizes,
     /// Some while the present command can still be refused.
-    undo: Option<Undo>,
-}
-
-/// The state that [`Applier::roll_back`] restores.
-struct Undo {
-    version: Version,
-    /// The changed keys of the store, each with its former change in the write set.
-    writes: Vec<(Bytes, Option<Option<Bytes>>)>,
-    /// The keys for which `writes` has a former value. One is enough: a batch can append to a large
-    /// value thousands of times.
-    with_value: BTreeSet<Bytes>,
-    /// The length of [`Applier::changes`].
-    changes: usize,
-    history: Option<Savepoint>,
-    /// The heap of the bucket, with its data version.
-    heap: (Version, Option<Heap>),
+    pub(super) undo: Option<Undo>,
 }
 
 /// The effect of a write on a key.
@@ -153,9 +145,29 @@ pub(super) struct StoredValue {
 }
 
 impl<'a> Applier<'a> {
-    pub(super) fn new(machine: &'a mut Machine, reader: &'a dyn Read) -> Applier<'a> {
-        let (writes, index, term, changes, recorder) = Default::default();
-        Applier { machine, reader, writes, index, term, format: 0, changes, changes_bytes: 0, recorder, undo: None }
+    pub(super) fn new(machine: &'a mut Machine, store: Access<'a>, bounds: &'a MemoryBounds) -> Applier<'a> {
+        Applier {
+            machine,
+            store,
+            writes: PendingWrites::default(),
+            bounds,
+            spill_failure: None,
+            footprint: Footprint::new(&bounds.large_entries),
+            index: LogIndex(0),
+            term: Term(0),
+            format: 0,
+            changes: Vec::new(),
+            changes_bytes: 0,
+            watched_history_bytes: 0,
+            recorder: Recorder::default(),
+            replies: ReplySizes::default(),
+            undo: None,
+        }
+    }
+
+    /// Returns whether the entry is applied by the rules of [`FORMAT_WITH_BOUNDS`].
+    pub(super) fn has_bounds(&self) -> bool {
+        self.format >= FORMAT_WITH_BOUNDS
     }
 
     /// Returns the version of the next write that changes something. Refused conditions, deletes
@@ -189,7 +201,7 @@ impl<'a> Applier<'a> {
 
     /// Adds or replaces a bucket's record.
     pub(super) fn put_bucket(&mut self, name: &BucketName, bucket: Bucket) {
-        self.writes.changes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
+        self.writes.insert(self.machine.generation().bucket(name), Some(bucket.encode()));
         self.machine.buckets_mut().insert(name.unshared(), bucket);
     }
 
@@ -239,13 +251,6 @@ impl<'a> Applier<'a> {
     /// Reads a record that must exist.
     pub(super) fn find_kept(&self, store_key: &Bytes) -> Result<Bytes, StoreError> {
         self.find(store_key)?.ok_or_else(|| damaged(store_key, DecodeError("it is missing")))
-    }
-
-    pub(super) fn find(&self, store_key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.writes.changes.get(store_key) {
-            Some(change) => Ok(change.clone()),
-            None => self.reader.get(store_key),
-        }
     }
 
     /// Changes a user's key. `version` is that of the write, and becomes the bucket's.
@@ -323,7 +328,7 @@ impl<'a> Applier<'a> {
         let kind = new.recent_kind(store_key.slice(target.data.len()..));
         let change = RecentChange { bucket: target.name.clone(), version, kind, previous, lineages: None };
         self.changes_bytes += change.bytes();
-        if self.changes_bytes > CHANGES_APPLIED_BYTES_MAX {
+        if self.changes_bytes > self.bounds.changes_bytes_max {
             self.changes = Vec::new();
         } else {
             self.changes.push(change);
@@ -334,21 +339,6 @@ impl<'a> Applier<'a> {
     /// Keeps a change of a whole bucket for watchers.
     pub(super) fn note_bucket_change(&mut self, name: &BucketName, kind: RecentKind, version: Version) {
         self.changes.push(RecentChange { bucket: name.clone(), version, kind, previous: None, lineages: None });
-    }
-
-    /// Changes a record of the store, so that [`Applier::roll_back`] can restore it.
-    pub(super) fn put_record(&mut self, store_key: Bytes, change: Option<Bytes>) {
-        match &mut self.undo {
-            Some(undo) => {
-                let before = self.writes.changes.insert(store_key.clone(), change);
-                if !matches!(before, Some(Some(_))) || undo.with_value.insert(store_key.clone()) {
-                    undo.writes.push((store_key, before));
-                }
-            }
-            None => {
-                self.writes.changes.insert(store_key, change);
-            }
-        }
     }
 
     /// Returns whether no key has this data version.
@@ -364,61 +354,10 @@ impl<'a> Applier<'a> {
 
     /// Leaves all keys with this data version to the purge, however many there are.
     pub(super) fn leave_to_purge(&mut self, data_version: Version) {
-        self.writes.changes.insert(self.machine.generation().dropped(data_version), Some(Bytes::new()));
+        self.writes.insert(self.machine.generation().dropped(data_version), Some(Bytes::new()));
         self.machine.dropped.insert(data_version);
         self.machine.due.forget(data_version);
         self.machine.sizes.forget(data_version);
         self.machine.heaps.remove(&data_version);
-    }
-
-    /// Begins a command that may be refused after it has changed keys.
-    /// [`Applier::commit`] or [`Applier::roll_back`] must follow.
-    pub(super) fn begin(&mut self, target: &TargetBucket) {
-        let history = self.savepoint(target.name);
-        let (version, changes) = (self.machine.meta.version, self.changes.len());
-        let heap = (target.data_version, self.machine.heaps.get(&target.data_version).copied());
-        self.undo = Some(Undo { version, heap, writes: Vec::new(), with_value: BTreeSet::new(), changes, history });
-    }
-
-    /// Ends a command that is not refused.
-    pub(super) fn commit(&mut self) {
-        self.undo = None;
-    }
-
-    /// Restores all keys that the command has changed.
-    pub(super) fn roll_back(&mut self) {
-        let Some(undo) = self.undo.take() else { return };
-        self.machine.meta.version = undo.version;
-        self.changes.truncate(undo.changes);
-        self.machine.set_heap(undo.heap.0, undo.heap.1);
-        if let Some(savepoint) = undo.history {
-            self.return_to(savepoint);
-        }
-        for (key, before) in undo.writes.into_iter().rev() {
-            match before {
-                Some(change) => self.writes.changes.insert(key, change),
-                None => self.writes.changes.remove(&key),
-            };
-        }
-    }
-}
-
-/// Reads the store with the changes so far.
-impl Read for Applier<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.find(key)
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        let range = (Bound::Included(start), Bound::Excluded(end));
-        let mut changes = self.writes.changes.range::<[u8], _>(range).map(|(key, change)| (&key[..], change));
-        let changes = std::iter::from_fn(|| if reverse { changes.next_back() } else { changes.next() });
-        scan_with_changes(self.reader, changes, (start, end), reverse, visit)
     }
 }

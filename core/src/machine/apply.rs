@@ -1,29 +1,27 @@
-//! Applying committed entries: a pure function from the entries and the store to one write set and
-//! the replies.
+//! Applying committed entries: a pure function from the entries and the store to the changes of the
+//! store and the replies.
 
 use crate::error::Error;
-use crate::limits::{
-    CHANGES_APPLIED_BYTES_MAX, COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP,
-};
+use crate::limits::{COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP};
 use crate::machine::applier::{Applier, Failure};
 use crate::machine::cursor::DecodeError;
 use crate::machine::entry::{EntryCommands, format_of};
 use crate::machine::history::Recorder;
-use crate::machine::idempotency::KeptReply;
+use crate::machine::keys;
+use crate::machine::pending::{Access, MemoryBounds, UndoLog};
 use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::damaged;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
+use crate::machine::sessions::idempotency::KeptReply;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::{Command, Reply, Write, WriteId};
 use crate::storage_jobs::Committed;
-use crate::store::{Read, StoreError, WriteSet};
+use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::LogIndex;
 use crate::wire::format::FORMAT_OLDEST;
 
-/// How many bytes of replaced values count as one change of a write set.
-const REPLACED_BYTES_PER_CHANGE: usize = 512;
 /// For so many bytes of its commands, an entry removes one more page of garbage.
 const COMMAND_BYTES_PER_PAGE: usize = 128;
 
@@ -39,67 +37,117 @@ type KeptAnswer = (u64, Result<Reply, Error>);
 impl Machine {
     /// Applies entries in order. Returns the changes of the data and of the applied index as one
     /// write set. Entries that were applied before are skipped without a reply, since a replayed
-    /// log has them.
+    /// log has them. The write set can be of any size, whatever the size of the entries is.
     ///
     /// After an error of the store, the machine differs from the store: the shard must stop.
     ///
     /// # Panics
     /// If an entry is missing.
     pub fn apply(&mut self, reader: &dyn Read, entries: &[Committed]) -> Result<(WriteSet, Replies), StoreError> {
-        self.apply_part(reader, entries, usize::MAX)
-    }
-
-    /// Applies at least one entry, and stops after the entry that brings the write set to
-    /// `changes_max` changes: a small command can remove many keys. The caller writes the set, and
-    /// calls again with the same entries.
-    pub(crate) fn apply_part(
-        &mut self,
-        reader: &dyn Read,
-        entries: &[Committed],
-        changes_max: usize,
-    ) -> Result<(WriteSet, Replies), StoreError> {
-        let mut replies = Replies::new();
-        let changes_bytes = self.recent_changes.bytes();
-        let (mut applier, mut replaced_bytes) = (Applier::new(self, reader), 0);
-        for entry in entries {
-            let applied = applier.machine.meta.applied;
-            if entry.index <= applied {
-                continue;
-            }
-            assert_eq!(entry.index.0, applied.0 + 1, "an entry is missing in group {}", applier.machine.group);
-            (applier.index, applier.term) = (entry.index, entry.term);
-            applier.format = format_of(&entry.commands);
-            applier.recorder = Recorder::of_entry(entry.commands.len());
-            let answers = applier.apply_entry(entry)?;
-            replaced_bytes += applier.recorder.bytes as usize;
-            let changes = std::mem::take(&mut applier.changes);
-            let has_all = std::mem::take(&mut applier.changes_bytes) <= CHANGES_APPLIED_BYTES_MAX;
-            let recent = &mut applier.machine.recent_changes;
-            recent.push(changes, entry.commands.len());
-            if !has_all || recent.bytes().saturating_sub(changes_bytes) > CHANGES_APPLIED_BYTES_MAX {
-                recent.forget_all(applier.machine.meta.version);
-            }
-            applier.machine.meta.applied = entry.index;
-            applier.machine.meta.term = entry.term;
-            if let Some(configuration) = &entry.configuration {
-                applier.machine.meta.configuration.clone_from(configuration);
-            }
-            if entry.wants_replies {
-                replies.push((entry.index, answers));
-            }
-            if applier.writes.changes.len() + replaced_bytes / REPLACED_BYTES_PER_CHANGE >= changes_max {
-                break;
-            }
-        }
-        let mut writes = applier.writes;
+        let bounds = MemoryBounds::default();
+        let mut applier = Applier::new(self, Access::Read(reader), &bounds);
+        let replies = applier.apply_entries(entries)?;
+        let mut writes = applier.writes.take();
+        drop(applier);
         let generation = self.generation();
         self.sizes.follow(reader, generation, &writes)?;
         self.put_meta(&mut writes);
         Ok((writes, replies))
     }
+
+    /// Like [`Machine::apply`], but writes to the store itself, in as many batches as the memory
+    /// requires. After a crash, [`Machine::recover`] finds the state after a whole entry.
+    pub(crate) fn apply_to<S: Store>(
+        &mut self,
+        store: &mut S,
+        entries: &[Committed],
+        bounds: &MemoryBounds,
+    ) -> Result<Replies, StoreError> {
+        let log = UndoLog::empty(store, self.group);
+        let mut applier = Applier::new(self, Access::Write(log), bounds);
+        let replies = applier.apply_entries(entries)?;
+        applier.commit_entries()?;
+        Ok(replies)
+    }
+
+    /// Applies entries, visits the keys of the state that they have changed, and takes the changes
+    /// back. A key can be visited several times. `visit` may write keys outside of the state.
+    pub(crate) fn try_out<S: Store>(
+        mut self,
+        store: &mut S,
+        entries: &[Committed],
+        bounds: &MemoryBounds,
+        mut visit: impl FnMut(&Machine, &mut S, &[u8]) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let group = self.group;
+        let mut applier = Applier::new(&mut self, Access::Write(UndoLog::empty(store, group)), bounds);
+        entries.iter().try_for_each(|entry| applier.apply_next(entry).map(drop))?;
+        let records = applier.spill_all()?;
+        drop(applier);
+        let meta_key = keys::meta(group);
+        for number in 0..records {
+            for key in UndoLog::keys(store, group, number)?.iter().filter(|key| **key != meta_key) {
+                visit(&self, store, key)?;
+            }
+        }
+        UndoLog::recover(store, group)
+    }
 }
 
 impl Applier<'_> {
+    fn apply_entries(&mut self, entries: &[Committed]) -> Result<Replies, StoreError> {
+        let mut replies = Replies::new();
+        for entry in entries {
+            if entry.index <= self.machine.meta.applied {
+                continue;
+            }
+            if self.is_commit_due() {
+                self.commit_entries()?;
+            }
+            let answers = self.apply_next(entry)?;
+            if entry.wants_replies {
+                replies.push((entry.index, answers));
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Applies an entry, and advances the group's position.
+    fn apply_next(&mut self, entry: &Committed) -> Result<Vec<Result<Reply, Error>>, StoreError> {
+        assert_eq!(
+            entry.index.0,
+            self.machine.meta.applied.0 + 1,
+            "an entry is missing in group {}",
+            self.machine.group
+        );
+        let for_watchers = self.changes_bytes + self.watched_history_bytes;
+        self.footprint.end_entry(self.writes.bytes() + for_watchers + self.replies.returned_bytes());
+        self.index = entry.index;
+        self.term = entry.term;
+        self.format = format_of(&entry.commands);
+        self.recorder = Recorder::of_entry(entry.commands.len());
+        self.replies.begin_entry();
+        let answers = self.apply_entry(entry)?;
+        self.keep_changes(entry.commands.len());
+        self.machine.meta.applied = entry.index;
+        self.machine.meta.term = entry.term;
+        if let Some(configuration) = &entry.configuration {
+            self.machine.meta.configuration.clone_from(configuration);
+        }
+        Ok(answers)
+    }
+
+    /// Passes the changes of an entry on to watchers, or lets them know that changes are missing.
+    fn keep_changes(&mut self, entry_bytes: usize) {
+        let recent = &mut self.machine.recent_changes;
+        recent.push(std::mem::take(&mut self.changes), entry_bytes);
+        if self.changes_bytes > self.bounds.changes_bytes_max {
+            recent.forget_all(self.machine.meta.version);
+            self.changes_bytes = 0;
+        }
+    }
+
+    /// Returns the replies, if the entry wants them.
     fn apply_entry(&mut self, entry: &Committed) -> Result<Vec<Result<Reply, Error>>, StoreError> {
         let (known, format) = (self.machine.format, self.format);
         if format > known {
@@ -114,7 +162,9 @@ impl Applier<'_> {
             Err(error) => return Ok(vec![Err(unreadable(error))]),
         };
         if commands.epoch > self.machine.epoch() {
-            self.machine.enter_epoch(commands.epoch, &mut self.writes);
+            let mut writes = WriteSet::default();
+            self.machine.enter_epoch(commands.epoch, &mut writes);
+            writes.changes.into_iter().for_each(|(key, change)| self.put_record(key, change));
             // Watchers may have seen writes that are lost.
             self.machine.recent_changes = RecentChanges::after(self.machine.version());
         }
@@ -129,24 +179,38 @@ impl Applier<'_> {
             0 => (EXPIRED_PER_STAMP, COMPACTED_PER_STAMP),
             _ => (EXPIRED_PER_ENTRY, COMPACTED_PER_ENTRY),
         };
+        if commands.ends_outage {
+            self.restart_leases();
+        }
         self.remove_expired(expired)?;
         self.expire_leases(expired)?;
-        let mut answers = Vec::with_capacity(commands.size_hint().0);
+        let mut answers = Vec::with_capacity(if entry.wants_replies { commands.size_hint().0 } else { 0 });
         // Bounded buckets are an exception: some earlier programs created them in entries of any
         // format.
         let is_misplaced = |command: &Command| {
             command.format() > format.max(FORMAT_OLDEST) && !matches!(command.write, Write::CreateBucket { .. })
         };
         while let Some(command) = commands.next() {
-            answers.push(match command {
+            let answer = match command {
                 // Older programs cannot read such a command either, and answer the same.
                 Ok(command) if is_misplaced(&command) => {
                     Err(unreadable(DecodeError("it came with a later format than its entry")))
                 }
-                Ok(command) if commands.receipts.is_empty() => self.apply_command(&command)?,
-                Ok(command) => self.apply_round(&command, &commands.receipts)?,
+                Ok(command) => {
+                    let answer = match commands.receipts.as_slice() {
+                        [] => self.apply_command(&command)?,
+                        receipts => self.apply_round(&command, receipts)?,
+                    };
+                    self.replies.add(&command.bucket, &answer);
+                    answer
+                }
                 Err(error) => Err(unreadable(error)),
-            });
+            };
+            if entry.wants_replies {
+                answers.push(self.replies.returned(answer));
+            }
+            self.write_full_lists();
+            self.spill_if_full();
         }
         // Garbage goes faster than the commands can make pages.
         self.remove_garbage(compacted + entry.commands.len() / COMMAND_BYTES_PER_PAGE)?;
@@ -168,7 +232,9 @@ impl Applier<'_> {
 
     fn apply_write(&mut self, command: &Command) -> Answer {
         if self.must_wait(command) {
-            return Ok(Err(Error::Overloaded("too many large values are being replaced at once".to_owned())));
+            return Ok(Err(Error::Overloaded(
+                "too many large values are being replaced or returned at once".to_owned(),
+            )));
         }
         Failure::split(self.write(command))
     }
@@ -176,13 +242,14 @@ impl Applier<'_> {
     /// Returns whether this entry has no room for a write. Its refusal is not kept, so that it can
     /// be repeated.
     fn must_wait(&self, command: &Command) -> bool {
-        self.recorder.is_full() && self.machine.histories.contains_key(&command.bucket)
+        (self.recorder.is_full() && self.machine.histories.contains_key(&command.bucket))
+            || (self.has_bounds() && self.replies.are_full_for(&command.bucket))
     }
 
     /// Applies a write of a session, unless it was applied before.
     fn apply_once_in_session(&mut self, command: &Command, id: WriteId) -> Answer {
-        let generation = self.machine.generation();
-        match self.machine.sessions.look_up(id, self.index, generation, &mut self.writes) {
+        let entry = self.applied_entry();
+        match self.machine.sessions.look_up(id, entry, &mut self.writes) {
             Lookup::Refused(Error::SessionExpired) if is_on(Mutation::EvictedSessionTakenForNew) => {
                 self.apply_write(command)
             }
@@ -196,7 +263,7 @@ impl Applier<'_> {
                 let answer = self.apply_write(command)?;
                 let mut bytes = Vec::new();
                 reply::encode(&answer, &mut bytes);
-                self.machine.sessions.keep_reply(id, bytes.into(), generation, &mut self.writes);
+                self.machine.sessions.keep_reply(id, bytes.into(), entry, &mut self.writes);
                 Ok(answer)
             }
         }
@@ -204,6 +271,7 @@ impl Applier<'_> {
 
     /// Applies a write with an idempotency key, unless it was applied before.
     fn apply_once_by_key(&mut self, command: &Command, mut id: WriteId) -> Answer {
+        let tenant = self.machine.tenant(id.key_owner(), &command.bucket);
         if let Some(owner) = id.key_owner() {
             // The first attempt may be from a time when keys had no owner.
             if let Some((_, answer)) = self.kept_answer(id)?.filter(|(request, _)| *request == id.sequence) {
@@ -217,11 +285,11 @@ impl Applier<'_> {
             None if self.must_wait(command) => return self.apply_write(command),
             None => {}
         }
-        let (generation, clock_ms) = (self.machine.generation(), self.machine.meta.stamp.clock_ms);
+        let entry = self.applied_entry();
         let answer = self.apply_write(command)?;
         let mut bytes = Vec::new();
         reply::encode(&answer, &mut bytes);
-        self.machine.idempotency.keep_reply(id, (self.index, clock_ms), bytes.into(), generation, &mut self.writes);
+        self.machine.idempotency.keep_reply(id, tenant, bytes.into(), entry, &mut self.writes);
         Ok(answer)
     }
 

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::machine::keys::{Generation, KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, StoreRange};
 use crate::machine::record::Meta;
-use crate::machine::session_records::agreed_parts;
+use crate::machine::sessions::records::agreed_parts;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::store::{Read, StoreError};

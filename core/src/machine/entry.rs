@@ -13,7 +13,8 @@
 //! read the entry. From format 12 on, a command can have receipts in front: see `machine::receipts`.
 //!
 //! From format 17 on, each entry has the cluster's format, whatever its commands are. It selects
-//! the rules by which the entry is applied.
+//! the rules by which the entry is applied. The highest bit of `count` is then set if the entry ends
+//! an outage: a time in which the group could take no writes.
 
 use bytes::Bytes;
 
@@ -35,6 +36,7 @@ const CLOCK_AT: usize = EPOCH_AT + 8;
 const WALLS_AHEAD_AT: usize = CLOCK_AT + 8;
 const COUNTED_SINCE_AT: usize = WALLS_AHEAD_AT + 8;
 const COUNT_AT: usize = COUNTED_SINCE_AT + 8;
+const ENDS_OUTAGE: u32 = 1 << 31;
 /// The length of an entry before its first command.
 pub const ENTRY_HEADER_BYTES: usize = COUNT_AT + 4;
 /// The length of the header of each command.
@@ -59,6 +61,7 @@ pub struct Stamp {
 pub struct EntryBuilder {
     bytes: Vec<u8>,
     count: u32,
+    flags: u32,
 }
 
 impl Default for EntryBuilder {
@@ -72,7 +75,7 @@ impl EntryBuilder {
     pub fn new() -> EntryBuilder {
         let mut bytes = vec![0; ENTRY_HEADER_BYTES];
         bytes[0] = FORMAT;
-        EntryBuilder { bytes, count: 0 }
+        EntryBuilder { bytes, count: 0, flags: 0 }
     }
 
     /// Returns whether the entry stays within [`ENTRY_BYTES_MAX`] with this command. An empty entry
@@ -124,13 +127,21 @@ impl EntryBuilder {
         self
     }
 
+    /// Returns this entry as the first after an outage, if its format can say so.
+    pub(crate) fn ending_outage(mut self) -> EntryBuilder {
+        if u16::from(self.bytes[0]) >= FORMAT_WITH_BOUNDS {
+            self.flags |= ENDS_OUTAGE;
+        }
+        self
+    }
+
     /// Returns the payload with the cluster's epoch and the stamp of the group's clock.
     pub fn finish(mut self, epoch: u64, stamp: Stamp) -> Vec<u8> {
         self.bytes[EPOCH_AT..CLOCK_AT].copy_from_slice(&epoch.to_le_bytes());
         self.bytes[CLOCK_AT..WALLS_AHEAD_AT].copy_from_slice(&stamp.clock_ms.to_le_bytes());
         self.bytes[WALLS_AHEAD_AT..COUNTED_SINCE_AT].copy_from_slice(&stamp.walls_ahead_ms.to_le_bytes());
         self.bytes[COUNTED_SINCE_AT..COUNT_AT].copy_from_slice(&stamp.counted_since.0.to_le_bytes());
-        self.bytes[COUNT_AT..ENTRY_HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
+        self.bytes[COUNT_AT..ENTRY_HEADER_BYTES].copy_from_slice(&(self.count | self.flags).to_le_bytes());
         // The log keeps the entry in memory, and allocators do not shrink a block that is half used.
         self.bytes.as_slice().to_vec()
     }
@@ -162,6 +173,8 @@ pub struct EntryCommands {
     pub epoch: u64,
     /// The leader's stamp of the group's clock.
     pub stamp: Stamp,
+    /// Whether the entry is the first after an outage.
+    pub(super) ends_outage: bool,
     /// Those of the last command.
     pub(super) receipts: Vec<Receipt>,
     format: u8,
@@ -177,6 +190,7 @@ impl EntryCommands {
             return Ok(EntryCommands {
                 epoch: 0,
                 stamp: Stamp::default(),
+                ends_outage: false,
                 receipts,
                 format: FORMAT,
                 input,
@@ -190,14 +204,16 @@ impl EntryCommands {
         let (epoch, clock_ms) = (input.u64()?, input.u64()?);
         let walls_ahead_ms = if format > FORMAT_WITHOUT_STAMP { input.u64()?.cast_signed() } else { 0 };
         let counted_since = Term(if format > FORMAT_WITHOUT_TERM { input.u64()? } else { 0 });
-        let (stamp, remaining) = (Stamp { clock_ms, walls_ahead_ms, counted_since }, input.u32()?);
+        let (stamp, count) = (Stamp { clock_ms, walls_ahead_ms, counted_since }, input.u32()?);
+        let ends_outage = u16::from(format) >= FORMAT_WITH_BOUNDS && count & ENDS_OUTAGE != 0;
+        let remaining = if ends_outage { count - ENDS_OUTAGE } else { count };
         if remaining as usize > input.remaining() / COMMAND_HEADER_BYTES {
             return Err(DecodeError("an entry with a bad count of commands"));
         }
         if remaining == 0 && input.remaining() > 0 {
             return Err(DecodeError("an entry with bytes behind its end"));
         }
-        Ok(EntryCommands { epoch, stamp, receipts, format, input, remaining })
+        Ok(EntryCommands { epoch, stamp, ends_outage, receipts, format, input, remaining })
     }
 
     /// Returns whether a command changes collections. It decodes no plain write.

@@ -61,7 +61,7 @@ impl Applier<'_> {
                     found.next_ms = Some(expiry_ms);
                     break;
                 }
-                self.writes.changes.insert(index_key, None);
+                self.writes.insert(index_key, None);
                 let store_key = target.data.key(&key);
                 let record = self.find_value(&store_key)?;
                 if record.is_some_and(|record| record.expiry_ms == Some(expiry_ms)) {

@@ -3,6 +3,7 @@
 //! ```text
 //! 00 | group                                            the group's meta record
 //! 00 | group | 's'                                      the progress of a snapshot that is being received
+//! 00 | group | 'u' | number                             a record of the undo log, see `machine::pending`
 //! 01 | group | generation | 'a' | bucket name           the state of a bucket's history
 //! 01 | group | generation | 'b' | bucket name           a bucket's record
 //! 01 | group | generation | 'c' | history | position    a list of changes, see `machine::history`
@@ -42,6 +43,8 @@ const STATE: u8 = 1;
 const DIVERGENT: u8 = 2;
 /// Marks the record of a snapshot that is being received.
 const STAGED: u8 = b's';
+/// Marks the records of the undo log.
+const UNDO: u8 = b'u';
 
 /// The kind of the state of a bucket's history.
 pub const KIND_HISTORY: u8 = b'a';
@@ -156,6 +159,16 @@ pub fn meta(group: GroupId) -> Bytes {
 /// Returns the key of the progress of a group's snapshot that is being received.
 pub fn staged(group: GroupId) -> Bytes {
     Bytes::copy_from_slice(Prefix::new(META).number(group.0.into()).byte(STAGED).as_slice())
+}
+
+/// Returns the key of a record of a group's undo log.
+pub(super) fn undo(group: GroupId, number: u64) -> Bytes {
+    Bytes::copy_from_slice(Prefix::new(META).number(group.0.into()).byte(UNDO).number(number).as_slice())
+}
+
+/// Returns the range of a group's undo log.
+pub(super) fn undo_range(group: GroupId) -> StoreRange {
+    Prefix::new(META).number(group.0.into()).byte(UNDO).range()
 }
 
 /// Returns the prefix of a group's divergent data, which has the layout of a generation.

@@ -11,6 +11,8 @@
 //!   reply.
 //! - `applier` is the state that writes see and change. Every change of a key goes through
 //!   `Applier::change`.
+//! - `pending` keeps these changes in bounded memory until they are committed.
+//! - `sessions` applies a write once, however often it is sent.
 //! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
 //! - `collections` stores the pages of collections, and removes unused ones.
@@ -35,10 +37,10 @@ pub mod entry;
 mod expiry;
 mod fields;
 mod history;
-mod idempotency;
 pub mod keys;
 mod keyspace;
 mod next_expiry;
+mod pending;
 mod purge;
 mod quorum_loss;
 mod read;
@@ -46,8 +48,8 @@ pub(crate) mod receipts;
 mod recent_changes;
 mod record;
 pub(crate) mod reply;
+mod reply_sizes;
 mod scan;
-mod session_records;
 mod sessions;
 mod sizes;
 mod state;
@@ -71,8 +73,9 @@ pub(crate) use cursor::{Cursor, known_flags};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};
 pub(crate) use keyspace::check_lease_record;
+pub(crate) use pending::MemoryBounds;
 pub(crate) use read::Catalog;
 pub(crate) use recent_changes::RecentChange;
 pub(crate) use record::{Meta, ValueRecord};
-pub(crate) use session_records::SessionRecord;
+pub(crate) use sessions::records::SessionRecord;
 pub(crate) use writes::op_bytes;

@@ -75,10 +75,10 @@ impl Applier<'_> {
     /// Applies the transaction of a round, and keeps its receipts. If an id is not new, the
     /// transaction fails, and has a result with the position of each such receipt.
     pub(super) fn apply_round(&mut self, command: &Command, receipts: &[Receipt]) -> Answer {
-        let generation = self.machine.generation();
+        let entry = self.applied_entry();
         let mut results = Vec::new();
         for (position, Receipt { id, .. }) in receipts.iter().enumerate() {
-            if !matches!(self.machine.sessions.look_up(*id, self.index, generation, &mut self.writes), Lookup::New) {
+            if !matches!(self.machine.sessions.look_up(*id, entry, &mut self.writes), Lookup::New) {
                 results.push(OpResult { affected: position as u64, ..OpResult::default() });
             }
         }
@@ -95,7 +95,7 @@ impl Applier<'_> {
                 let kept = reply.clone().map(Reply::of_task).ok_or_else(|| Error::DataLoss(REPLY_LOST.into()));
                 let mut bytes = Vec::new();
                 reply::encode(&kept, &mut bytes);
-                self.machine.sessions.keep_reply(*id, bytes.into(), generation, &mut self.writes);
+                self.machine.sessions.keep_reply(*id, bytes.into(), entry, &mut self.writes);
             }
         }
         Ok(answer)

@@ -28,6 +28,8 @@ const FORMAT: u8 = 1;
 const META_FORMAT: u8 = 3;
 /// A format of its own, so that older versions do not take the rest of a lost state for a state.
 const META_FORMAT_OF_LOST_STATE: u8 = 4;
+/// Stands in place of the meta record while the store has a part of an entry.
+pub(super) const META_WHILE_SPILLED: &[u8] = &[5];
 const META_FORMAT_WITHOUT_TERM: u8 = 2;
 const META_FORMAT_WITHOUT_WALLS: u8 = 1;
 const HAS_TTL: u8 = 1;

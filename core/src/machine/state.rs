@@ -12,21 +12,22 @@ use crate::error::Error;
 use crate::machine::collections::{Heap, Prepared};
 use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Histories, History};
-use crate::machine::idempotency::IdempotencyKeys;
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP,
     KIND_HISTORY, KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
+use crate::machine::pending::UndoLog;
 use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
+use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
 use crate::machine::sizes::Sizes;
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::storage_jobs::AppliedClock;
-use crate::store::{Read, StoreError, WriteSet};
+use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::system::{Founder, Members};
 use crate::types::{GroupId, LogIndex, Term, Version};
 use crate::wire::format::FORMAT;
@@ -116,6 +117,13 @@ impl Machine {
         machine.find_leftovers(reader)?;
         machine.load_rest(reader)?;
         Ok(machine)
+    }
+
+    /// Like [`Machine::load`], for a store whose process may have ended in the middle of a large
+    /// entry. It first takes the changes of that entry back.
+    pub fn recover<S: Store>(store: &mut S, group: GroupId, groups: u32) -> Result<Machine, StoreError> {
+        UndoLog::recover(store, group)?;
+        Machine::load(store, group, groups)
     }
 
     /// Returns this machine as a program would have it that reads formats only up to `format`

@@ -63,7 +63,7 @@ impl SoleMember {
     ) -> Result<RecoveredGroup, String> {
         let failed = |error: &dyn std::fmt::Display| format!("group {group}: {error}");
         let mut log = log.unwrap_or_default();
-        let mut machine = Machine::load(store, group, self.groups).map_err(|error| failed(&error))?;
+        let mut machine = Machine::recover(store, group, self.groups).map_err(|error| failed(&error))?;
         if machine.is_lost() {
             return Err(failed(&"its data was lost with a damaged store"));
         }

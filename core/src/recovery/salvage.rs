@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::collection::Part;
 use crate::log::GroupLog;
+use crate::machine::MemoryBounds;
 use crate::machine::entry::EntryCommands;
 use crate::machine::{Export, Failure, Machine, ScanEnd, StoredPages, ValueRecord, visit_parts};
 use crate::name::{BucketName, Key, KeyRange};
@@ -99,7 +100,7 @@ pub(crate) fn apply_up_to<S: Store>(
         let commands = if entry.kind == NORMAL { entry.data.clone() } else { Bytes::new() };
         let committed =
             Committed { index: entry.index, term: entry.term, commands, wants_replies: false, configuration: None };
-        let written = machine.apply(store, &[committed]).and_then(|(writes, _)| store.write(writes));
+        let written = machine.apply_to(store, &[committed], &MemoryBounds::default());
         written.map_err(|error| (LogIndex(entry.index.0 - 1), error))?;
     }
     Ok(())

@@ -7,12 +7,14 @@
 use crate::clock_report::ClockReport;
 use crate::limits::CLOCK_JUMP_MS_MAX;
 use crate::log::LogEntry;
-use crate::machine::entry::{EntryBuilder, Stamp, stamp_of};
+use crate::machine::entry::{EntryBuilder, Stamp, format_of, stamp_of};
 use crate::output::{Event, Output};
+use crate::placement::{SYSTEM_GROUP, shard_of};
 use crate::replica::group_clock::{PATIENCE_TICKS, SURVEY_WANTED, is_wall_change};
 use crate::replica::{Replica, Turn};
 use crate::types::{LogIndex, NodeId, Term, Tick};
 use crate::wire::Body;
+use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS};
 
 /// How long a key may have expired and still be read: see [`Replica::is_stamp_overdue`].
 const OVERDUE_MS: u64 = 1_000;
@@ -36,6 +38,27 @@ impl ProposedStamps {
     pub fn proposed_bare(&mut self, index: LogIndex) {
         (self.last_bare, self.last) = (index, index);
     }
+}
+
+/// What a leader adds to the commands of an entry.
+#[derive(Clone, Copy)]
+pub(super) struct EntryHeader {
+    epoch: u64,
+    stamp: Stamp,
+    format: u16,
+    ends_outage: bool,
+}
+
+impl EntryHeader {
+    pub fn payload(self, commands: EntryBuilder) -> Vec<u8> {
+        let entry = commands.in_cluster_of(self.format);
+        if self.ends_outage { entry.ending_outage() } else { entry }.finish(self.epoch, self.stamp)
+    }
+}
+
+/// Returns the highest format of these entries. The cluster has reached it.
+pub(super) fn highest_format(entries: &[LogEntry]) -> u16 {
+    entries.iter().filter(|entry| entry.is_normal()).map(|entry| format_of(&entry.data)).max().unwrap_or_default()
 }
 
 /// Returns the last stamp in these entries, and its term.
@@ -135,8 +158,18 @@ impl Replica {
         self.clock.take(from, round, report, now);
     }
 
-    /// Notes the stamps of new entries at the end of the log.
+    /// Returns the header of an entry that is proposed now. `None` if this replica must not propose.
+    pub(super) fn entry_header(&self, turn: &Turn) -> Option<EntryHeader> {
+        let stamp = self.clock.stamp(turn.now)?;
+        // After a start, the system group may know the format later than this one has a leader.
+        let format = turn.cluster_format.max(self.proposals.logged_format).min(turn.config.format);
+        let ends_outage = self.clock.ends_outage(stamp, turn.now, &turn.config.timing);
+        Some(EntryHeader { epoch: turn.config.epoch, stamp, format, ends_outage })
+    }
+
+    /// Notes the stamps and formats of new entries at the end of the log.
     pub(super) fn see_stamps(&mut self, entries: &[LogEntry], now: Tick) {
+        self.proposals.logged_format = self.proposals.logged_format.max(highest_format(entries));
         if let Some((term, stamp)) = last_stamp(entries) {
             self.clock.saw(term, stamp, now);
         }
@@ -148,9 +181,24 @@ impl Replica {
     /// The clock of an idle group moves now and then, too: a restarted replica does not believe a
     /// leader whose clock is far ahead of the last stamp. And it moves at once if wall clocks were
     /// set: a restart of all members would take that for time that has passed.
+    ///
+    /// If anything can expire, it also moves as soon as the group serves again. Leases get more time
+    /// from that stamp on.
     pub(super) fn stamp_when_due(&mut self, turn: &Turn) {
-        let Some(stamp) = self.clock.stamp(turn.now) else { return };
+        let term = self.raft.term();
+        self.clock.see_leader(self.raft.leader().map(|_| term), turn.now, &turn.config.timing);
+        let Some(header @ EntryHeader { stamp, .. }) = self.entry_header(turn) else { return };
+        let has_bounds = header.format >= FORMAT_WITH_BOUNDS;
+        // At a start, most shards learn the cluster's format from another one.
+        let is_new = |since_ms: u64| turn.now.mono_ms < since_ms + turn.config.timing.election_ms();
+        let may_learn =
+            header.format <= FORMAT_OLDEST && shard_of(SYSTEM_GROUP, turn.config.shards) != turn.config.shard;
+        if header.ends_outage && may_learn && self.led_since_ms().is_some_and(is_new) {
+            return;
+        }
         let clock = self.store.clock();
+        let resumes =
+            has_bounds && clock.next_due_ms.is_some() && (header.ends_outage || !self.clock.is_stamped_in(term));
         let stamped_ms = clock.stamp.clock_ms;
         let is_outdated = is_wall_change(clock.stamp.walls_ahead_ms, stamp.walls_ahead_ms);
         let lasts_ms = if is_outdated { 1 } else { CLOCK_JUMP_MS_MAX / 2 };
@@ -159,11 +207,11 @@ impl Replica {
         let applied = self.applied_index();
         let has_leftovers = due_ms <= stamped_ms;
         let is_under_way = self.stamps.last_bare > applied || (self.stamps.last > applied && !has_leftovers);
-        if due_ms > stamp.clock_ms || is_under_way {
+        if (due_ms > stamp.clock_ms && !resumes) || is_under_way {
             return;
         }
         // If Raft refuses the entry, the next turn tries again.
-        if let Ok((_, index)) = self.raft.propose(turn.payload(EntryBuilder::new(), stamp)) {
+        if let Ok((_, index)) = self.raft.propose(header.payload(EntryBuilder::new())) {
             self.stamps.proposed_bare(index);
         }
     }

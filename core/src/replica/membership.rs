@@ -110,8 +110,8 @@ impl Replica {
         match self.membership.confirmation.entry {
             Some((proposed_in, index)) if proposed_in == term => self.raft.committed() >= index,
             _ => {
-                let stamp = self.clock.stamp(turn.now);
-                let proposed = stamp.map(|stamp| self.raft.propose(turn.payload(EntryBuilder::new(), stamp)));
+                let header = self.entry_header(turn);
+                let proposed = header.map(|header| self.raft.propose(header.payload(EntryBuilder::new())));
                 self.membership.confirmation.entry = proposed.and_then(Result::ok);
                 false
             }

@@ -30,6 +30,8 @@ pub(crate) type Answer = (Waiter, Result<Reply, Error>);
 pub(super) struct Proposals {
     /// The largest entry that the log can hold.
     entry_bytes_max: usize,
+    /// The highest format of an entry that the log has had since the start.
+    pub logged_format: u16,
     /// Entries to propose at the end of the turn. New writes go to the last one.
     gathered: VecDeque<GatheredEntry>,
     /// Entries that wait for their commit.
@@ -55,9 +57,9 @@ struct ProposedEntry {
 
 impl Proposals {
     /// `entry_bytes_max` limits the size of an entry.
-    pub fn new(entry_bytes_max: usize) -> Proposals {
+    pub fn new(entry_bytes_max: usize, logged_format: u16) -> Proposals {
         let (gathered, proposed, applying) = Default::default();
-        Proposals { entry_bytes_max, gathered, proposed, applying, handed_over_until_ms: None }
+        Proposals { entry_bytes_max, logged_format, gathered, proposed, applying, handed_over_until_ms: None }
     }
 
     /// Returns whether no requester waits for a write.
@@ -169,9 +171,9 @@ impl Replica {
         if self.proposals.gathered.is_empty() {
             return;
         }
-        let Some(stamp) = self.clock.stamp(turn.now) else { return };
+        let Some(header) = self.entry_header(turn) else { return };
         let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
-        let propose = |entry| match raft.propose(turn.payload(entry, stamp)) {
+        let propose = |entry| match raft.propose(header.payload(entry)) {
             Ok((term, index)) => {
                 stamps.proposed(index);
                 Ok((term, index))
@@ -182,8 +184,6 @@ impl Replica {
                 Err(Error::Overloaded("too many writes are waiting for a majority of the members".into()))
             }
         };
-        let mut refusals = Vec::new();
-        self.proposals.flush(propose, &mut refusals);
-        turn.answers.append(&mut refusals);
+        self.proposals.flush(propose, turn.answers);
     }
 }

@@ -55,8 +55,8 @@ impl Replica {
         if self.scrub.is_busy() || turn.disk_spaces.is_short() || self.raft.is_handing_over() {
             return false;
         }
-        let Some(stamp) = self.clock.stamp(turn.now) else { return false };
-        let entry = turn.payload(EntryBuilder::new(), stamp);
+        let Some(header) = self.entry_header(turn) else { return false };
+        let entry = header.payload(EntryBuilder::new());
         let Ok((term, index)) = self.raft.propose(entry) else { return false };
         self.stamps.proposed_bare(index);
         let members = [self.raft.voters(), self.raft.learners()].concat();

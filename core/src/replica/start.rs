@@ -6,7 +6,7 @@ use crate::log::{GroupLog, HardState, LogWriter};
 use crate::raft::{Configuration, RaftConfig, RaftNode, highest_term};
 use crate::replica::admission::Admission;
 use crate::replica::apply::StoreProgress;
-use crate::replica::clock_sync::{ProposedStamps, last_stamp};
+use crate::replica::clock_sync::{ProposedStamps, highest_format, last_stamp};
 use crate::replica::group_clock::GroupClock;
 use crate::replica::membership::Membership;
 use crate::replica::proposals::Proposals;
@@ -57,6 +57,7 @@ impl Replica {
             Some((term, stamp)) if stamp.clock_ms >= applied_clock.stamp.clock_ms => (term, stamp),
             _ => (stored.term, applied_clock.stamp),
         };
+        let proposals = Proposals::new(entry_bytes_max(config), highest_format(&state.entries));
         state.checkpoint_records(group).into_iter().for_each(|record| log.push(record));
         let membership = Membership::recovered(configuration.steady_voters(), &config.founders);
         let raft = RaftNode::new(RaftConfig {
@@ -76,7 +77,7 @@ impl Replica {
             reachability: Reachability::default(),
             membership,
             admission: Admission::default(),
-            proposals: Proposals::new(entry_bytes_max(config)),
+            proposals,
             log: LogProgress::recovered(state.hard_state, log.mark()),
             store: StoreProgress::recovered(stored.index, applied_clock),
             purge: Purge::default(),

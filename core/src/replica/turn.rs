@@ -8,7 +8,6 @@ use bytes::Bytes;
 use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
-use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::output::{Output, ReadRound};
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
@@ -46,11 +45,6 @@ impl Turn<'_> {
     pub fn ticket(&mut self) -> Ticket {
         *self.tickets += 1;
         Ticket(*self.tickets)
-    }
-
-    /// Returns the payload of an entry that is proposed now.
-    pub fn payload(&self, entry: EntryBuilder, stamp: Stamp) -> Vec<u8> {
-        entry.in_cluster_of(self.cluster_format).finish(self.config.epoch, stamp)
     }
 
     /// Returns whether the log's disk has stalled for so long that this node should not lead.

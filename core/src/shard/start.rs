@@ -84,7 +84,8 @@ pub fn start_shard<S: Store>(
     let founders = Configuration::of(config.founders.iter().map(|founder| founder.id)).encode();
     let mut recovered = Recovered { epoch: log.next_epoch, ..Recovered::default() };
     for group in all_groups(config.groups).filter(|&group| shard_of(group, config.shards) == config.shard) {
-        let machine = Machine::load(&store, group, config.groups).and_then(|machine| machine.of_format(config.format));
+        let machine =
+            Machine::recover(&mut store, group, config.groups).and_then(|machine| machine.of_format(config.format));
         let mut machine = machine?;
         if !config.founders.is_empty() {
             machine.bootstrap(INITIAL_LOG_POSITION, founders.clone(), &config.founders);

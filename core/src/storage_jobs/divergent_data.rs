@@ -18,10 +18,10 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
 
-use crate::collection::{Pages, Part};
+use crate::collection::Part;
 use crate::limits::{DIVERGENT_DATA_BYTES_MAX, EXPIRED_PER_STAMP};
 use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DATA, take_number};
-use crate::machine::{Bucket, Cursor, DecodeError, Failure, Machine, StoredPages, ValueRecord, visit_parts};
+use crate::machine::{Bucket, Cursor, DecodeError, Machine, StoredPages, ValueRecord, visit_parts};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
@@ -97,16 +97,6 @@ pub fn visit_divergent_data(
     Ok(())
 }
 
-/// The pages of a bucket, with writes that the store does not have.
-#[derive(Clone, Copy)]
-struct ChangedPages<'a>(StoredPages<'a>, &'a WriteSet);
-
-impl Pages for ChangedPages<'_> {
-    fn read(&self, id: u64) -> Result<Bytes, Failure> {
-        self.1.changes.get(&self.0.heap.page(id)).cloned().flatten().map_or_else(|| self.0.read(id), Ok)
-    }
-}
-
 /// A search for a group's divergent data, which takes several jobs.
 pub(super) struct DivergentDataSearch {
     /// Only the values of so many last writes can be divergent.
@@ -130,7 +120,7 @@ impl DivergentDataSearch {
     /// search begins again.
     fn keep(
         &mut self,
-        pages: ChangedPages,
+        pages: StoredPages,
         divergent: Generation,
         name: &BucketName,
         bucket: &Bucket,
@@ -139,7 +129,7 @@ impl DivergentDataSearch {
     ) -> Result<(), StoreError> {
         let data = divergent.data(bucket.created_version);
         let mut key = key.to_vec();
-        while let Some(kept) = pages.0.reader.get(&data.key(&key))? {
+        while let Some(kept) = pages.reader.get(&data.key(&key))? {
             if kept == record {
                 return Ok(());
             }
@@ -184,7 +174,7 @@ impl<S: Store> StorageWorker<S> {
         };
         let mut out = WriteSet::default();
         let more = if !search.tail.is_empty() {
-            self.search_tail(group, &mut search, &mut out)?;
+            self.search_tail(group, &mut search)?;
             true
         } else if let Some((name, bucket)) = search.buckets.pop_front() {
             if let Some(next) = self.search_bucket(group, &name, &bucket, &mut search, &mut out)? {
@@ -244,52 +234,33 @@ impl<S: Store> StorageWorker<S> {
                     reader: &self.store,
                     heap: self.machine(group)?.generation().heap(bucket.data_version()),
                 };
-                search.keep(
-                    ChangedPages(pages, &WriteSet::default()),
-                    keys::divergent(group),
-                    name,
-                    bucket,
-                    (key, record),
-                    out,
-                )?;
+                search.keep(pages, keys::divergent(group), name, bucket, (key, record), out)?;
             }
         }
         Ok(next)
     }
 
-    /// Keeps the values that the unapplied entries would write. For that, they are applied to a
-    /// temporary copy of the state machine.
-    fn search_tail(
-        &self,
-        group: GroupId,
-        search: &mut DivergentDataSearch,
-        out: &mut WriteSet,
-    ) -> Result<(), StoreError> {
-        let mut machine = self.machine(group)?.clone();
+    /// Keeps the values that the unapplied entries would write. For that, a copy of the state machine
+    /// tries them out.
+    fn search_tail(&mut self, group: GroupId, search: &mut DivergentDataSearch) -> Result<(), StoreError> {
+        let machine = self.machine(group)?.clone();
         let tail = std::mem::take(&mut search.tail);
         if tail.first().is_none_or(|first| first.index.0 != machine.applied().0 + 1) {
             return Ok(());
         }
-        let (writes, _) = machine.apply(&self.store, &tail)?;
-        let generation = machine.generation();
-        let (start, end) = generation.kind_range(KIND_DATA);
-        for (key, record) in writes.changes.range(Bytes::from(start)..Bytes::from(end)) {
-            let Some(record) = record else { continue };
-            let Some((data_version, key)) = take_number(&generation.suffix(key)[1..]) else { continue };
+        machine.try_out(&mut self.store, &tail, &self.memory, |machine, store, store_key| {
+            let generation = machine.generation();
+            let Some((&KIND_DATA, numbered)) = generation.suffix(store_key).split_first() else { return Ok(()) };
+            let Some((data_version, key)) = take_number(numbered) else { return Ok(()) };
             let bucket = machine.buckets().iter().find(|(_, bucket)| bucket.data_version().0 == data_version);
-            if let Some((name, bucket)) = bucket {
-                let pages = StoredPages { reader: &self.store, heap: generation.heap(bucket.data_version()) };
-                search.keep(
-                    ChangedPages(pages, &writes),
-                    keys::divergent(group),
-                    name,
-                    bucket,
-                    (key, record.clone()),
-                    out,
-                )?;
-            }
-        }
-        Ok(())
+            let (Some((name, bucket)), Some(record)) = (bucket, store.get(store_key)?) else { return Ok(()) };
+            let pages = StoredPages { reader: store, heap: generation.heap(bucket.data_version()) };
+            let mut out = WriteSet::default();
+            search.keep(pages, keys::divergent(group), name, bucket, (key, record), &mut out)?;
+            // A crash must leave no value that the amount does not count.
+            out.changes.insert(keys::divergent(group).key(&[]), Some(search.sum.encode()));
+            store.write(out)
+        })
     }
 }
 

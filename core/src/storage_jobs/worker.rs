@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! - A group's data and its applied index change in one batch, also when a snapshot is installed.
+//!   What a large entry writes before that batch is in no view, and a start takes it back.
 //! - All entries that [`StorageDone::Persisted`] reports were written before the persist began.
 //! - A failure of the store is final: every job after [`StorageDone::Failed`] fails, too.
 
@@ -11,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::machine::{BucketBounds, Machine, Meta, keys};
+use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::ReadOp;
@@ -25,9 +26,6 @@ use crate::storage_jobs::watches::{Before, Watches};
 use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
-
-/// The approximate number of changes in one batch of the store, when many entries are applied.
-const CHANGES_PER_BATCH: usize = 50_000;
 
 /// The memory for recent changes, unless [`StorageWorker::with_changes_bytes_max`] changes it.
 const CHANGES_BYTES_DEFAULT: usize = 16 << 20;
@@ -43,6 +41,7 @@ pub struct StorageWorker<S: Store> {
     pub(super) event_watches: EventWatches,
     /// The memory for recent changes of all groups.
     changes_bytes_max: usize,
+    pub(super) memory: MemoryBounds,
     /// For a caller that has no reader of its own.
     reader: Reader,
     epoch: u32,
@@ -61,7 +60,7 @@ pub struct StorageWorker<S: Store> {
 }
 
 impl<S: Store> StorageWorker<S> {
-    /// Returns a worker for the groups of `machines`, which [`Machine::load`] returned for `store`.
+    /// Returns a worker for the groups of `machines`, which [`Machine::recover`] returned for `store`.
     /// `epoch` is the log's, which is another one after each start.
     pub fn new(store: S, machines: impl IntoIterator<Item = Machine>, epoch: u32) -> StorageWorker<S> {
         StorageWorker {
@@ -70,6 +69,7 @@ impl<S: Store> StorageWorker<S> {
             watches: Watches::default(),
             event_watches: EventWatches::default(),
             changes_bytes_max: CHANGES_BYTES_DEFAULT,
+            memory: MemoryBounds::default(),
             reader: Reader::new(epoch),
             epoch,
             snapshots: BTreeMap::new(),
@@ -85,6 +85,14 @@ impl<S: Store> StorageWorker<S> {
     #[must_use]
     pub fn with_changes_bytes_max(self, bytes: usize) -> StorageWorker<S> {
         StorageWorker { changes_bytes_max: bytes, ..self }
+    }
+
+    /// Lets the worker hold `lock` while it applies an entry that reads much. If the workers of a
+    /// node share it, the node needs the memory for only one such entry.
+    #[must_use]
+    pub fn with_lock_for_large_entries(mut self, lock: Arc<Mutex<()>>) -> StorageWorker<S> {
+        self.memory.large_entries = lock;
+        self
     }
 
     /// Returns a reader for this worker's [views](StorageWorker::view). A shard has at most one.
@@ -248,19 +256,11 @@ impl<S: Store> StorageWorker<S> {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));
         };
         let (members_before, position_before) = (machine.members().cloned(), Before::of(machine));
-        let last = entries.last().map(|entry| entry.index);
-        let (mut writes, mut replies) = machine.apply_part(&self.store, entries, CHANGES_PER_BATCH)?;
-        while last.is_some_and(|last| machine.applied() < last) {
-            self.store.write(writes)?;
-            let (more_writes, more_replies) = machine.apply_part(&self.store, entries, CHANGES_PER_BATCH)?;
-            writes = more_writes;
-            replies.extend(more_replies);
-        }
+        let replies = machine.apply_to(&mut self.store, entries, &self.memory)?;
         let (index, purge, clock) =
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
         let bounds = changed_bounds(machine, &mut self.bounds);
         let members = machine.members().cloned().filter(|members| members_before.as_ref() != Some(members));
-        self.store.write(writes)?;
         let mut watched = self.event_watches.answer_changes(machine, &position_before.histories);
         watched.extend(self.answer_watches(group, position_before));
         self.shrink_recent_changes();

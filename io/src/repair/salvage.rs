@@ -146,7 +146,7 @@ impl NodeFiles {
         let mut store = CatchPanics(store);
         let mut missing = Vec::new();
         for &group in groups {
-            let mut machine = match Machine::load(&store, group, identity.groups) {
+            let mut machine = match Machine::recover(&mut store, group, identity.groups) {
                 Ok(machine) => machine,
                 Err(error) => {
                     report.lost.push(format!("group {group}: the list of buckets cannot be read: {error}"));

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,9 @@ const PAUSE_US_MAX: usize = 100;
 /// How long keys are fetched for writes after the applier has waited for the disk.
 const PREFETCH_FOR_MS: u64 = 1_000;
 
+/// All shards share the memory of the process, so they take turns to apply large entries.
+static LARGE_ENTRIES: LazyLock<Arc<Mutex<()>>> = LazyLock::new(Arc::default);
+
 /// The parts of a node that a storage thread works with.
 pub(crate) struct Surroundings {
     /// The mailbox of its shard.
@@ -54,6 +57,7 @@ pub(crate) fn start<S: Store<View: Sync>>(
     worker: StorageWorker<S>,
     node: Surroundings,
 ) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
+    let worker = worker.with_lock_for_large_entries(Arc::clone(&LARGE_ENTRIES));
     let reads = Reads::new(worker.new_reader(), Arc::clone(&node.pool), node.mailbox.clone());
     let copies = Copies::new(Arc::clone(&node.pool));
     let (published, prefetch_until_ms) = Default::default();

@@ -11,8 +11,8 @@ use super::client::{DrillClient, Stop, all_served, broken, ensure, key, put};
 /// How many writes are sent at once.
 const CHUNK_LEN: usize = 500;
 
-/// Large or many replies push the oldest ones out. A session then refuses its writes, but an
-/// idempotency key is forgotten.
+/// Large or many replies push the oldest ones out. A session then refuses to repeat that write,
+/// but an idempotency key is forgotten.
 pub(super) fn large_replies(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     client.apply([put("large", vec![7; FORMER_VALUE_BYTES_MAX])])?;
@@ -66,9 +66,9 @@ fn fill_session(client: &mut DrillClient<'_>, count: &Operation) -> Result<u64, 
     for sequence in 1..=last {
         client.succeeds(in_session(session, sequence, 1))?;
     }
-    client.fails("the replies of a session are bounded", in_session(session, last + 1, 1), "overloaded")?;
-    client.fails("an idle session makes room", in_session(idle, 1, 1), "session_expired")?;
-    client.succeeds(in_session(session, last + 1, last + 1))?;
+    client.fails("the oldest large reply makes room", in_session(session, 1, 1), "session_expired")?;
+    client.succeeds(in_session(session, last, 1))?;
+    client.succeeds(in_session(idle, 1, 1))?;
     Ok(last + 1)
 }
 

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drey_core::limits::IDEMPOTENCY_KEY_MS_MAX;
-use drey_core::operation::{BatchOp, Operation, ReadOp, Reply};
+use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome};
+use drey_core::operation::{BatchOp, Command, ExtendedReply, Operation, ReadOp, Reply};
 
 use super::cached_replies::keyed;
 use super::client::{DrillClient, Stop, broken, key, violated};
@@ -14,6 +15,7 @@ use crate::world::TICK_MS;
 const HOUR_MS: u64 = 3_600_000;
 /// Longer than anything that the drill does to the clocks.
 const TTL_MS: u64 = 1_000 * HOUR_MS;
+const LEASE: u64 = 1;
 /// How long a group may take to record that wall clocks were set, in election timeouts.
 const NOTICE_TIMEOUTS: u64 = 2;
 
@@ -25,12 +27,14 @@ struct WrittenKey {
 }
 
 /// Only the time in which the nodes were down counts, in whatever way their clocks were set before.
+/// For a lease, it does not count: its time starts again.
 pub(super) fn corrected_clocks(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.world.correct_wall_clocks();
     client.create(None, None)?;
     let count = keyed(client.batch([BatchOp::Increment { key: key("count"), by: 1 }]), "count", "once");
     client.succeeds(count.clone())?;
     let mut keys = vec![write(client, "before")?];
+    let lease = grant(client)?;
 
     let by_ms = *client.rng.pick(&[5_000, HOUR_MS, IDEMPOTENCY_KEY_MS_MAX + HOUR_MS]);
     // Such members have raised the terms to the highest one that the present wall clocks allow.
@@ -48,6 +52,10 @@ pub(super) fn corrected_clocks(client: &mut DrillClient<'_>) -> Result<(), Stop>
         keys.push(write(client, "after")?);
     }
 
+    let asked_ms = client.world.now_ms();
+    let used_ms = lease_used_ms(client)?;
+    check_age(client, &lease, (asked_ms, used_ms), 0)?;
+
     let down_ms = *client.rng.pick(&[0, 60_000, 3 * HOUR_MS]);
     let hosts = client.world.member_hosts();
     match client.rng.chance(500) {
@@ -55,8 +63,15 @@ pub(super) fn corrected_clocks(client: &mut DrillClient<'_>) -> Result<(), Stop>
         false => hosts.iter().for_each(|&host| client.world.kill(host)),
     }
     client.world.advance_wall_clocks(down_ms);
+    let started_ms = client.world.now_ms();
     start(client, &hosts)?;
 
+    if down_ms > 0 {
+        client.succeeds(keyspace_write(client, KeyspaceWrite::Renew { ids: Vec::new() }))?;
+        let restarted = WrittenKey { sent_ms: started_ms, answered_ms: client.world.now_ms(), ..lease };
+        let used_ms = lease_used_ms(client)?;
+        check_age(client, &restarted, (restarted.answered_ms, used_ms), 0)?;
+    }
     keys.iter().try_for_each(|written| check_time_left(client, written, down_ms))?;
     client.succeeds(count)?;
     match client.get("count")? {
@@ -125,9 +140,39 @@ fn check_time_left(client: &mut DrillClient<'_>, written: &WrittenKey, down_ms: 
         Reply::Entry(entry) => entry.and_then(|entry| entry.ttl_ms).unwrap_or_default(),
         reply => return Err(broken("a key is read", reply)),
     };
-    let used_ms = TTL_MS - left_ms;
+    check_age(client, written, (asked_ms, TTL_MS - left_ms), down_ms)
+}
+
+fn keyspace_write(client: &DrillClient<'_>, write: KeyspaceWrite) -> Operation {
+    let write = write.into_write().expect("a valid write");
+    Operation::Write(Command { bucket: client.name_in(client.group(), 1), id: None, write })
+}
+
+/// Creates a keyspace with one lease.
+fn grant(client: &mut DrillClient<'_>) -> Result<WrittenKey, Stop> {
+    client.succeeds(keyspace_write(client, KeyspaceWrite::Create { created_ms: 1 }))?;
+    let sent_ms = client.world.now_ms();
+    client.succeeds(keyspace_write(client, KeyspaceWrite::Grant { id: LEASE, ttl_ms: TTL_MS }))?;
+    Ok(WrittenKey { name: "the lease", sent_ms, answered_ms: client.world.now_ms() })
+}
+
+fn lease_used_ms(client: &mut DrillClient<'_>) -> Result<u64, Stop> {
+    let read = KeyspaceRead::Lease { id: LEASE, keys_from: None }.of(client.name_in(client.group(), 1));
+    match client.succeeds(client.read(read))?.extended() {
+        Some(ExtendedReply::Keyspace { outcome: Outcome::Lease { lease, .. }, .. }) => Ok(TTL_MS - lease.left_ms),
+        reply => Err(broken("a lease is read", reply)),
+    }
+}
+
+/// Checks how much of its time a key or a lease had used, by a read that has just returned.
+fn check_age(
+    client: &DrillClient<'_>,
+    written: &WrittenKey,
+    (asked_ms, used_ms): (u64, u64),
+    down_ms: u64,
+) -> Result<(), Stop> {
     let (least_ms, most_ms) = (asked_ms - written.answered_ms, client.world.now_ms() - written.sent_ms);
-    let seen = format!("key {} has aged by {used_ms} ms in {most_ms} ms and {down_ms} ms without power", written.name);
+    let seen = format!("{} has aged by {used_ms} ms in {most_ms} ms and {down_ms} ms without power", written.name);
     if used_ms > most_ms + down_ms + WALL_CLOCK_SKEW_MS_MAX {
         return Err(violated(EARLY, seen));
     }

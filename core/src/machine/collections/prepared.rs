@@ -4,7 +4,9 @@
 //! The version of a head determines all its pages. So the result holds if the comparisons of the
 //! same edits succeed, whatever was applied in between.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -19,8 +21,11 @@ use crate::machine::record::ValueRecord;
 use crate::machine::state::Machine;
 use crate::name::Key;
 use crate::operation::{Command, ExtendedWrite};
-use crate::store::Read;
+use crate::store::{Read, StoreError};
 use crate::types::Version;
+
+/// How much is read for an entry. Each group keeps these pages until the entry is applied.
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// A round that is not applied yet.
 #[derive(Clone, Debug)]
@@ -42,6 +47,7 @@ pub(super) struct Edited {
 impl Machine {
     /// Prepares the rounds of an entry, in place of those of any other. It leaves all errors to the applier.
     pub(crate) fn prepare(&mut self, reader: &dyn Read, commands: Bytes) {
+        let reader = &LimitedReader { reader, left_bytes: Cell::new(READ_BYTES_MAX) };
         let commands = EntryCommands::new(commands).into_iter().flatten().flatten();
         self.prepared = commands.filter_map(|command| self.prepare_round(reader, &command)).collect();
     }
@@ -91,4 +97,31 @@ fn only_edited(steps: &[Step]) -> Option<BTreeMap<&Key, Option<Vec<&Bytes>>>> {
         }
     }
     Some(by_key)
+}
+
+/// Fails once it has returned so many bytes.
+struct LimitedReader<'a> {
+    reader: &'a dyn Read,
+    left_bytes: Cell<usize>,
+}
+
+impl Read for LimitedReader<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if self.left_bytes.get() == 0 {
+            return Err(StoreError::Failed("too much to prepare".to_owned()));
+        }
+        let value = self.reader.get(key)?;
+        self.left_bytes.update(|left| left.saturating_sub(value.as_ref().map_or(0, Bytes::len)));
+        Ok(value)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.reader.scan(start, end, reverse, visit)
+    }
 }

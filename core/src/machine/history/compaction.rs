@@ -12,6 +12,9 @@ use crate::machine::applier::Applier;
 use crate::name::BucketName;
 use crate::store::StoreError;
 
+/// About how many keys of the store are collected before they are removed.
+const KEYS_PER_SCAN: usize = 512;
+
 impl Applier<'_> {
     /// Removes about `limit` changes that are due.
     pub(in crate::machine) fn compact_histories(&mut self, mut limit: usize) -> Result<(), StoreError> {
@@ -27,26 +30,35 @@ impl Applier<'_> {
 
     /// Returns the number of removed changes.
     fn compact_history(&mut self, name: &BucketName, limit: usize) -> Result<usize, StoreError> {
-        let (history, clock_ms) = (&self.machine.histories[name], self.machine.clock_ms());
-        let keys = HistoryKeys::new(self.machine.generation(), history.id);
-        let is_too_old = |last: Mark| last.clock_ms.saturating_add(history.keep_ms) <= clock_ms;
-        let (mut garbage, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let clock_ms = self.machine.clock_ms();
+        let keys = HistoryKeys::new(self.machine.generation(), self.machine.histories[name].id);
+        let (mut count, mut bytes) = (0, 0);
         let (mut aged, mut oldest) = (None, None);
-        visit_changes(self, keys, history.oldest.unwrap_or_default().position, &mut |last, changes| {
-            if count >= limit || !(history.is_compacted(last) || is_too_old(last)) {
-                oldest = Some(last);
-                return ControlFlow::Break(());
-            }
-            aged = Some(last).filter(|last| !history.is_compacted(*last));
-            count += changes.len();
-            garbage.push(keys.changes(last.position).into());
-            for change in changes {
-                bytes += change.bytes();
-                garbage.extend(change.replaced_bytes.map(|_| keys.replaced(&change)));
-            }
-            ControlFlow::Continue(())
-        })?;
-        self.writes.changes.extend(garbage.into_iter().map(|key| (key, None)));
+        let mut next = Some(self.machine.histories[name].oldest.unwrap_or_default());
+        while let Some(from) = next.take() {
+            let history = &self.machine.histories[name];
+            let is_too_old = |last: Mark| last.clock_ms.saturating_add(history.keep_ms) <= clock_ms;
+            let mut garbage = Vec::new();
+            visit_changes(self, keys, from.position, &mut |last, changes| {
+                if count >= limit || !(history.is_compacted(last) || is_too_old(last)) {
+                    oldest = Some(last);
+                    return ControlFlow::Break(());
+                }
+                if garbage.len() >= KEYS_PER_SCAN {
+                    next = Some(last);
+                    return ControlFlow::Break(());
+                }
+                aged = Some(last).filter(|last| !history.is_compacted(*last));
+                count += changes.len();
+                garbage.push(keys.changes(last.position).into());
+                for change in changes {
+                    bytes += change.bytes();
+                    garbage.extend(change.replaced_bytes.map(|_| keys.replaced(&change)));
+                }
+                ControlFlow::Continue(())
+            })?;
+            garbage.into_iter().for_each(|key| self.put_record(key, None));
+        }
         let history = self.history_mut(name);
         (history.oldest, history.bytes) = (oldest, history.bytes.saturating_sub(bytes));
         if let Some(Mark { position, clock_ms }) = aged {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::records::{HistoryKeys, Kind, Listed, encode_changes};
+use super::records::{HistoryKeys, Kind, Listed, encode_changes, last_list_start};
 use super::{Emptying, History, Mark, Position};
 use crate::archive::is_unfinished;
 use crate::error::Error;
-use crate::limits::{CHANGES_APPLIED_BYTES_MAX, HISTORY_WRITE_BYTES_MAX};
+use crate::limits::{HISTORY_PER_BOUND, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::Machine;
 use crate::machine::applier::{Applier, NewValue, TargetBucket};
 use crate::machine::recent_changes::{RecentChange, RecentKind};
@@ -18,6 +18,9 @@ use crate::name::BucketName;
 use crate::operation::codec::Codec;
 use crate::store::{StoreError, WriteSet};
 use crate::types::Version;
+
+/// The memory of listed changes above which full `c` records are written before the entry ends.
+const LISTED_BYTES_MAX: usize = 1 << 20;
 
 /// The changes of histories in the entry that is being applied.
 #[derive(Default)]
@@ -30,14 +33,21 @@ pub(in crate::machine) struct Recorder {
     pub count: usize,
     /// The size of the keys and the replaced values of its changes. Small commands can replace much.
     pub bytes: u64,
+    /// The memory of the changes that were listed since [`Applier::write_full_lists`].
+    listed_bytes: usize,
     /// During a restore, the time of the next change.
     pub replayed_ms: Option<u64>,
 }
 
 #[derive(Default)]
 struct Unwritten {
+    /// The changes that are in no `c` record yet.
     listed: Vec<Listed>,
-    /// The same changes, if the bucket has watchers.
+    /// The end of the first `c` record, if [`Applier::write_full_lists`] has written one.
+    first_written: Option<Mark>,
+    /// What the changes add to [`History::bytes`].
+    bytes: u64,
+    /// The changes, if the bucket has watchers.
     recent: Vec<RecentChange>,
 }
 
@@ -45,7 +55,9 @@ struct Unwritten {
 pub(in crate::machine) struct Savepoint {
     name: BucketName,
     last: Mark,
-    changes: usize,
+    listed: usize,
+    recent: usize,
+    bytes: u64,
 }
 
 impl Recorder {
@@ -103,7 +115,7 @@ impl Applier<'_> {
         self.machine.histories.get(name)?;
         self.write_histories();
         let history = Arc::make_mut(&mut self.machine.histories).remove(name)?;
-        self.writes.changes.insert(self.machine.generation().history(name), None);
+        self.writes.insert(self.machine.generation().history(name), None);
         self.machine.watched_histories.remove(name);
         if history.keyspace.0.is_some() {
             self.remember_former_keyspace(name);
@@ -191,47 +203,111 @@ impl Applier<'_> {
     ) {
         self.recorder.count += 1;
         self.recorder.bytes += change.bytes();
+        self.recorder.listed_bytes += size_of::<Listed>() + change.key.len();
         let unwritten = self.recorder.of(name);
+        unwritten.bytes += change.bytes();
         if self.machine.watched_histories.contains_key(name) {
             let (kind, previous) = for_watchers(change.key.clone());
             let lineages =
                 Some(Box::new([previous.as_ref().map(|old| old.header.lineage).unwrap_or_default(), lineage]));
             let (version, previous) = (change.mark.position.version, previous.map(|old| Box::new(old.into())));
-            unwritten.recent.push(RecentChange { bucket: name.clone(), version, kind, previous, lineages });
+            let recent = RecentChange { bucket: name.clone(), version, kind, previous, lineages };
+            self.watched_history_bytes += recent.bytes();
+            unwritten.recent.push(recent);
+            if self.watched_history_bytes > self.bounds.changes_bytes_max {
+                // Its watchers continue from the store.
+                let of_entry = std::mem::take(&mut unwritten.recent).iter().map(RecentChange::bytes).sum::<usize>();
+                let earlier = self.machine.watched_histories.remove(name).map_or(0, |watched| watched.bytes());
+                self.watched_history_bytes = self.watched_history_bytes.saturating_sub(of_entry + earlier);
+            }
         }
         unwritten.listed.push(change);
     }
 
     pub(in crate::machine) fn savepoint(&self, name: &BucketName) -> Option<Savepoint> {
         let last = self.machine.histories.get(name)?.last;
-        let changes = self.recorder.changed.get(name).map_or(0, |unwritten| unwritten.listed.len());
-        Some(Savepoint { name: name.clone(), last, changes })
+        let none = Unwritten::default();
+        let Unwritten { listed, recent, bytes, .. } = self.recorder.changed.get(name).unwrap_or(&none);
+        Some(Savepoint { name: name.clone(), last, listed: listed.len(), recent: recent.len(), bytes: *bytes })
     }
 
-    pub(in crate::machine) fn return_to(&mut self, Savepoint { name, last, changes }: Savepoint) {
+    pub(in crate::machine) fn return_to(&mut self, Savepoint { name, last, listed, recent, bytes }: Savepoint) {
         self.history_mut(&name).last = last;
         let unwritten = self.recorder.of(&name);
-        unwritten.listed.truncate(changes);
-        unwritten.recent.truncate(changes);
+        unwritten.listed.truncate(listed);
+        unwritten.recent.truncate(recent);
+        unwritten.bytes = bytes;
+    }
+
+    /// Refuses to write a value if the bucket's history is full. `recorded_before` is
+    /// [`Recorder::bytes`] when the command began.
+    ///
+    /// The leader refuses writes that add data, but cannot know what a write replaces. A command
+    /// that begins below the bound may exceed it by the bucket's maximum size.
+    pub(in crate::machine) fn check_history_room(
+        &self,
+        target: &TargetBucket,
+        recorded_before: u64,
+    ) -> Result<(), Error> {
+        // A restore passes through all past states, and writes each current key once more.
+        if !target.has_history || !self.has_bounds() || is_unfinished(target.name) {
+            return Ok(());
+        }
+        let Some(max_bytes) = self.machine.bucket(target.name)?.max_bytes else { return Ok(()) };
+        let unwritten = self.recorder.changed.get(target.name).map_or(0, |unwritten| unwritten.bytes);
+        let bytes = self.machine.histories[target.name].bytes.saturating_add(unwritten);
+        let excused = (self.recorder.bytes - recorded_before).min(max_bytes);
+        if bytes.saturating_sub(excused) / HISTORY_PER_BOUND < max_bytes {
+            return Ok(());
+        }
+        Err(Error::QuotaExceeded(format!(
+            "the history of bucket {:?} has no room for this write: it may have {HISTORY_PER_BOUND} times the \
+             bucket's maximum size of {max_bytes} bytes (max_bytes); compact it, or wait until its old changes are \
+             removed; reads and deletes still work",
+            target.name.as_str()
+        )))
+    }
+
+    /// Between two commands, writes the `c` records that no later change can join, if the changes
+    /// take much memory. The histories themselves change only in [`Applier::write_histories`].
+    pub(in crate::machine) fn write_full_lists(&mut self) {
+        if self.recorder.listed_bytes <= LISTED_BYTES_MAX.min(self.bounds.pending_bytes_max) {
+            return;
+        }
+        self.recorder.listed_bytes = 0;
+        let mut changed = std::mem::take(&mut self.recorder.changed);
+        for (name, unwritten) in &mut changed {
+            let Some(id) = self.machine.histories.get(name).map(|history| history.id) else { continue };
+            let open = unwritten.listed.split_off(last_list_start(&unwritten.listed));
+            let first = self.write_lists(id, &std::mem::replace(&mut unwritten.listed, open));
+            unwritten.first_written = unwritten.first_written.or(first);
+        }
+        self.recorder.changed = changed;
+    }
+
+    /// Writes the `c` records of changes of the history `id`. Returns the end of the first one.
+    fn write_lists(&mut self, id: Version, listed: &[Listed]) -> Option<Mark> {
+        let keys = HistoryKeys::new(self.machine.generation(), id);
+        let mut first = None;
+        for (last, record) in encode_changes(listed) {
+            first.get_or_insert(last);
+            self.put_record(keys.changes(last.position).into(), Some(record));
+        }
+        first
     }
 
     /// Writes the `c` records of all changes so far, and the records of the changed histories.
     pub(in crate::machine) fn write_histories(&mut self) {
-        for (name, Unwritten { listed, recent }) in std::mem::take(&mut self.recorder.changed) {
+        for (name, Unwritten { listed, first_written, bytes, recent }) in std::mem::take(&mut self.recorder.changed) {
             let generation = self.machine.generation();
-            let Some(history) = Arc::make_mut(&mut self.machine.histories).get_mut(&name) else { continue };
-            let keys = HistoryKeys::new(generation, history.id);
-            history.bytes = history.bytes.saturating_add(listed.iter().map(Listed::bytes).sum());
-            for (last, record) in encode_changes(&listed) {
-                history.oldest.get_or_insert(last);
-                self.writes.changes.insert(keys.changes(last.position).into(), Some(record));
-            }
-            self.writes.changes.insert(generation.history(&name), Some(history.to_bytes()));
+            let Some(id) = self.machine.histories.get(&name).map(|history| history.id) else { continue };
+            let first = self.write_lists(id, &listed);
+            let history = Arc::make_mut(&mut self.machine.histories).get_mut(&name).expect("it was just found");
+            history.bytes = history.bytes.saturating_add(bytes);
+            history.oldest = history.oldest.or(first_written).or(first);
+            self.writes.insert(generation.history(&name), Some(history.to_bytes()));
             if let Some(watched) = self.machine.watched_histories.get_mut(&name) {
                 watched.push(recent, self.recorder.entry_bytes);
-                if watched.bytes() > CHANGES_APPLIED_BYTES_MAX {
-                    self.machine.watched_histories.remove(&name);
-                }
             }
         }
     }

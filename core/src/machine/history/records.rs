@@ -150,12 +150,22 @@ impl HistoryKeys {
     }
 }
 
-/// Returns the `c` records for changes, each with the mark of its last one.
-pub(super) fn encode_changes(changes: &[Listed]) -> impl Iterator<Item = (Mark, Bytes)> {
+/// Divides changes into those of each `c` record.
+fn lists(changes: &[Listed]) -> impl Iterator<Item = &[Listed]> {
     let continues = |one: &Listed, next: &Listed| {
         one.mark.clock_ms == next.mark.clock_ms && next.mark.position.version <= one.mark.position.version.next()
     };
-    changes.chunk_by(continues).flat_map(|run| run.chunks(CHANGES_MAX)).map(|changes| {
+    changes.chunk_by(continues).flat_map(|run| run.chunks(CHANGES_MAX))
+}
+
+/// Returns where the changes of the last `c` record begin. Later changes affect no record before it.
+pub(super) fn last_list_start(changes: &[Listed]) -> usize {
+    changes.len() - lists(changes).last().map_or(0, <[Listed]>::len)
+}
+
+/// Returns the `c` records for changes, each with the mark of its last one.
+pub(super) fn encode_changes(changes: &[Listed]) -> impl Iterator<Item = (Mark, Bytes)> {
+    lists(changes).map(|changes| {
         let mut last = changes[0].mark;
         let mut out = Vec::with_capacity(20 + changes.iter().map(|change| 7 + change.key.len()).sum::<usize>());
         out.put_u64_le(last.clock_ms);

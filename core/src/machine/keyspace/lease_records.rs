@@ -87,6 +87,9 @@ impl Past<'_> {
     }
 
     fn describe_lease(&self, id: u64, LeaseRecord { ttl_ms, expiry_ms }: LeaseRecord) -> Lease {
+        let restarted_ms = self.history.keyspace.0.and_then(|keyspace| keyspace.restarted_ms.0);
+        let expiry_ms =
+            restarted_ms.map_or(expiry_ms, |restarted_ms| expiry_ms.max(restarted_ms.saturating_add(ttl_ms)));
         Lease { id, ttl_ms, left_ms: expiry_ms.saturating_sub(self.clock_ms) }
     }
 

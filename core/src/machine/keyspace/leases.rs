@@ -2,6 +2,9 @@
 //!
 //! A renewal is a write, so every replica knows when each lease ends, and a new leader need not
 //! start their times again. Entries end the leases that are due by their stamps.
+//!
+//! After an outage, all their times do start again. A keyspace can have millions, so it only notes
+//! when that was. The record of a lease follows when it is due.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -13,7 +16,7 @@ use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::History;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::codec::Codec;
+use crate::operation::codec::{Codec, Trailing};
 use crate::operation::keyspace::{Lease, Refusal};
 use crate::store::StoreError;
 
@@ -119,6 +122,14 @@ impl Applier<'_> {
         }
     }
 
+    /// Gives each lease its whole time again, except those that an import or a restore has paused.
+    pub(in crate::machine) fn restart_leases(&mut self) {
+        let running = self.machine.histories.iter().filter(|(_, history)| history.leases_due_ms().is_some());
+        for name in running.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.keyspace_mut(&name).restarted_ms = Trailing(Some(self.machine.clock_ms()));
+        }
+    }
+
     /// Ends about `limit` leases that are due, each in a version of its own.
     pub(in crate::machine) fn expire_leases(&mut self, mut limit: usize) -> Result<(), StoreError> {
         let (clock_ms, term) = (self.machine.clock_ms(), self.term);
@@ -139,19 +150,30 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Returns the number of leases that it has ended.
+    /// Returns the number of leases that it has ended or prolonged.
     fn expire_leases_of(&mut self, name: &BucketName, limit: usize) -> Result<usize, Failure> {
         let from_ms = self.keyspace_mut(name).first_expiry_ms.take().unwrap_or_default();
-        let mut ended = 0;
+        let mut done = 0;
         for (expiry_ms, id) in self.past(name)?.expiries(from_ms, limit + 1)? {
             let has_room = self.recorder.count < REMOVED_KEYS_MAX && self.recorder.bytes < REMOVED_BYTES_MAX as u64;
             let is_due = expiry_ms <= self.machine.clock_ms();
-            if !(is_due && has_room && ended < limit && self.end_lease(name, id, NewValue::Expire)?) {
-                self.keyspace_mut(name).first_expiry_ms = Some(expiry_ms);
+            if !(is_due && has_room && done < limit && self.end_or_prolong(name, id)?) {
+                // The leases that were just prolonged may end before this one.
+                let first_ms = &mut self.keyspace_mut(name).first_expiry_ms;
+                *first_ms = Some(first_ms.map_or(expiry_ms, |first_ms| first_ms.min(expiry_ms)));
                 break;
             }
-            ended += 1;
+            done += 1;
         }
-        Ok(ended)
+        Ok(done)
+    }
+
+    /// Ends a lease whose record is due, unless an outage has left it time. Returns whether it has
+    /// no due record any more.
+    fn end_or_prolong(&mut self, name: &BucketName, id: u64) -> Result<bool, Failure> {
+        match self.past(name)?.lease(id)? {
+            lease if lease.left_ms > 0 => self.set_lease(name, lease).map(|()| true),
+            _ => self.end_lease(name, id, NewValue::Expire),
+        }
     }
 }

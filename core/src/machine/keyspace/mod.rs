@@ -26,7 +26,7 @@ use crate::limits::HISTORY_MS_MAX;
 use crate::machine::applier::Applier;
 use crate::machine::history::{History, Position};
 use crate::name::BucketName;
-use crate::operation::codec::codec;
+use crate::operation::codec::{Trailing, codec};
 use crate::operation::keyspace::{FIRST_VERSION, ImportState};
 use crate::types::{Term, Version};
 
@@ -45,9 +45,11 @@ pub(crate) struct Keyspace {
     /// The last term in which leases were paused for the change of the leader.
     term: Term,
     import: Option<ImportState>,
+    /// The end of the last outage. From then on, each lease lasts at least its whole time.
+    restarted_ms: Trailing<u64>,
 }
 
-codec! { struct Keyspace { compacted, leases, granted, first_expiry_ms, paused_until_ms, term, import } }
+codec! { struct Keyspace { compacted, leases, granted, first_expiry_ms, paused_until_ms, term, import, restarted_ms } }
 
 impl History {
     /// Returns the history of a new keyspace, whose first state has this version.

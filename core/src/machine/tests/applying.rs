@@ -245,7 +245,7 @@ fn a_bucket_of_another_group_is_not_created() {
 
 #[test]
 fn the_configuration_is_kept_with_the_applied_index() {
-    let Replica { mut store, mut machine } = Replica::new();
+    let Replica { mut store, mut machine, .. } = Replica::new();
     let configuration = Bytes::from_static(b"three voters");
     let change = Committed {
         index: LogIndex(1),

@@ -6,11 +6,16 @@ mod codecs;
 mod delete_range;
 mod expiry;
 mod idempotency;
+mod leases;
+mod limits;
+mod memory;
 mod model;
 mod sessions;
 mod sizes;
+mod spills;
 mod store_check;
 mod strategies;
+mod tenants;
 
 use bytes::Bytes;
 
@@ -18,14 +23,19 @@ use crate::error::Error;
 use crate::machine::Machine;
 use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::name::{BucketName, Key};
-use crate::operation::{Command, Condition, Reply, Write};
+use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::{BatchOp, Command, Condition, ExtendedWrite, Reply, Write};
 use crate::storage_jobs::Committed;
 use crate::store::{MemoryStore, Store};
 use crate::types::{GroupId, LogIndex, Term};
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS};
 
 /// The only group besides the system group, so that it has every bucket.
 const GROUP: GroupId = GroupId(1);
 const GROUPS: u32 = 1;
+
+/// The formats before and since the bounds.
+const FORMATS: [u16; 2] = [FORMAT_WITH_BUFFERS, FORMAT_WITH_BOUNDS];
 
 fn name(name: &str) -> BucketName {
     BucketName::new(name.to_owned()).unwrap()
@@ -57,13 +67,41 @@ fn drop_bucket(bucket: &str) -> Command {
     command(bucket, Write::DropBucket { created_version: None })
 }
 
+fn put_bytes(bucket: &str, at: &str, len: usize) -> Command {
+    command(
+        bucket,
+        Write::Put { key: key(at), value: vec![7; len].into(), ttl_ms: None, condition: None, return_previous: false },
+    )
+}
+
+fn batch(bucket: &str, ops: impl IntoIterator<Item = BatchOp>) -> Command {
+    command(bucket, Write::Batch { ops: ops.into_iter().collect() })
+}
+
+fn extended(bucket: &str, write: ExtendedWrite) -> Command {
+    command(bucket, write.into_write().unwrap())
+}
+
+fn of_keyspace(bucket: &str, write: KeyspaceWrite) -> Command {
+    extended(bucket, ExtendedWrite::Keyspace(write))
+}
+
+fn create_with_history(bucket: &str, max_bytes: Option<u64>, keep_ms: u64) -> Command {
+    let write =
+        ExtendedWrite::CreateBucket { default_ttl_ms: None, max_bytes, if_not_exists: false, created_ms: 5, keep_ms };
+    extended(bucket, write)
+}
+
 fn entry(index: u64, commands: &[Command]) -> Committed {
     stamped(index, 0, commands)
 }
 
 fn stamped(index: u64, clock_ms: u64, commands: &[Command]) -> Committed {
+    built(EntryBuilder::new(), index, clock_ms, commands)
+}
+
+fn built(mut builder: EntryBuilder, index: u64, clock_ms: u64, commands: &[Command]) -> Committed {
     let stamp = Stamp { clock_ms, ..Stamp::default() };
-    let mut builder = EntryBuilder::new();
     for command in commands {
         builder.push(command);
     }
@@ -77,16 +115,23 @@ fn stamped(index: u64, clock_ms: u64, commands: &[Command]) -> Committed {
 }
 
 /// A state machine with its store.
+#[derive(Clone)]
 struct Replica {
     store: MemoryStore,
     machine: Machine,
+    /// The format of its cluster.
+    format: u16,
 }
 
 impl Replica {
     fn new() -> Replica {
+        Replica::of_format(FORMAT_WITH_BUFFERS)
+    }
+
+    fn of_format(format: u16) -> Replica {
         let store = MemoryStore::new();
         let machine = Machine::load(&store, GROUP, GROUPS).unwrap();
-        Replica { store, machine }
+        Replica { store, machine, format }
     }
 
     fn apply(&mut self, entries: &[Committed]) -> Vec<Result<Reply, Error>> {
@@ -97,18 +142,22 @@ impl Replica {
 
     /// Applies one more entry.
     fn run(&mut self, commands: &[Command]) -> Vec<Result<Reply, Error>> {
-        let index = self.machine.applied().0 + 1;
-        self.apply(&[entry(index, commands)])
+        self.run_at(0, commands)
     }
 
     /// Applies one more entry with this stamp.
     fn run_at(&mut self, clock_ms: u64, commands: &[Command]) -> Vec<Result<Reply, Error>> {
         let index = self.machine.applied().0 + 1;
-        self.apply(&[stamped(index, clock_ms, commands)])
+        self.apply(&[built(EntryBuilder::new().in_cluster_of(self.format), index, clock_ms, commands)])
     }
 
     fn run_one(&mut self, command: Command) -> Result<Reply, Error> {
         self.run(&[command]).remove(0)
+    }
+
+    /// Checks that a restart would change nothing.
+    fn assert_stored(&self) {
+        assert_eq!(self.machine.differs_from_store(&self.store), Ok(None));
     }
 
     fn purge_all(&mut self, limit: usize) -> usize {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX, SESSIONS_PER_GROUP_MAX, VALUE_BYTES_MAX};
-use crate::machine::idempotency::HEADER_BYTES;
+use crate::machine::sessions::idempotency::HEADER_BYTES;
 use crate::operation::{BatchOp, Owner, WriteId};
 use crate::store::{Read, WriteSet};
 use crate::system::Identity;

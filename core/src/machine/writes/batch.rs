@@ -78,6 +78,7 @@ impl Applier<'_> {
 
     /// Applies all operations, or none if one of them is refused.
     pub(super) fn apply_ops(&mut self, target: &TargetBucket, ops: &[BatchOp]) -> Result<Vec<OpResult>, Failure> {
+        self.check_rewrites(target, ops)?;
         let can_be_refused = |op: &BatchOp| !matches!(op, BatchOp::Put { .. } | BatchOp::Delete { .. });
         if target.has_history || ops.iter().any(can_be_refused) {
             self.begin(target);

@@ -19,7 +19,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX, WRITE_STORED_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{take_key, take_value};
@@ -30,7 +30,6 @@ use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{Key, KeyRange};
 use crate::operation::codec::Codec;
 use crate::operation::{BatchOp, Entry, OpResult};
-use crate::store::StoreError;
 use crate::types::Version;
 
 const PUT: u8 = 0;
@@ -156,6 +155,8 @@ pub(in crate::machine) struct RunningBatch<'a> {
     pub(super) reply_bytes: usize,
     /// What the entry had added to histories before.
     pub(super) recorded_bytes: u64,
+    /// The size of the values that it has stored so far.
+    stored_bytes: usize,
 }
 
 impl RunningBatch<'_> {
@@ -172,7 +173,43 @@ impl RunningBatch<'_> {
 impl Applier<'_> {
     pub(in crate::machine) fn start_batch<'a>(&self, target: &'a TargetBucket<'a>) -> RunningBatch<'a> {
         let version = self.version_of(target).next();
-        RunningBatch { target, version, reply_bytes: 0, recorded_bytes: self.recorder.bytes }
+        RunningBatch { target, version, reply_bytes: 0, recorded_bytes: self.recorder.bytes, stored_bytes: 0 }
+    }
+
+    /// Counts a value that a batch is about to store. Fails if the batch must not store it.
+    pub(super) fn check_room(&self, batch: &mut RunningBatch, value_bytes: usize) -> Result<(), Error> {
+        batch.stored_bytes += value_bytes;
+        self.check_stored(batch.stored_bytes)?;
+        self.check_history_room(batch.target, batch.recorded_bytes)
+    }
+
+    /// Refuses operations that would write too many present values again, before they write any. A
+    /// later refusal would have to take all these writes back.
+    pub(super) fn check_rewrites(&self, target: &TargetBucket, ops: &[BatchOp]) -> Result<(), Failure> {
+        let rewritten = ops.iter().filter_map(|op| match op {
+            BatchOp::Append { key, .. } | BatchOp::Expire { key, .. } => Some(key),
+            _ => None,
+        });
+        if !self.has_bounds() || rewritten.clone().count() <= WRITE_STORED_BYTES_MAX / VALUE_BYTES_MAX {
+            return Ok(());
+        }
+        let mut bytes = 0;
+        for key in rewritten {
+            bytes += self.existing(target, key)?.record.map_or(0, |record| record.value.len());
+            self.check_stored(bytes)?;
+        }
+        Ok(())
+    }
+
+    fn check_stored(&self, bytes: usize) -> Result<(), Error> {
+        if bytes <= WRITE_STORED_BYTES_MAX || !self.has_bounds() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the write stores more than {} MiB, because an append or a new time to live stores the whole value again: \
+             split it",
+            WRITE_STORED_BYTES_MAX >> 20
+        )))
     }
 
     pub(in crate::machine) fn apply_op(&mut self, batch: &mut RunningBatch, op: &BatchOp) -> Result<OpResult, Failure> {
@@ -208,6 +245,7 @@ impl Applier<'_> {
             BatchOp::Expire { key, ttl_ms } => {
                 let existing = self.existing(batch.target, key)?;
                 let Some(record) = existing.record else { return Ok(affected(0)) };
+                self.check_room(batch, record.value.len())?;
                 let record = ValueRecord {
                     version: batch.version,
                     expiry_ms: self.expiry_without_default_ms(*ttl_ms),
@@ -279,12 +317,13 @@ impl Applier<'_> {
 
     fn set(
         &mut self,
-        batch: &RunningBatch,
+        batch: &mut RunningBatch,
         key: &Key,
         existing: &StoredValue,
         expiry_ms: Option<u64>,
         value: Bytes,
-    ) -> Result<ValueRecord, StoreError> {
+    ) -> Result<ValueRecord, Failure> {
+        self.check_room(batch, value.len())?;
         let record = ValueRecord::plain(batch.version, expiry_ms, value);
         let store_key = batch.target.store_key(key);
         self.change(batch.target, store_key, existing.expiry_ms, NewValue::Put(&record), batch.version)?;

@@ -108,7 +108,7 @@ impl Applier<'_> {
             return Ok(Reply::Dropped { existed: false });
         }
         let data_version = bucket.data_version();
-        self.writes.changes.insert(self.machine.generation().bucket(name), None);
+        self.writes.insert(self.machine.generation().bucket(name), None);
         self.remove_history(name);
         let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);

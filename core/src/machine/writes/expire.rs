@@ -53,6 +53,7 @@ impl Applier<'_> {
         let existed = existing.record.is_some();
         let applied = condition::holds(condition, existing.record.as_ref());
         if let Some(record) = existing.record.filter(|_| applied) {
+            self.check_history_room(&target, self.recorder.bytes)?;
             let version = self.version_of(&target).next();
             // Without a time to live, the key stays: the bucket's default does not apply.
             let record = ValueRecord { version, expiry_ms: self.expiry_without_default_ms(ttl_ms), ..record };

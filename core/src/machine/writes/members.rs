@@ -65,7 +65,7 @@ impl Applier<'_> {
         };
         if members.changes() != known.changes() {
             self.machine.meta.version = self.next_version();
-            self.writes.changes.insert(self.machine.generation().members(), Some(members.encode()));
+            self.writes.insert(self.machine.generation().members(), Some(members.encode()));
             self.machine.members = Some(Arc::new(members));
         }
         let members = self.machine.members.clone().unwrap_or_default();

@@ -363,7 +363,7 @@ impl Applier<'_> {
             }
             Write::Batch { ops } => self.batch(name, ops),
             Write::Txn { compare, success, failure } => self.txn(name, compare, success, failure),
-            Write::OpenSession => Ok(self.open_session(command.session_owner())),
+            Write::OpenSession => Ok(self.open_session(command.session_owner(), name)),
             Write::System(write) => self.change_members(write),
         }
     }

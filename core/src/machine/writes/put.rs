@@ -70,6 +70,7 @@ impl Applier<'_> {
         let existing = if is_blind { StoredValue::default() } else { self.existing(&target, key)? };
         let applied = condition::holds(condition, existing.record.as_ref());
         let version = if applied {
+            self.check_history_room(&target, self.recorder.bytes)?;
             let version = self.version_of(&target).next();
             let record = ValueRecord::plain(version, expiry_ms, value.clone());
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;

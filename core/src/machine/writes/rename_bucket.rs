@@ -80,7 +80,7 @@ impl Applier<'_> {
             data_versions.into_iter().for_each(|data_version| self.machine.sizes.forget(data_version));
         }
         let version = self.take_version();
-        self.writes.changes.insert(self.machine.generation().bucket(name), None);
+        self.writes.insert(self.machine.generation().bucket(name), None);
         self.machine.buckets_mut().remove(name);
         self.put_bucket(to, bucket);
         let replaced_origin = self.remove_history(to);

@@ -7,15 +7,17 @@
 //! ```
 
 use crate::machine::applier::Applier;
+use crate::name::BucketName;
 use crate::operation::{Owner, Reply};
 
 impl Applier<'_> {
-    pub(super) fn open_session(&mut self, owner: Option<Owner>) -> Reply {
+    pub(super) fn open_session(&mut self, owner: Option<Owner>, bucket: &BucketName) -> Reply {
         let version = self.next_version();
         self.machine.meta.version = version;
-        let generation = self.machine.generation();
+        let tenant = self.machine.tenant(owner, bucket);
+        let entry = self.applied_entry();
         let id = owner.map_or(version.0, |owner| owner.stored_number(version.0));
-        self.machine.sessions.open(id, self.index, generation, &mut self.writes);
+        self.machine.sessions.open(id, tenant, entry, &mut self.writes);
         Reply::SessionOpened { session: version.0 }
     }
 }

@@ -172,6 +172,7 @@ impl Applier<'_> {
         let lease = lease.or_else(|| Some(old.as_ref()?.lease));
         let (value, lease) = value.zip(lease).ok_or_else(|| Refusal::KeyNotFound.error())?;
         let record = ValueRecord::plain(version, self.expiry_ms(target, None).filter(|_| lease == 0), value);
+        self.check_room(&mut running.batch, record.value.len())?;
         self.change(target, target.store_key(key), None, NewValue::Leased(&record, lease), version)?;
         let previous = old.filter(|_| with_previous);
         running.add_result(previous.as_slice())?;

@@ -56,6 +56,7 @@
 //! A follower tells its leader so until the leader asks. A changed result gets into the log even if
 //! nothing is written.
 
+mod outage;
 mod survey;
 
 use std::collections::BTreeMap;
@@ -65,6 +66,7 @@ use crate::config::Timing;
 use crate::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
 use crate::machine::entry::Stamp;
 use crate::types::{NodeId, Term, Tick};
+use outage::{Service, quick_election_ms};
 use survey::Survey;
 
 /// How long a leader waits for the wall clocks of all voters, if it has those of a quorum.
@@ -112,6 +114,7 @@ pub(super) struct GroupClock {
     wants_survey: bool,
     /// When this follower last told its leader so.
     told_ms: Option<u64>,
+    service: Service,
 }
 
 /// The change of the clock at the start of a leadership.
@@ -157,6 +160,9 @@ impl GroupClock {
         }
         let seen = ClockSample { reading: ClockReading::of(term, stamp), at_ms: now.mono_ms };
         self.logged = seen;
+        if matches!(self.role, Role::Stamping(_)) {
+            self.service.stamped(now.mono_ms);
+        }
         if let Some(counted) = &mut self.counted
             && counted.reading.term == term
             && counted.reading(now).clock_ms <= stamp.clock_ms
@@ -303,6 +309,22 @@ impl GroupClock {
         let Role::Stamping(survey) = &self.role else { return None };
         let ClockReading { clock_ms, counted_since, .. } = self.counted?.reading(now);
         Some(Stamp { clock_ms, walls_ahead_ms: survey.walls_ahead_ms(), counted_since })
+    }
+
+    /// Returns whether the last stamp in the log is from the leader of this term.
+    pub fn is_stamped_in(&self, term: Term) -> bool {
+        self.logged.reading.term == term
+    }
+
+    /// Notes in each turn the term of the group's leader, if it has one: see [`outage`].
+    pub fn see_leader(&mut self, leads_in: Option<Term>, now: Tick, timing: &Timing) {
+        self.service.observe(leads_in.is_some_and(|term| self.is_stamped_in(term)), now.mono_ms, timing);
+    }
+
+    /// Returns whether an entry with this stamp, which is proposed now, ends an [`outage`].
+    pub fn ends_outage(&self, stamp: Stamp, now: Tick, timing: &Timing) -> bool {
+        let unstamped_ms = stamp.clock_ms.saturating_sub(self.logged.reading.clock_ms);
+        unstamped_ms > quick_election_ms(timing) && self.service.is_interrupted(now.mono_ms, timing)
     }
 
     /// Notices that this node's wall clock was set.

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 
 use crate::machine::cursor::DecodeError;
-use crate::machine::idempotency::{HEADER_BYTES, KeptReply};
 use crate::machine::keys::take_number;
 use crate::machine::reply;
+use crate::machine::sessions::idempotency::{KeptReply, header_bytes};
 use crate::machine::sessions::{Session, is_keyed};
 
 /// The meaning of a record of the kind [`crate::machine::keys::KIND_SESSION`].
@@ -42,9 +42,9 @@ impl SessionRecord {
 /// Returns the parts of a record that all replicas agree on: the fields before its reply, and the
 /// reply without the text of an error. Nodes of different versions may have applied the write, and
 /// their texts differ. `key` is the record's key behind the kind.
-pub(super) fn agreed_parts<'a>(key: &[u8], record: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+pub(in crate::machine) fn agreed_parts<'a>(key: &[u8], record: &'a [u8]) -> (&'a [u8], &'a [u8]) {
     let reply_at = match take_number(key) {
-        Some((id, [])) if is_keyed(id) => HEADER_BYTES,
+        Some((id, [])) if is_keyed(id) => header_bytes(record),
         None | Some((_, [])) => record.len(),
         Some(_) => 0,
     };

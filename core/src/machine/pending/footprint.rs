@@ -1,0 +1,65 @@
+//! Lets only one shard of a node apply an entry that reads much.
+//!
+//! Besides its changes, the applier holds the keys of ranges, pages of collections, replies and
+//! changes for watchers. Each has a limit, but their sum times the number of shards is too much.
+//! Whatever exceeds the size of the entry was read first, so the bytes that were read bound it all.
+
+use std::cell::{Cell, RefCell};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::limits::CHANGES_APPLIED_BYTES_MAX;
+
+/// The bounds of the memory for applying entries. They change no result.
+#[derive(Clone, Debug)]
+pub(crate) struct MemoryBounds {
+    /// The size of the changes above which they are spilled. At half of it, they are committed at
+    /// the end of an entry.
+    pub pending_bytes_max: usize,
+    /// See [`CHANGES_APPLIED_BYTES_MAX`].
+    pub changes_bytes_max: usize,
+    /// The shards of a node share this lock.
+    pub large_entries: Arc<Mutex<()>>,
+}
+
+impl Default for MemoryBounds {
+    fn default() -> MemoryBounds {
+        MemoryBounds {
+            pending_bytes_max: 8 << 20,
+            changes_bytes_max: CHANGES_APPLIED_BYTES_MAX,
+            large_entries: Arc::default(),
+        }
+    }
+}
+
+/// How much an applier may hold without the lock.
+const UNLOCKED_BYTES_MAX: usize = 8 << 20;
+
+/// An upper bound of what an applier holds of the data that it has read.
+pub(in crate::machine) struct Footprint<'a> {
+    bytes: Cell<usize>,
+    lock: &'a Mutex<()>,
+    guard: RefCell<Option<MutexGuard<'a, ()>>>,
+}
+
+impl<'a> Footprint<'a> {
+    pub fn new(lock: &'a Mutex<()>) -> Footprint<'a> {
+        Footprint { bytes: Cell::new(0), lock, guard: RefCell::new(None) }
+    }
+
+    /// Counts bytes that were read. If they are too many, waits for the large entry of another
+    /// shard.
+    pub fn add(&self, bytes: usize) {
+        self.bytes.update(|sum| sum.saturating_add(bytes));
+        if self.bytes.get() > UNLOCKED_BYTES_MAX {
+            self.guard.borrow_mut().get_or_insert_with(|| self.lock.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    /// Ends an entry, after which the applier still holds so many bytes.
+    pub fn end_entry(&mut self, held_bytes: usize) {
+        self.bytes.set(held_bytes.min(self.bytes.get()));
+        if self.bytes.get() <= UNLOCKED_BYTES_MAX {
+            *self.guard.get_mut() = None;
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! How the applier reads and changes records, spills its changes, and rolls a command back.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::UndoLog;
+use super::undo_log::Observer;
+use crate::machine::applier::{Applier, TargetBucket};
+use crate::machine::collections::Heap;
+use crate::machine::history::Savepoint;
+use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
+use crate::types::Version;
+
+/// The applier's access to the store.
+pub(in crate::machine) enum Access<'a> {
+    /// All changes stay in memory, and the caller writes them.
+    Read(&'a dyn Read),
+    Write(UndoLog<'a>),
+}
+
+impl Access<'_> {
+    fn reader(&self) -> &dyn Read {
+        match self {
+            Access::Read(reader) => *reader,
+            Access::Write(log) => log.reader(),
+        }
+    }
+}
+
+/// The state that [`Applier::roll_back`] restores.
+pub(in crate::machine) struct Undo {
+    version: Version,
+    /// The keys that the command has changed since the last spill, each with its pending change
+    /// before that.
+    writes: BTreeMap<Bytes, Option<Option<Bytes>>>,
+    /// If changes of the command were spilled: the length of the undo log without them.
+    spilled_from: Option<u64>,
+    /// The length of [`Applier::changes`].
+    changes: usize,
+    history: Option<Savepoint>,
+    /// The heap of the bucket, with its data version.
+    heap: (Version, Option<Heap>),
+}
+
+impl Applier<'_> {
+    /// Changes a record of the store, so that [`Applier::roll_back`] can restore it.
+    pub(in crate::machine) fn put_record(&mut self, store_key: Bytes, change: Option<Bytes>) {
+        match &mut self.undo {
+            Some(undo) => {
+                let before = self.writes.insert(store_key.clone(), change);
+                undo.writes.entry(store_key).or_insert(before);
+            }
+            None => drop(self.writes.insert(store_key, change)),
+        }
+        self.spill_if_full();
+    }
+
+    /// Reads a record of the store, with the changes so far.
+    pub(in crate::machine) fn find(&self, store_key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.check_spills()?;
+        let value = match self.writes.get(store_key) {
+            Some(change) => change.clone(),
+            None => self.store.reader().get(store_key)?,
+        };
+        self.footprint.add(value.as_ref().map_or(0, Bytes::len));
+        Ok(value)
+    }
+
+    /// Writes the changes to the store if they take too much memory.
+    pub(in crate::machine) fn spill_if_full(&mut self) {
+        if self.writes.bytes() <= self.bounds.pending_bytes_max || matches!(self.store, Access::Read(_)) {
+            return;
+        }
+        // The command's own changes need records of their own in the undo log.
+        let mut of_command = WriteSet::default();
+        for (key, before) in self.undo.as_mut().map(|undo| std::mem::take(&mut undo.writes)).unwrap_or_default() {
+            let change = self.restore(key.clone(), before).expect("the command has changed the key");
+            of_command.changes.insert(key, change);
+        }
+        let earlier = self.writes.take();
+        let mut len_without_command = 0;
+        self.with_undo_log(|log, observe| {
+            log.spill(earlier, observe)?;
+            len_without_command = log.len();
+            log.spill(of_command, observe)
+        });
+        if let Some(undo) = &mut self.undo {
+            undo.spilled_from.get_or_insert(len_without_command);
+        }
+    }
+
+    /// Between two entries, spills all changes. Returns the length of the undo log.
+    pub(in crate::machine) fn spill_all(&mut self) -> Result<u64, StoreError> {
+        let writes = self.writes.take();
+        let mut len = 0;
+        self.with_undo_log(|log, observe| log.spill(writes, observe).map(|()| len = log.len()));
+        self.check_spills().map(|()| len)
+    }
+
+    /// Writes all changes with the group's position, if the applier may write.
+    pub(in crate::machine) fn commit_entries(&mut self) -> Result<(), StoreError> {
+        let mut batch = self.writes.take();
+        self.machine.put_meta(&mut batch);
+        self.with_undo_log(|log, observe| log.commit(batch, observe));
+        self.check_spills()
+    }
+
+    /// Returns whether the changes should be committed at the end of an entry.
+    pub(in crate::machine) fn is_commit_due(&self) -> bool {
+        matches!(&self.store, Access::Write(log) if log.len() > 0 || self.writes.bytes() > self.bounds.pending_bytes_max / 2)
+    }
+
+    /// Fails if the store has failed during a spill or a rollback.
+    fn check_spills(&self) -> Result<(), StoreError> {
+        self.spill_failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Keeps a failure for [`Applier::check_spills`]. After one, nothing is written.
+    fn with_undo_log(&mut self, work: impl FnOnce(&mut UndoLog, Observer) -> Result<(), StoreError>) {
+        if let (Access::Write(log), None) = (&mut self.store, &self.spill_failure) {
+            let generation = self.machine.generation();
+            let sizes = &mut self.machine.sizes;
+            self.spill_failure = work(log, &mut |reader, batch| sizes.follow(reader, generation, batch)).err();
+        }
+    }
+
+    /// Begins a command that may be refused after it has changed keys.
+    /// [`Applier::commit`] or [`Applier::roll_back`] must follow.
+    pub(in crate::machine) fn begin(&mut self, target: &TargetBucket) {
+        self.undo = Some(Undo {
+            version: self.machine.meta.version,
+            writes: BTreeMap::new(),
+            spilled_from: None,
+            changes: self.changes.len(),
+            history: self.savepoint(target.name),
+            heap: (target.data_version, self.machine.heaps.get(&target.data_version).copied()),
+        });
+    }
+
+    /// Ends a command that is not refused.
+    pub(in crate::machine) fn commit(&mut self) {
+        self.undo = None;
+    }
+
+    /// Restores all keys that the command has changed.
+    pub(in crate::machine) fn roll_back(&mut self) {
+        let Some(undo) = self.undo.take() else { return };
+        self.machine.meta.version = undo.version;
+        self.changes.truncate(undo.changes);
+        self.machine.set_heap(undo.heap.0, undo.heap.1);
+        if let Some(savepoint) = undo.history {
+            self.return_to(savepoint);
+        }
+        for (key, before) in undo.writes {
+            self.restore(key, before);
+        }
+        if let Some(len) = undo.spilled_from {
+            self.with_undo_log(|log, observe| log.roll_back_to(len, observe));
+        }
+    }
+
+    /// Gives a key its former pending change, or none. Returns the present one.
+    fn restore(&mut self, key: Bytes, before: Option<Option<Bytes>>) -> Option<Option<Bytes>> {
+        match before {
+            Some(change) => self.writes.insert(key, change),
+            None => self.writes.remove(&key),
+        }
+    }
+}
+
+/// Reads the store with the changes so far.
+impl Read for Applier<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.find(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.check_spills()?;
+        let mut changes = self.writes.range(start, end).map(|(key, change)| (&key[..], change));
+        let changes = std::iter::from_fn(|| if reverse { changes.next_back() } else { changes.next() });
+        scan_with_changes(self.store.reader(), changes, (start, end), reverse, &mut |key, value| {
+            self.footprint.add(key.len() + value.len());
+            visit(key, value)
+        })
+    }
+}
