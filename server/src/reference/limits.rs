@@ -56,12 +56,21 @@ pub(super) fn page() -> String {
             "`drey delete --in-steps` deletes any number, and `--all` empties a bucket of any size",
         ),
         ("data that is deleted at once", Bytes(limits::DELETE_RANGE_BYTES_MAX), "The same"),
+        (
+            "values that a batch or a transaction stores",
+            Bytes(limits::WRITE_STORED_BYTES_MAX),
+            "An append or a new time to live stores the whole value again",
+        ),
         ("data that a write replaces in a bucket with history", Bytes(limits::HISTORY_WRITE_BYTES_MAX as usize), ""),
-        ("sessions of a group", Count(limits::SESSIONS_PER_GROUP_MAX), "The least recently used expire"),
+        (
+            "sessions of a group",
+            Count(limits::SESSIONS_PER_GROUP_MAX),
+            "The identity and bucket with most lose their least recently used",
+        ),
         (
             "idempotency keys of a group",
             Count(limits::IDEMPOTENCY_KEYS_MAX),
-            "The oldest are forgotten, at the latest after 24 hours",
+            "The identity and bucket with most lose their oldest. None is kept for more than 24 hours",
         ),
     ];
     let cluster = [
