@@ -119,9 +119,10 @@ class Join:
         applied = {group.id: group.applied for group in status_of(self.of_member).groups}
         return all(applied.get(group.id, 0) >= group.committed for group in status.groups)
 
-    def attempts(self):
+    def logged(self, message):
+        """Counts the leader's log lines about this copy."""
         member = status_of(self.of_member).node
-        return len(re.findall(rf"sending snapshot.* group={self.group} peer={member} ", self.leader.log.read_text()))
+        return len(re.findall(rf"{message}.* group={self.group} peer={member}\b", self.leader.log.read_text()))
 
 
 def join(cleanup, directory, leader, case):
@@ -151,7 +152,8 @@ def join(cleanup, directory, leader, case):
     writer.wait()
     written_mib = (copy.of_leader.put(BUCKET, MARKER, b"", 60) - first_version) * VALUE_BYTES / MIB
     check(written_mib >= 0.8 * OPTIONS.write_mib * took_s, f"{case}: clients wrote {written_mib / took_s:.1f} MiB/s")
-    check(copy.attempts() == 1, f"{case}: the snapshot began once ({copy.attempts()})")
+    sent, restarts = copy.logged("sent snapshot"), copy.logged("begin again")
+    check((sent, restarts) == (1, 0), f"{case}: {sent} snapshot was sent, and the copy began again {restarts} times")
     check(max(leader_mib, member_mib) <= OPTIONS.memory_mib,
           f"{case}: peak memory of {leader_mib} MiB on the leader, {member_mib} MiB on the member")
     note(f"stages: {', '.join(copy.stages)}; the largest backlog had {copy.backlog_bytes_max // MIB} MiB")
