@@ -31,7 +31,8 @@
 # Interface to the kernel for sockets and files: auto, io_uring, epoll
 #runtime: "auto"
 
-# Number of worker threads (default: one less than the cores, at most 8 and one per group)
+# Number of worker threads (default: one less than the cores, at most 8, one per group and per
+# 384MiB)
 #shards: 4
 
 # Form a new cluster of these nodes, including this one; each needs its name
@@ -49,7 +50,8 @@
 # Number of Raft groups of a new cluster; it can never change
 #groups: 16
 
-# Maximum number of client connections (default: 4096, or fewer if the open files are limited)
+# Maximum number of client connections (default: 4096, or fewer with little memory or few open
+# files)
 #max-connections: 4096
 
 # Memory for the latest changes, which watches read; with more, a watch can continue later
@@ -119,7 +121,7 @@
 #join-timeout: "10m"
 
 
-## Limits for clients (a running node takes over changes)
+## Limits for clients
 
 # Maximum concurrent calls of all clients; each client can always make 16
 #max-calls: 16384
@@ -157,3 +159,7 @@
 
 # Web pages that may call the node from a browser, such as https://example.com; * allows all
 #cors-origin: ["https://example.com"]
+
+# Memory budget, into which all limits are fitted (default: the least of the cgroup, RLIMIT_DATA and
+# the machine)
+#memory: "2GiB"

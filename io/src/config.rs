@@ -68,7 +68,8 @@ pub struct Config {
     /// The runtime of the executors.
     pub runtime: RuntimeChoice,
     /// The number of executors. The default is 1 with fewer than 4 cores, and otherwise one per
-    /// core, with one core left for storage, but at most 8, and at most one per group.
+    /// core, with one core left for storage, but at most 8, one per group, and one per 384 MiB of
+    /// the [memory budget](crate::memory_budget).
     pub shards: Option<u32>,
     /// The number of groups that buckets are spread over. The default of a new cluster is 16.
     pub groups: Option<u32>,
@@ -98,7 +99,8 @@ pub struct Config {
     /// Whether clients may call without authenticating.
     pub anonymous_clients: AnonymousClients,
     /// The maximum number of client connections. The default is 4,096, or fewer if
-    /// [`crate::net::open_files`] has too few descriptors. Peers have their own limit.
+    /// [`crate::net::open_files`] has too few descriptors, or the memory budget is below 2 GiB. Peers
+    /// have their own limit.
     pub connections_max: Option<usize>,
     /// Raft's times.
     pub timing: Timing,
@@ -110,7 +112,7 @@ pub struct Config {
     /// How replicas are compared. The settings of the leader apply.
     pub scrub: ScrubLimits,
     /// The memory for the latest changes, in bytes. Watches can only begin or continue with changes
-    /// that are there.
+    /// that are there. It gets at most a 24th of the [memory budget](crate::memory_budget).
     pub watch_memory: u64,
     /// The space that is kept free on the disks, in bytes. With less, the node transfers its
     /// leadership to others, and writes that need space are refused unless a majority has enough. 0

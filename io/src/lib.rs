@@ -16,7 +16,7 @@
 //! ```
 //!
 //! - [`Config::new`] keeps the data in a directory, and [`Config::in_memory`] in memory. [`Config`]
-//!   has all options of `drey start`.
+//!   has the options of `drey start`, and [`set_memory_budget`] is its `--memory`.
 //! - [`Node`] runs on its own threads. Its calls can be awaited on tokio, smol, glommio or any
 //!   other runtime, and with [`block_on`] on a plain thread.
 //! - [`Bucket`] has the calls on keys, and [`NodeHandle`] those on buckets and members. They return
@@ -42,6 +42,7 @@ mod extension;
 mod files;
 #[cfg(feature = "join")]
 mod membership;
+mod memory;
 pub mod metrics;
 mod net;
 mod node;
@@ -83,6 +84,7 @@ pub use membership::{
     liveness_probe::RunningMember,
     rejoin::{Repair, RepairAttempt, RepairError},
 };
+pub use memory::{MEMORY_BUDGET_MIN, memory_budget, set_memory_budget};
 pub use metrics::activity::{ActivityStep, STEP as ACTIVITY_STEP};
 pub use metrics::usage::{Process, Usage};
 pub use net::admission::{Admission, TooManyConnections};
@@ -108,6 +110,17 @@ pub mod transaction {
         BatchOp, Branch, Comparison, KeyValue, Operand, RangeRead, Relation, Transaction, TransactionOp,
         TransactionResult,
     };
+}
+
+/// What only drey's own server needs. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::memory::MemoryPlan;
+
+    /// Returns the maximum number of a node's client connections.
+    pub fn client_connections_max(node: &crate::NodeHandle) -> usize {
+        node.shared.admissions.limit(crate::net::admission::ConnectionClass::Client)
+    }
 }
 
 // Only drey's own server needs these modules. Their paths are released, so they stay valid.

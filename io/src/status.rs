@@ -145,6 +145,13 @@ impl Shared {
             max: REQUESTS_PENDING_MAX as u64,
             refused: self.inbox_refused.load(Relaxed),
         });
+        limits.push(LimitStatus {
+            name: "memory_bytes",
+            used: usage.process.memory_bytes,
+            max: crate::memory_budget(),
+            refused: 0,
+        });
+        limits.push(self.task_pool.status());
         limits.extend(self.admissions.status());
         limits.push(LimitStatus {
             name: "open_files",

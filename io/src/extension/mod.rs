@@ -18,6 +18,7 @@ use drey_core::{Error, ShardId};
 
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
+use crate::node::shared::Shared;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
 use crate::shard::published::Latest;
@@ -80,7 +81,7 @@ impl NodeHandle {
                 drop(sender.send(work()));
             }
         };
-        self.shared.task_pool.try_submit(owner, Box::new(job))?;
+        self.shared.task_pool.try_submit(owner, self.shared.has_identities(), Box::new(job))?;
         result.await.map_err(|_| unanswered(false))
     }
 
@@ -96,6 +97,12 @@ impl NodeHandle {
         }
         self.send_mail(ShardId(0), Mail::Ask(Request::Ask(question, sender)))?;
         answers.await.map_err(|_| unanswered(false))
+    }
+}
+
+impl Shared {
+    fn has_identities(&self) -> bool {
+        !self.roster.members().identities().is_empty()
     }
 }
 
@@ -122,7 +129,7 @@ impl ShardHandle {
             // A closed mailbox means that the node is stopping.
             let _ = mailbox.send_blocking(Mail::Round(Box::new(finished)));
         };
-        shared.task_pool.submit(owner, Box::new(job));
+        shared.task_pool.submit(owner, shared.has_identities(), Box::new(job));
     }
 }
 

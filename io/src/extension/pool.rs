@@ -1,24 +1,23 @@
 //! The threads that run tasks. A job gets a thread of its own while there are few, so the tasks of
-//! one bucket do not wait for those of another. Beyond that, the owners of jobs take turns.
+//! one bucket do not wait for those of another. Beyond that, the owners of jobs take turns. In a
+//! cluster with identities, each owner leaves some threads to the others.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, Scope};
 use std::time::Duration;
 
 use drey_core::Error;
-use drey_core::executor::Turns;
-use drey_core::operation::Owner;
+use drey_core::operation::{LimitStatus, Owner};
 
+use crate::memory::MemoryPlan;
 use crate::read_pool::Job;
 use crate::threads;
 
-const THREADS_MAX: usize = 8;
 /// The maximum number of an owner's jobs that wait, without rounds.
 const WAITING_MAX: usize = 256;
-/// The most threads that jobs other than rounds take.
-const THREADS_FOR_OTHERS_MAX: usize = 2;
 /// A thread ends after it was idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const START_RETRY: Duration = Duration::from_millis(100);
@@ -39,7 +38,6 @@ pub fn lower_task_priority() {
     }
 }
 
-#[derive(Default)]
 pub(crate) struct TaskPool {
     state: Mutex<State>,
     has_job: Condvar,
@@ -48,33 +46,123 @@ pub(crate) struct TaskPool {
 
 #[derive(Default)]
 struct State {
-    rounds: Turns<Job>,
-    rounds_waiting: usize,
-    others: Turns<Job>,
-    others_running: usize,
+    /// The owners with jobs that wait or run, in the order of their turns.
+    owners: VecDeque<Jobs>,
+    threads_max: usize,
     threads: usize,
     busy_threads: usize,
+    refused: u64,
     is_closed: bool,
+}
+
+/// The jobs of one owner.
+struct Jobs {
+    owner: Owner,
+    rounds: VecDeque<Job>,
+    others: VecDeque<Job>,
+    running: usize,
+    running_max: usize,
+    others_running: usize,
+    others_running_max: usize,
+    last_kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Round,
+    Other,
 }
 
 /// Dropping this drops the jobs that wait, and ends the threads.
 pub(crate) struct Started(Arc<TaskPool>);
 
-impl State {
+impl Jobs {
     fn can_run_other(&self) -> bool {
-        !self.others.is_empty() && self.others_running < THREADS_FOR_OTHERS_MAX
+        !self.others.is_empty() && self.others_running < self.others_running_max
     }
 
     fn runnable(&self) -> usize {
-        self.rounds_waiting + usize::from(self.can_run_other())
+        (self.rounds.len() + usize::from(self.can_run_other())).min(self.running_max.saturating_sub(self.running))
+    }
+
+    /// Takes the next job. The two kinds take turns.
+    fn start(&mut self) -> Option<(Kind, Job)> {
+        let is_other = self.can_run_other() && (self.last_kind == Kind::Round || self.rounds.is_empty());
+        let job = if is_other { self.others.pop_front() } else { self.rounds.pop_front() }?;
+        self.last_kind = if is_other { Kind::Other } else { Kind::Round };
+        self.running += 1;
+        self.others_running += usize::from(is_other);
+        Some((self.last_kind, job))
+    }
+}
+
+impl State {
+    /// Returns the jobs of an owner, who may have to leave a quarter of the threads to others.
+    fn jobs_of(&mut self, owner: Owner, leaves_threads: bool) -> &mut Jobs {
+        let quarter = self.threads_max.div_ceil(4);
+        let place = self.owners.iter().position(|jobs| jobs.owner == owner).unwrap_or(self.owners.len());
+        if place == self.owners.len() {
+            self.owners.push_back(Jobs {
+                owner,
+                rounds: VecDeque::new(),
+                others: VecDeque::new(),
+                running: 0,
+                running_max: 0,
+                others_running: 0,
+                others_running_max: quarter,
+                last_kind: Kind::Round,
+            });
+        }
+        let jobs = &mut self.owners[place];
+        jobs.running_max = if leaves_threads { self.threads_max - quarter } else { self.threads_max };
+        jobs
+    }
+
+    fn runnable(&self) -> usize {
+        self.owners.iter().map(Jobs::runnable).sum()
     }
 
     fn lacks_thread(&self) -> bool {
-        self.threads < THREADS_MAX.min(self.busy_threads + self.runnable())
+        self.threads < self.threads_max.min(self.busy_threads + self.runnable())
+    }
+
+    /// Takes a job of the owner whose turn it is, among those that occupy the fewest threads.
+    fn start_job(&mut self) -> Option<(Owner, Kind, Job)> {
+        let able = self.owners.iter().enumerate().filter(|(_, jobs)| jobs.runnable() > 0);
+        let (place, _) = able.min_by_key(|(_, jobs)| jobs.running)?;
+        let mut jobs = self.owners.remove(place)?;
+        let started = jobs.start().map(|(kind, job)| (jobs.owner, kind, job));
+        self.busy_threads += usize::from(started.is_some());
+        self.owners.push_back(jobs);
+        started
+    }
+
+    fn end_job(&mut self, owner: Owner, kind: Kind) {
+        self.busy_threads -= 1;
+        self.owners.retain_mut(|jobs| {
+            if jobs.owner == owner {
+                jobs.running -= 1;
+                jobs.others_running -= usize::from(kind == Kind::Other);
+            }
+            jobs.running + jobs.rounds.len() + jobs.others.len() > 0
+        });
+    }
+}
+
+impl Default for TaskPool {
+    fn default() -> TaskPool {
+        TaskPool::new(MemoryPlan::current().running_tasks())
     }
 }
 
 impl TaskPool {
+    /// Creates a pool that runs this many jobs at once, at least two.
+    fn new(threads_max: usize) -> TaskPool {
+        assert!(threads_max >= 2, "each owner needs a thread, and leaves one");
+        let state = Mutex::new(State { threads_max, ..State::default() });
+        TaskPool { state, has_job: Condvar::new(), needs_thread: Condvar::new() }
+    }
+
     /// Starts the thread that starts all others, and ends after them. A thread of a shard would
     /// pass its CPU on to them.
     pub fn start(self: &Arc<Self>) -> io::Result<(Started, JoinHandle<()>)> {
@@ -84,22 +172,29 @@ impl TaskPool {
     }
 
     /// Adds a round. Each bucket has one at a time.
-    pub fn submit(&self, owner: Owner, job: Job) {
+    pub fn submit(&self, owner: Owner, leaves_threads: bool, job: Job) {
         let mut state = self.state();
-        state.rounds.push(owner, job);
-        state.rounds_waiting += 1;
+        state.jobs_of(owner, leaves_threads).rounds.push_back(job);
         self.wake(state);
     }
 
     /// Adds another job, unless its owner has too many.
-    pub fn try_submit(&self, owner: Owner, job: Job) -> Result<(), Error> {
+    pub fn try_submit(&self, owner: Owner, leaves_threads: bool, job: Job) -> Result<(), Error> {
         let mut state = self.state();
-        if state.others.count(owner) >= WAITING_MAX || state.is_closed {
+        if state.is_closed || state.jobs_of(owner, leaves_threads).others.len() >= WAITING_MAX {
+            state.refused += 1;
             return Err(Error::Overloaded("too many scripts are running: try again later".into()));
         }
-        state.others.push(owner, job);
+        state.jobs_of(owner, leaves_threads).others.push_back(job);
         self.wake(state);
         Ok(())
+    }
+
+    /// Returns the use of the threads, for the status of the node.
+    pub fn status(&self) -> LimitStatus {
+        let state = self.state();
+        let max = state.threads_max as u64;
+        LimitStatus { name: "task_threads", used: state.busy_threads as u64, max, refused: state.refused }
     }
 
     fn wake(&self, state: MutexGuard<'_, State>) {
@@ -136,16 +231,11 @@ impl TaskPool {
             let woken =
                 self.has_job.wait_timeout_while(state, IDLE_MAX, |state| !state.is_closed && state.runnable() == 0);
             (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
-            let is_other = state.can_run_other();
-            let Some(job) = (if is_other { state.others.pop() } else { state.rounds.pop() }) else { break };
-            state.rounds_waiting -= usize::from(!is_other);
-            state.others_running += usize::from(is_other);
-            state.busy_threads += 1;
+            let Some((owner, kind, job)) = state.start_job() else { break };
             self.wake(state);
             job();
             state = self.state();
-            state.others_running -= usize::from(is_other);
-            state.busy_threads -= 1;
+            state.end_job(owner, kind);
         }
         state.threads -= 1;
         self.wake(state);
@@ -159,9 +249,51 @@ impl TaskPool {
 impl Drop for Started {
     fn drop(&mut self) {
         let mut state = self.0.state();
-        (state.rounds, state.rounds_waiting, state.others) = Default::default();
+        state.owners.clear();
         state.is_closed = true;
         self.0.has_job.notify_all();
         self.0.needs_thread.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drey_core::system::Identity;
+
+    use super::*;
+
+    fn owner(name: &str) -> Owner {
+        let name = name.to_owned();
+        Owner::of(&Identity { name, token: None, is_admin: false, grants: vec![], created_ms: 0, expires_ms: None })
+    }
+
+    /// Starts jobs while there are threads, and returns their owners.
+    fn start_all(pool: &TaskPool) -> Vec<Owner> {
+        let mut state = pool.state();
+        let free = state.threads_max - state.busy_threads;
+        (0..free).map_while(|_| state.start_job()).map(|(owner, ..)| owner).collect()
+    }
+
+    #[test]
+    fn an_identity_leaves_threads_to_the_others() {
+        for (threads, own) in [(2, 1), (8, 6)] {
+            let pool = TaskPool::new(threads);
+            for _ in 0..20 {
+                pool.submit(owner("busy"), true, Box::new(|| {}));
+                pool.try_submit(owner("busy"), true, Box::new(|| {})).unwrap();
+            }
+            assert_eq!(start_all(&pool), vec![owner("busy"); own]);
+            pool.submit(owner("other"), true, Box::new(|| {}));
+            assert_eq!(start_all(&pool), [owner("other")]);
+            pool.state().end_job(owner("busy"), Kind::Other);
+            assert_eq!(start_all(&pool), [owner("busy")]);
+        }
+    }
+
+    #[test]
+    fn without_identities_rounds_use_all_threads() {
+        let pool = TaskPool::new(8);
+        (0..20).for_each(|_| pool.submit(Owner::ANONYMOUS, false, Box::new(|| {})));
+        assert_eq!(start_all(&pool).len(), 8);
     }
 }

@@ -117,7 +117,7 @@ impl Admissions {
     }
 
     /// Returns the present limit of a class.
-    fn limit(&self, class: ConnectionClass) -> usize {
+    pub(crate) fn limit(&self, class: ConnectionClass) -> usize {
         let ConnectionLimits { unidentified, clients, peers } = self.limits;
         match class {
             // Each has two descriptors. It returns one when it becomes a client, so it never keeps

@@ -24,6 +24,7 @@ use crate::error::{EndError, StartError};
 use crate::files::identity::{Identity, random_u64};
 use crate::files::log_files::LogDirectory;
 use crate::files::positions::PositionsFile;
+use crate::memory::MemoryPlan;
 use crate::metrics::ReadRounds;
 use crate::peers::address_updates::update_own_address;
 use crate::peers::cluster_id;
@@ -73,7 +74,7 @@ pub(super) fn prepare(
     let (pool, task_pool, mut storage_threads) = (Arc::new(pool), Arc::new(task_pool), vec![thread, task_thread]);
     let store = match &shared.directories {
         Some(directories) => {
-            let lsm = LsmOptions::for_handles(shared.shards);
+            let lsm = MemoryPlan::current().store_options(shared.shards);
             let lsm = LsmOptions { open_files: store_cache, reserve_bytes: config.min_free_disk, ..lsm };
             open_store(shared.identity.engine, &directories.store(), lsm)?
         }
@@ -121,6 +122,9 @@ pub(super) fn prepare(
 }
 
 fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::Config {
+    let memory = MemoryPlan::current();
+    let catch_up_bytes = config.log.catch_up_bytes_max.min(memory.catch_up_bytes());
+    let change_bytes = config.watch_memory.min(memory.change_bytes());
     drey_core::Config {
         node: NodeId(shared.identity.node),
         cluster: shared.identity.cluster(),
@@ -132,10 +136,10 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
         format: FORMAT,
         founders: if shared.identity.joined { Vec::new() } else { shared.identity.first_members() },
         timing: config.timing,
-        log: LogLimits { catch_up_bytes_max: config.log.catch_up_bytes_max / u64::from(shared.shards), ..config.log },
+        log: LogLimits { catch_up_bytes_max: catch_up_bytes / u64::from(shared.shards), ..config.log },
         transfer: TransferLimits { bytes_per_second: config.snapshot_rate, ..TransferLimits::default() },
         scrub: config.scrub,
-        changes_bytes_max: (config.watch_memory / u64::from(shared.shards)) as usize,
+        changes_bytes_max: (change_bytes / u64::from(shared.shards)) as usize,
     }
 }
 

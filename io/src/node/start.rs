@@ -27,6 +27,7 @@ use crate::files::identity::{self, Identity};
 use crate::files::lock::DirectoryLock;
 use crate::files::log_files::LogDirectory;
 use crate::files::{directories, log_reader};
+use crate::memory::MemoryPlan;
 use crate::metrics::BucketSizes;
 use crate::metrics::activity::Activity;
 use crate::net::admission::Admissions;
@@ -63,7 +64,10 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     #[cfg(feature = "join")]
     crate::membership::initial_members::correct(&config)?;
     let open_files_max = open_files::raise_limit();
-    let plan = open_files::plan(open_files_max, open_files::open_now(), shards as usize, config.connections_max)?;
+    let mut plan = open_files::plan(open_files_max, open_files::open_now(), shards as usize, config.connections_max)?;
+    if config.connections_max.is_none() {
+        plan.connections.clients = plan.connections.clients.min(MemoryPlan::current().connections());
+    }
     // Connections are spread evenly, and each executor has links to all peers.
     let connections_max = plan.connections.total().div_ceil(shards as usize) + MEMBERS_MAX;
     let runtime = config.runtime.choose_for(shards as usize, connections_max)?;

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use drey_core::store::{Read, StoreError};
 
-use super::{BtreeOptions, BtreeStore, Engine, LsmOptions, LsmStore, Verify};
+use super::{BtreeStore, Engine, LsmOptions, LsmStore, Verify};
+use crate::memory::MemoryPlan;
 
 /// The store of a node. Each shard gets a handle of it; with the engine memory, each has its own
 /// store.
@@ -51,7 +52,8 @@ impl AnyStore {
         let open = || match engine {
             Engine::Lsm => Ok(AnyStore::Lsm(LsmStore::open_verified(path, lsm, depth)?)),
             Engine::Btree => {
-                let mut store = BtreeStore::open(path, BtreeOptions::default())?.with_reserve(lsm.reserve_bytes);
+                let mut store =
+                    BtreeStore::open(path, MemoryPlan::current().btree_options())?.with_reserve(lsm.reserve_bytes);
                 if depth != Verify::Needed {
                     store.verify()?;
                 }

@@ -58,6 +58,9 @@ fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
     {
         return report_refusal(&why, (Exit::Refused, "drey start, without --parent".to_owned()));
     }
+    if let Some(bytes) = args.memory() {
+        drey_io::set_memory_budget(bytes);
+    }
     let budgets = Budgets::new(&args.budgets);
     let mut config = match config(args, common, &budgets) {
         Ok(config) => config,

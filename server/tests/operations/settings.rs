@@ -27,7 +27,8 @@ fn origins(cli: Cli) -> Origins {
 fn outcome(options: &[String]) -> String {
     let Cli { common, command } = start(options);
     let Command::Start(args) = command else { panic!("it is drey start") };
-    format!("{common:?} {:?}", StartArgs { config: None, origins: Origins::default(), ..*args })
+    let memory = args.memory();
+    format!("{common:?} {memory:?} {:?}", StartArgs { config: None, origins: Origins::default(), ..*args })
 }
 
 /// Writes a file in the test's directory.
@@ -44,7 +45,7 @@ fn errors(name: &str, text: &str) -> Vec<String> {
 
 /// Returns a valid value that is not the default.
 fn other_value(setting: &Setting<'_>) -> String {
-    let many = ["true", "7", "7s", "7MiB", "warn", "10.0.0.7:7", "n7=10.0.0.7:7", "https://example.com"];
+    let many = ["true", "7", "7s", "7MiB", "7GiB", "warn", "10.0.0.7:7", "n7=10.0.0.7:7", "https://example.com"];
     let values = setting.possible_values().into_iter().chain(many.map(str::to_owned));
     let mut fitting =
         values.filter(|value| *value != setting.default() && setting.check(std::slice::from_ref(value)).is_ok());

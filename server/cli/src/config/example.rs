@@ -122,6 +122,7 @@ fn example(setting: &Setting<'_>) -> String {
         "FILE" => vec![file.as_str()],
         "ORIGIN" => vec!["https://example.com"],
         "N" => vec!["4"],
+        "BYTES" => vec!["2GiB"],
         other => vec![other],
     };
     let quoted = values.iter().map(|value| match value.parse::<u64>().is_ok() || setting.is_switch() {

@@ -8,15 +8,17 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Arg, Args, ValueEnum};
+use drey_io::MEMORY_BUDGET_MIN;
 use drey_service::logging::{Levels, LogFormat};
 use drey_service::text::duration::Interval;
 
 use super::address;
-use crate::config::Origins;
+use crate::config::{Origin, Origins};
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
+#[command(arg = memory_option())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -43,7 +45,7 @@ pub struct StartArgs {
     /// Interface to the kernel for sockets and files
     #[arg(long, env = "DREY_RUNTIME", value_enum, default_value_t, hide_env_values = true)]
     pub runtime: Runtime,
-    /// Number of worker threads [default: one less than the cores, at most 8 and one per group]
+    /// Number of worker threads [default: one less than the cores, at most 8, one per group and per 384MiB]
     #[arg(long, env = "DREY_SHARDS", value_name = "N", hide_env_values = true)]
     pub shards: Option<NonZeroU32>,
     /// Form a new cluster of these nodes, including this one; each needs its --name
@@ -83,7 +85,7 @@ pub struct StartArgs {
     /// Number of Raft groups of a new cluster; it can never change [default: 16]
     #[arg(long, env = "DREY_GROUPS", value_name = "N", hide_env_values = true)]
     pub groups: Option<NonZeroU32>,
-    /// Maximum number of client connections [default: 4096, or fewer if the open files are limited]
+    /// Maximum number of client connections [default: 4096, or fewer with little memory or few open files]
     #[arg(long, env = "DREY_MAX_CONNECTIONS", value_name = "N", hide_env_values = true)]
     pub max_connections: Option<NonZeroU32>,
     /// Memory for the latest changes, which watches read; with more, a watch can continue later
@@ -147,6 +149,34 @@ pub struct StartArgs {
     /// Where each value comes from.
     #[arg(skip)]
     pub origins: Origins,
+}
+
+impl StartArgs {
+    /// Returns the value of `--memory` in bytes, if it is set.
+    pub fn memory(&self) -> Option<u64> {
+        let value = self.origins.values.iter().find(|value| value.key == MEMORY && value.origin != Origin::Default)?;
+        parse_memory(&value.text).ok()
+    }
+}
+
+const MEMORY: &str = "memory";
+
+/// Defines `--memory`. It has no field, because programs may build [`StartArgs`] from all its fields.
+fn memory_option() -> Arg {
+    Arg::new(MEMORY)
+        .long(MEMORY)
+        .env("DREY_MEMORY")
+        .hide_env_values(true)
+        .value_name("BYTES")
+        .value_parser(parse_memory)
+        .help("Memory budget, into which all limits are fitted [default: the least of the cgroup, RLIMIT_DATA and the machine]")
+}
+
+fn parse_memory(text: &str) -> Result<u64, String> {
+    match drey_service::text::size::parse(text)? {
+        bytes if bytes < MEMORY_BUDGET_MIN => Err(format!("write at least {}MiB", MEMORY_BUDGET_MIN >> 20)),
+        bytes => Ok(bytes),
+    }
 }
 
 /// The options that a running node takes over when it reads its configuration file again, besides

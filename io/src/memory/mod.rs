@@ -1,0 +1,205 @@
+//! The memory budget of a node, and how it is divided. [`system`] finds the default.
+
+mod system;
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use crate::store::{BtreeOptions, LsmOptions};
+
+/// The smallest budget, in bytes. A node needs about half of it without any data or client.
+pub const MEMORY_BUDGET_MIN: u64 = 128 << 20;
+
+/// The most memory that one running task takes, with its reads, its interpreter and its reply.
+const RUNNING_TASK_BYTES: u64 = 128 << 20;
+/// The memory for which a node gets one more shard by default. Each keeps the end of its log.
+const SHARD_BYTES: u64 = 384 << 20;
+/// The memory for which a node admits one more client by default.
+const CONNECTION_BYTES: u64 = 512 << 10;
+
+/// The budget that the program has chosen, or 0.
+static CHOSEN: AtomicU64 = AtomicU64::new(0);
+
+/// Sets the memory budget of each node that this process starts from now on, as `--memory` does.
+/// The node sizes its caches, its shards and its threads for it. A budget below
+/// [`MEMORY_BUDGET_MIN`] is raised to it.
+///
+/// ```
+/// drey_io::set_memory_budget(512 << 20);
+/// assert_eq!(drey_io::memory_budget(), 512 << 20);
+/// ```
+pub fn set_memory_budget(bytes: u64) {
+    let bytes = bytes.max(MEMORY_BUDGET_MIN);
+    if let Some(available) = system::available().filter(|available| *available < bytes) {
+        tracing::warn!(budget = bytes, available, "--memory is more than the system gives this process");
+    }
+    CHOSEN.store(bytes, Relaxed);
+}
+
+/// Returns the memory budget of a node that starts now, in bytes. Without [`set_memory_budget`], it
+/// is the least of the limits of the process's cgroups, its `RLIMIT_DATA`, and the machine's memory.
+pub fn memory_budget() -> u64 {
+    match CHOSEN.load(Relaxed) {
+        0 => system::available().map_or(u64::MAX, |available| available.max(MEMORY_BUDGET_MIN)),
+        chosen => chosen,
+    }
+}
+
+/// The parts of a memory budget. Each is the most that its purpose may take, whatever its own
+/// setting says. What they leave is for the log, for applying entries, and for connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryPlan {
+    budget: u64,
+}
+
+impl MemoryPlan {
+    /// Divides this many bytes.
+    pub fn new(budget: u64) -> MemoryPlan {
+        MemoryPlan { budget }
+    }
+
+    /// Divides the budget of a node that starts now.
+    pub fn current() -> MemoryPlan {
+        MemoryPlan::new(memory_budget())
+    }
+
+    /// Returns the whole budget.
+    pub fn budget(self) -> u64 {
+        self.budget
+    }
+
+    /// Returns the part for requests, from their first byte until the shards have processed them.
+    pub fn request_bytes(self) -> u64 {
+        self.budget / 16
+    }
+
+    /// Returns the part for replies that are reserved or not received yet.
+    pub fn reply_bytes(self) -> u64 {
+        self.budget / 12
+    }
+
+    /// Returns the part for the programs of tasks that wait or run.
+    pub fn task_bytes(self) -> u64 {
+        self.budget / 32
+    }
+
+    /// Returns the part for what clients hold as long as they like: subscriptions, watchers, blocked
+    /// commands and open transactions.
+    pub fn held_bytes(self) -> u64 {
+        self.budget / 16
+    }
+
+    /// Returns the part for published messages that wait for their subscribers.
+    pub fn message_bytes(self) -> u64 {
+        self.budget / 24
+    }
+
+    /// Returns the part for data in transit that could not wait for a reservation.
+    pub fn buffer_bytes(self) -> u64 {
+        self.budget / 16
+    }
+
+    /// Returns the part for the large flow-control windows of HTTP/2.
+    pub fn window_bytes(self) -> u64 {
+        self.budget / 32
+    }
+
+    /// Returns the flow-control window that each connection gets, also after that part is used up.
+    pub fn window_bytes_min(self) -> u64 {
+        self.budget / (32 << 10)
+    }
+
+    /// Returns the part for each cache of a protocol, such as that of scripts.
+    pub fn protocol_cache_bytes(self) -> usize {
+        to_usize(self.budget / 128)
+    }
+
+    /// Returns the most calls in progress. Each may get a small reply without a reservation.
+    pub fn calls(self) -> u64 {
+        self.budget / (128 << 10)
+    }
+
+    /// Returns the part for the latest changes, which watches read.
+    pub(crate) fn change_bytes(self) -> u64 {
+        self.budget / 24
+    }
+
+    /// Returns the part for the entries that slow members still need.
+    pub(crate) fn catch_up_bytes(self) -> u64 {
+        self.budget / 16
+    }
+
+    /// Returns the number of tasks that run at once. There are at least two, so that one identity
+    /// cannot stop the others.
+    pub(crate) fn running_tasks(self) -> usize {
+        (self.budget / 3 / RUNNING_TASK_BYTES).clamp(2, 8) as usize
+    }
+
+    /// Returns the most shards that a node runs unless it is told to.
+    pub(crate) fn shards(self) -> u32 {
+        u32::try_from(self.budget / SHARD_BYTES).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the most clients that a node admits unless it is told to.
+    pub(crate) fn connections(self) -> usize {
+        to_usize(self.budget / CONNECTION_BYTES)
+    }
+
+    /// Returns the options of a store with a handle for each shard, with caches and buffers that fit.
+    pub(crate) fn store_options(self, shards: u32) -> LsmOptions {
+        let options = LsmOptions::for_handles(shards);
+        let of_shard = to_usize(self.budget / 32 / u64::from(shards));
+        LsmOptions {
+            // One buffer is filled while another is flushed.
+            buffer_bytes: options.buffer_bytes.min((of_shard / 2).max(1 << 20)),
+            cache_bytes: options.cache_bytes.min(self.budget / 64),
+            value_cache_bytes: options.value_cache_bytes.min(of_shard),
+            ..options
+        }
+    }
+
+    /// Returns the options of a B-tree, whose cache takes the place of all these.
+    pub(crate) fn btree_options(self) -> BtreeOptions {
+        BtreeOptions { cache_bytes: BtreeOptions::default().cache_bytes.min(to_usize(self.budget / 16)) }
+    }
+}
+
+fn to_usize(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_fit_into_the_budget() {
+        for budget in [768 << 20, 1 << 30, 3 << 30, 64 << 30] {
+            let plan = MemoryPlan::new(budget);
+            let shards = plan.shards().min(8);
+            let store = plan.store_options(shards);
+            let parts = [
+                plan.request_bytes(),
+                plan.reply_bytes(),
+                plan.task_bytes(),
+                plan.held_bytes(),
+                plan.message_bytes(),
+                plan.buffer_bytes(),
+                plan.window_bytes(),
+                2 * plan.protocol_cache_bytes() as u64,
+                plan.change_bytes(),
+                plan.catch_up_bytes(),
+                plan.running_tasks() as u64 * RUNNING_TASK_BYTES,
+                store.cache_bytes,
+                u64::from(shards) * (2 * store.buffer_bytes + store.value_cache_bytes) as u64,
+            ];
+            assert!(parts.iter().sum::<u64>() < budget / 20 * 19, "{budget}: {parts:?}");
+        }
+    }
+
+    #[test]
+    fn a_large_budget_reduces_nothing() {
+        let plan = MemoryPlan::new(8 << 30);
+        assert_eq!(plan.store_options(8), LsmOptions::for_handles(8));
+        assert_eq!(plan.running_tasks(), 8);
+    }
+}
