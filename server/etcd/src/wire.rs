@@ -104,32 +104,40 @@ pub(crate) async fn encode<A: Response>(format: Format, response: A, is_streamed
         Format::Json => to_json(&response, length, is_streamed),
     };
     if format == Format::Grpc && length <= ENCODED_HERE_BYTES_MAX {
-        return Ok(encode());
+        return Ok(encode()?);
     }
     Box::pin(encode_slowly(length, Box::new(encode))).await
 }
 
-async fn encode_slowly(length: usize, encode: Box<dyn FnOnce() -> Bytes + Send>) -> Served<Bytes> {
+async fn encode_slowly(length: usize, encode: Box<dyn FnOnce() -> Result<Bytes, Error> + Send>) -> Served<Bytes> {
     if length <= ENCODED_HERE_BYTES_MAX {
-        return Ok(large_json::process(length, encode).await);
+        return Ok(large_json::process(length, encode).await?);
     }
     let (sender, encoded) = mailbox::reply();
     drop(std::thread::Builder::new().name("drey-encode".to_owned()).spawn(move || drop(sender.send(encode()))));
-    Ok(encoded.await.map_err(|_| Error::Overloaded("no thread can be started".to_owned()))?)
+    Ok(encoded.await.map_err(|_| Error::Overloaded("no thread can be started".to_owned()))??)
 }
 
-fn to_protobuf(response: &impl Message, length: usize) -> Bytes {
-    let mut out = Vec::with_capacity(1 + 4 + length);
+/// Allocates the buffer of a response. No other block of a node is so large, so a limit on the
+/// process's address space can refuse it although the budget has room.
+fn buffer(bytes: usize) -> Result<Vec<u8>, Error> {
+    let mut buffer = Vec::new();
+    let refusal = |_| Error::Overloaded(format!("no memory is left for a response of {bytes} bytes: use a limit"));
+    buffer.try_reserve_exact(bytes).map(|()| buffer).map_err(refusal)
+}
+
+fn to_protobuf(response: &impl Message, length: usize) -> Result<Bytes, Error> {
+    let mut out = buffer(1 + 4 + length)?;
     out.put_u8(0);
     out.put_u32(u32::try_from(length).expect("the service limits its results"));
     response.encode_raw(&mut out);
-    out.into()
+    Ok(out.into())
 }
 
-fn to_json(response: &impl Serialize, length: usize, is_streamed: bool) -> Bytes {
-    let mut out = Vec::with_capacity(256 + length + length / 2);
+fn to_json(response: &impl Serialize, length: usize, is_streamed: bool) -> Result<Bytes, Error> {
+    let mut out = buffer(256 + length + length / 2)?;
     out.put_slice(if is_streamed { b"{\"result\":" } else { b"" });
     serde_json::to_writer(&mut out, response).expect("all fields have a form");
     out.put_slice(if is_streamed { b"}\n" } else { b"" });
-    out.into()
+    Ok(out.into())
 }

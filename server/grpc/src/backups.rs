@@ -34,7 +34,7 @@ pub(crate) async fn backup(call: &Call, request: BackupRequest) -> Result<Messag
 /// `Cluster.Restore`. Passes on the archive as it arrives, so that it takes no memory here.
 pub(crate) async fn restore(call: &Call, body: RequestBody) -> Result<RestoreResponse, Refusal> {
     let administration = call.administration().await?;
-    let mut chunks: Requests<BackupChunk> = Requests::new(body, REQUEST_BYTES_MAX);
+    let mut chunks: Requests<BackupChunk> = Requests::new(call.client(), body, REQUEST_BYTES_MAX);
     let mut upload = None;
     loop {
         let late = async {

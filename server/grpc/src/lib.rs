@@ -58,16 +58,18 @@ use futures_lite::future::BoxedLocal;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 
 pub use refusal::code_of;
 
-/// The flow-control window of a call: how much a client can send before it is read.
-const STREAM_WINDOW_BYTES: u32 = 512 << 10;
-
-/// The flow-control window of a connection, for all its calls together.
+/// The flow-control window of a connection, for all its calls together: how much a client can send
+/// before it is read. A node with little memory and many connections gives it less.
 const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
+
+/// The flow-control window of a call is one of this many parts of it.
+const STREAM_WINDOWS: u32 = 4;
 
 /// The maximum size of the send buffer of a call.
 const SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
@@ -85,6 +87,16 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 pub type AnswerOther =
     fn(AnyBackend, Rc<Client>, &Caller, Router, Request<Incoming>) -> BoxedLocal<Response<BoxedBody>>;
 
+/// Runs the calls of a client, each as a task, in the turns of the client's identity.
+#[derive(Clone)]
+struct ClientExecutor(Rc<Client>);
+
+impl<F: Future + 'static> Executor<F> for ClientExecutor {
+    fn execute(&self, call: F) {
+        if self.0.takes_turns() { HyperExecutor.execute(self.0.in_turns(call)) } else { HyperExecutor.execute(call) }
+    }
+}
+
 /// Serves an HTTP/2 connection until either side closes it.
 pub fn serve(
     backend: AnyBackend,
@@ -95,6 +107,8 @@ pub fn serve(
     router: Router,
 ) -> BoxedLocal<hyper::Result<()>> {
     let calls_max = u32::try_from(client.limits().client_calls.max()).unwrap_or(u32::MAX);
+    let (window_bytes, window) = client.reserve_window(CONNECTION_WINDOW_BYTES);
+    let executor = ClientExecutor(Rc::clone(&client));
     let reported_changes = Rc::new(Cell::new(0));
     let service = service_fn(move |request: Request<Incoming>| {
         if !dispatch::is_grpc(&request) {
@@ -116,7 +130,7 @@ pub fn serve(
             Ok::<_, Infallible>(response.map(Either::Left))
         })
     });
-    let mut builder = http2::Builder::new(HyperExecutor);
+    let mut builder = http2::Builder::new(executor);
     builder
         .timer(HyperTimer)
         .max_concurrent_streams(calls_max)
@@ -124,19 +138,22 @@ pub fn serve(
         // disconnected. More cancelled calls than that are a flood, and end the connection.
         .max_pending_accept_reset_streams(calls_max as usize)
         .max_local_error_reset_streams(calls_max as usize)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(window_bytes / STREAM_WINDOWS)
+        .initial_connection_window_size(window_bytes)
         .max_send_buf_size(SEND_BUFFER_BYTES_MAX)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         // gRPC clients do not use it.
         .auto_date_header(false);
-    let connection = coalesce(small_frames::Paced::new(stream), move |stream| {
+    let connection = coalesce(small_frames::Paced::new(stream, window_bytes), move |stream| {
         builder.serve_connection(HyperIo::new(stream), service)
     });
-    // Only a client that is gone cannot be sent to.
-    Box::pin(async { connection.await.unwrap_or(Ok(())) })
+    Box::pin(async {
+        let _window = window;
+        // Only a client that is gone cannot be sent to.
+        connection.await.unwrap_or(Ok(()))
+    })
 }
 
 /// Sends the number of membership changes if it is new on the connection, so that the client

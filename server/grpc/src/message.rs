@@ -28,7 +28,7 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 /// The maximum number of requests of one client that wait for memory. Their first parts can fill
 /// half of the flow-control window that all requests of a connection share. The other half is for
 /// the other requests.
-const WAITING_MAX: u32 = crate::CONNECTION_WINDOW_BYTES / crate::STREAM_WINDOW_BYTES / 2;
+const WAITING_MAX: u32 = crate::STREAM_WINDOWS / 2;
 
 /// How much of a refused request is read and discarded, so that the client finishes sending and
 /// receives the error. Even larger requests are interrupted.

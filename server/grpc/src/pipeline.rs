@@ -55,7 +55,7 @@ pub(crate) fn pipeline(call: &Call, body: RequestBody) -> Result<Messages, Refus
 /// Starts each call as it arrives, as long as the client reads the replies.
 async fn start_calls(stream: &Call, body: RequestBody, finished: &UnboundedSender<Finished>) -> Result<(), Refusal> {
     let bytes_max = PIPELINED_BYTES_MAX.min(stream.client().limits().call_request_bytes.max() as usize);
-    let mut requests = Requests::<PipelineRequest>::new(body, bytes_max);
+    let mut requests = Requests::<PipelineRequest>::new(stream.client(), body, bytes_max);
     while let Some(request) = requests.next().await.transpose()? {
         let has_operations = matches!(request.call, Some(Asked::Batch(_) | Asked::Txn(_)));
         let call = stream.new_part(timeout::of_call(Some(request.timeout_ms).filter(|ms| *ms > 0)));

@@ -37,7 +37,7 @@ static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 pub(crate) fn answer(call: &Call, body: RequestBody) -> Result<Messages, Refusal> {
     let permit = call.client().begin_watch()?;
     let call = call.new_part(TIMEOUT_DEFAULT_MS);
-    let requests: Requests<ServerReflectionRequest> = Requests::new(body, REQUEST_BYTES_MAX);
+    let requests: Requests<ServerReflectionRequest> = Requests::new(call.client(), body, REQUEST_BYTES_MAX);
     Ok(Box::pin(stream::unfold((requests, call, permit), |(mut requests, call, permit)| async move {
         let request = requests.next().await?;
         let response = async {

@@ -5,6 +5,8 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 
 use bytes::{Buf, Bytes, BytesMut};
+use drey_service::Client;
+use drey_service::budgets::{Held, Resource};
 use hyper::body::{Body, Incoming};
 use prost::Message;
 
@@ -24,13 +26,16 @@ pub(crate) struct Requests<M> {
     received: BytesMut,
     /// The maximum size of a message.
     bytes_max: usize,
+    /// Counts the buffer while the stream waits for the rest of a message.
+    memory: Held,
     message: PhantomData<M>,
 }
 
 impl<M: Message + Default> Requests<M> {
     /// Reads the messages of a request.
-    pub(crate) fn new(body: RequestBody, bytes_max: usize) -> Requests<M> {
-        Requests { body, received: BytesMut::new(), bytes_max, message: PhantomData }
+    pub(crate) fn new(client: &Client, body: RequestBody, bytes_max: usize) -> Requests<M> {
+        let memory = client.hold_nothing(Resource::BufferBytes);
+        Requests { body, received: BytesMut::new(), bytes_max, memory, message: PhantomData }
     }
 
     /// Returns the next message, or `None` after the last one.
@@ -43,6 +48,17 @@ impl<M: Message + Default> Requests<M> {
         loop {
             if let Some(message) = take_message(&mut self.received, self.body.encoding, self.bytes_max).transpose() {
                 return Some(message);
+            }
+            // A stream can be silent for days, and keeps no buffer meanwhile that it does not pay for.
+            let memory = if self.received.is_empty() {
+                self.received = BytesMut::new();
+                None
+            } else {
+                Some(self.memory.another(self.received.capacity()))
+            };
+            if let Some(Err(error)) = memory {
+                self.received.clear();
+                return Some(Err(error.into()));
             }
             match poll_fn(|context| Pin::new(&mut self.body.frames).poll_frame(context)).await {
                 Some(Ok(frame)) => {

@@ -63,7 +63,7 @@ async fn serve(
 fn receive_ahead(client: Rc<Client>, body: RequestBody) -> Messages<Bytes> {
     let (sender, mut waiting) = tokio::sync::mpsc::channel(WAITING_MAX);
     runtime::spawn_boxed(async move {
-        let mut requests = Requests::<()>::new(body, STREAMED_BYTES_MAX);
+        let mut requests = Requests::<()>::new(&client, body, STREAMED_BYTES_MAX);
         let receive = async {
             while let Some(request) = requests.next_bytes().await {
                 let reserved =

@@ -1,12 +1,13 @@
 //! Pauses the reading of a connection after many small frames, so that their calls can take them.
 //!
-//! h2 reads all that has arrived, and closes a connection that has some 4,000 small frames waiting. A
-//! client that keeps 10,000 leases alive sends that many at once.
+//! h2 reads all that has arrived, and closes a connection that has too many small frames waiting: one
+//! for 512 bytes of its window. A client that keeps 10,000 leases alive sends more at once.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::{Buf, Bytes};
 use drey_service::Socket;
 use futures_lite::{AsyncRead, AsyncWrite};
 
@@ -15,7 +16,9 @@ const PREFACE_BYTES: usize = 24;
 const HEADER_BYTES: usize = 9;
 const DATA: u8 = 0;
 const END_STREAM: u8 = 1;
-const FRAMES_PER_TURN: usize = 256;
+const FRAMES_PER_TURN_MAX: u32 = 256;
+/// A turn has a quarter of the frames that h2 tolerates.
+const WINDOW_BYTES_PER_FRAME: u32 = 4 * 512;
 
 pub(crate) struct Paced {
     socket: Socket,
@@ -24,15 +27,28 @@ pub(crate) struct Paced {
     header: [u8; HEADER_BYTES],
     filled: usize,
     /// The small frames of streams since the last pause.
-    frames: usize,
+    frames: u32,
+    frames_per_turn: u32,
+    /// What was read behind the last frame of a turn.
+    ahead: Bytes,
 }
 
 impl Paced {
-    pub(crate) fn new(socket: Socket) -> Paced {
-        Paced { socket, skipped: PREFACE_BYTES, header: [0; HEADER_BYTES], filled: 0, frames: 0 }
+    pub(crate) fn new(socket: Socket, window_bytes: u32) -> Paced {
+        Paced {
+            socket,
+            skipped: PREFACE_BYTES,
+            header: [0; HEADER_BYTES],
+            filled: 0,
+            frames: 0,
+            frames_per_turn: (window_bytes / WINDOW_BYTES_PER_FRAME).min(FRAMES_PER_TURN_MAX),
+            ahead: Bytes::new(),
+        }
     }
 
-    fn count(&mut self, mut bytes: &[u8]) {
+    /// Counts the frames in these bytes. Returns how many of the bytes belong to this turn.
+    fn count(&mut self, all: &[u8]) -> usize {
+        let mut bytes = all;
         while let Some(rest) = bytes.get(self.skipped..).filter(|rest| !rest.is_empty()) {
             let (part, after) = rest.split_at(rest.len().min(HEADER_BYTES - self.filled));
             self.header[self.filled..][..part.len()].copy_from_slice(part);
@@ -40,22 +56,36 @@ impl Paced {
             if self.filled == 0 {
                 let [high, middle, low, kind, flags, ..] = self.header;
                 self.skipped = u32::from_be_bytes([0, high, middle, low]) as usize;
-                self.frames += usize::from((high, middle, kind, flags & END_STREAM) == (0, 0, DATA, 0));
+                self.frames += u32::from((high, middle, kind, flags & END_STREAM) == (0, 0, DATA, 0));
+                if self.frames >= self.frames_per_turn {
+                    return all.len() - bytes.len();
+                }
             }
         }
         self.skipped -= bytes.len();
+        all.len()
     }
 }
 
 impl AsyncRead for Paced {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        if self.frames >= FRAMES_PER_TURN {
-            self.frames -= FRAMES_PER_TURN;
+        if self.frames >= self.frames_per_turn {
+            self.frames = 0;
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let count = ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
-        self.count(&buffer[..count]);
+        if !self.ahead.is_empty() {
+            let mut ahead = std::mem::take(&mut self.ahead);
+            let count = self.count(&ahead[..ahead.len().min(buffer.len())]);
+            ahead.copy_to_slice(&mut buffer[..count]);
+            if !ahead.is_empty() {
+                self.ahead = ahead;
+            }
+            return Poll::Ready(Ok(count));
+        }
+        let received = ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        let count = self.count(&buffer[..received]);
+        self.ahead = Bytes::copy_from_slice(&buffer[count..received]);
         Poll::Ready(Ok(count))
     }
 }

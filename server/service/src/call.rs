@@ -14,6 +14,7 @@ use drey_io::metrics::{Started, name_of};
 use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
+use crate::budgets::Tenant;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
 use crate::live::NotedCall;
@@ -25,6 +26,10 @@ pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
 /// The maximum time limit of one operation, because it takes resources of its shard. A stream has
 /// many operations, and lasts until the deadline of its caller.
 pub const TIMEOUT_MAX_MS: u64 = 300_000;
+
+/// An identity's writes up to this size need no place in a queue, because the number of its calls
+/// limits them enough.
+const SMALL_WRITE_BYTES_MAX: usize = 2 << 10;
 
 /// The maximum size of an entry.
 const ENTRY_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX;
@@ -46,6 +51,8 @@ pub struct Call<B = AnyBackend> {
     /// The memory of the request, until the shards have processed it.
     request: Cell<Option<Reserved>>,
     has_request: Cell<bool>,
+    /// Whether the request stays in memory until the call ends.
+    keeps_request: Cell<bool>,
     /// The memory of the last reply.
     pub(crate) reply: Cell<Option<Reserved>>,
     /// The call may have changed something, so the caller must receive the reply.
@@ -55,7 +62,7 @@ pub struct Call<B = AnyBackend> {
 impl<B: Backend> Call<B> {
     /// Creates a call of this client. Its request follows with [`Call::begin`].
     pub fn new(backend: B, client: Rc<Client>, caller: Caller, protocol: Protocol) -> Call<B> {
-        Call {
+        let call = Call {
             backend,
             client,
             caller,
@@ -64,9 +71,12 @@ impl<B: Backend> Call<B> {
             deadline_in_ms: Cell::new(None),
             request: Cell::new(None),
             has_request: Cell::new(false),
+            keeps_request: Cell::new(false),
             reply: Cell::new(None),
             has_changed: Cell::new(false),
-        }
+        };
+        call.count_for_caller();
+        call
     }
 
     /// Notes that the request has arrived. Its memory stays reserved until the shards have
@@ -77,6 +87,11 @@ impl<B: Backend> Call<B> {
         self.request.set(request);
         self.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
         self.deadline_in_ms.set(has_deadline.then_some(left_ms));
+    }
+
+    /// Keeps the memory of the request until the call ends, for a request that needs several operations.
+    pub fn keep_request(&self) {
+        self.keeps_request.set(true);
     }
 
     /// Creates a further part of the same call, such as the next page of a scan. It holds the
@@ -117,7 +132,9 @@ impl<B: Backend> Call<B> {
     pub fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
         let rules = self.backend.access();
         let logged_in = self.caller.log_in(&rules, name, token);
-        logged_in.inspect_err(|error| audit::denied(&self.caller, &rules, "log in", error))
+        logged_in.inspect_err(|error| audit::denied(&self.caller, &rules, "log in", error))?;
+        self.count_for_caller();
+        self.client.check_admitted()
     }
 
     /// Returns the permissions of the caller. Fails while this node does not know them yet.
@@ -214,7 +231,9 @@ impl<B: Backend> Call<B> {
         };
         // Most calls reserve nothing. Their futures are small, because the operation is sent before
         // there is a future.
-        let is_small = !self.has_request.get() && reply_bytes_max(&operation) <= SMALL_REPLY_BYTES_MAX;
+        let is_small = !self.has_request.get()
+            && reply_bytes_max(&operation) <= SMALL_REPLY_BYTES_MAX
+            && self.medium_write_bytes(&operation).is_none();
         let asked = if !is_small || authorized.is_err() || self.client.is_behind() {
             Err(Box::pin(async move {
                 authorized?;
@@ -285,11 +304,19 @@ impl<B: Backend> Call<B> {
         Ok(())
     }
 
+    /// Waits until there is memory for the next part of the reply, which will have this size.
+    pub async fn reserve_part(&self, bytes: usize) -> Result<(), Error> {
+        if bytes > SMALL_REPLY_BYTES_MAX {
+            self.reply.take();
+            Box::pin(self.reserve_reply(bytes, &mut self.left_ms())).await?;
+        }
+        Ok(())
+    }
+
     /// Returns a part of the reply, ready to be sent.
     pub fn reply_part(&self, bytes: Bytes) -> Outgoing {
         let mut reserved = self.reply.take();
-        // A reply that has begun continues even without a reservation. There is only one part of
-        // each call at a time.
+        // A reply that has begun continues even without a reservation. It takes memory for buffers then.
         let _ = self.client.cover_reply(bytes.len(), &mut reserved);
         Outgoing::part(bytes, &self.client, reserved)
     }
@@ -345,6 +372,16 @@ impl<B: Backend> Call<B> {
         self.ask_detached(operation, left_ms, reserved).await
     }
 
+    /// Returns the size of a write that counts for the caller's identity even without a large request.
+    fn medium_write_bytes(&self, operation: &Operation) -> Option<usize> {
+        match operation {
+            Operation::Write(command) if self.client.tenant() != Tenant::Everybody => {
+                Some(command.encoded_len()).filter(|bytes| *bytes > SMALL_WRITE_BYTES_MAX)
+            }
+            _ => None,
+        }
+    }
+
     /// Sends an operation to the shards. Its reservations last until the shards are done, even if
     /// the caller no longer waits. Otherwise, a client could cancel its calls to make more of them
     /// at once.
@@ -358,21 +395,26 @@ impl<B: Backend> Call<B> {
         self.has_request.set(false);
         let queued = match (&operation, &request) {
             (Operation::Write(_), Some(request)) => Some(self.client.queue_write(request, &mut left_ms).await?),
-            _ => None,
+            _ => match self.medium_write_bytes(&operation) {
+                Some(bytes) => Some(self.client.queue_medium_write(bytes, &mut left_ms).await?),
+                None => None,
+            },
         };
         let unanswered = match &operation {
             Operation::Write(_) => Error::OutcomeUnknown,
             _ => Error::NotReady("the node is stopping".to_owned()),
         };
         let (sender, answer) = mailbox::reply();
-        let (backend, client) = (self.backend.clone(), self.client.id());
+        let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {
             let answer = backend.call_for(client, operation, left_ms).await;
-            drop((request, queued));
+            drop(queued);
+            let kept = if keeps_request { request } else { None };
             // If the caller is gone, this drops the answer and then its reservation.
-            let _ = sender.send((answer, reserved));
+            let _ = sender.send((answer, reserved, kept));
         });
-        let (answer, reserved) = answer.await.map_err(|_| unanswered)?;
+        let (answer, reserved, kept) = answer.await.map_err(|_| unanswered)?;
+        self.request.set(kept);
         self.reply.set(reserved);
         answer
     }

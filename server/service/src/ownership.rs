@@ -11,7 +11,9 @@ use std::collections::HashMap;
 use drey_core::operation::{Command, Operation, Owner, Reply, Write, WriteId};
 use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
+use drey_io::internal::client_connections_max;
 
+use crate::budgets::Tenant;
 use crate::{Backend, Call};
 
 /// The maximum number of sessions that a connection remembers. Beyond it, it forgets all of them.
@@ -46,6 +48,26 @@ impl<B: Backend> Call<B> {
     /// Returns the owner of what the caller makes.
     pub fn owner(&self) -> Owner {
         self.caller().owner(&self.backend().access())
+    }
+
+    /// Lets what the connection takes from the budgets count for the caller's identity. A request
+    /// without credentials does not change an identity, which could otherwise take a second share.
+    pub(crate) fn count_for_caller(&self) {
+        let (rules, before) = (self.backend().access(), self.client().tenant());
+        let tenant = if rules.identities().is_empty() {
+            Tenant::Everybody
+        } else {
+            match self.caller().owner(&rules) {
+                Owner::ANONYMOUS if self.caller().authenticate(&rules).is_err() => match before {
+                    Tenant::Everybody => Tenant::Strangers,
+                    before => before,
+                },
+                owner => Tenant::Identity(owner),
+            }
+        };
+        if tenant != before {
+            self.client().serve(tenant, self.backend().node().ok().map(client_connections_max));
+        }
     }
 
     /// Returns whether the caller may see and remove what others have made.

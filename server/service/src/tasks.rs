@@ -13,6 +13,9 @@ use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::NotedCall;
 use crate::{Backend, Call, audit};
 
+/// A task up to this size needs no reservation, because each connection has one at a time.
+const SMALL_TASK_BYTES_MAX: usize = 8 << 10;
+
 impl<B: Backend> Call<B> {
     /// Runs a program of the node's extension, which must check the caller's permission to write.
     /// Metrics and the list of calls show it as a transaction on `first_key`.
@@ -33,10 +36,15 @@ impl<B: Backend> Call<B> {
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;
         }
+        let mut left_ms = self.left_ms();
+        let _queued = match program.len() {
+            0..=SMALL_TASK_BYTES_MAX => None,
+            bytes => Some(Box::pin(self.client().queue_task(bytes, &mut left_ms)).await?),
+        };
         self.has_changed.set(true);
         let mut task = Task::new(bucket.clone(), self.owner(), program);
         task.waiter = waiter;
-        let reply = self.backend().execute(task, self.left_ms()).await;
+        let reply = self.backend().execute(task, left_ms).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         if let Some(noted) = noted {
             noted.ended(took, reply.as_ref().err());

@@ -5,7 +5,8 @@
 
 use std::pin::Pin;
 
-use drey_core::name::BucketName;
+use bytes::Bytes;
+use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::Changes;
 use drey_core::{Error, Version};
 use drey_io::calls::watch::{WAIT, Watch, Watcher};
@@ -43,7 +44,8 @@ pub async fn watch<B: Backend>(
     watch: Watch,
 ) -> Result<(ChangesWithCall<B>, ChangeStream<B>), Error> {
     watch.range.check()?;
-    let permit = call.client().begin_watch()?;
+    let (permit, range) = begin(call, &watch.range)?;
+    let (bucket, watch) = (BucketName::new(bucket.as_str().to_owned())?, Watch { range, ..watch });
     let end_ms = call.end_ms();
     let mut watcher = Watcher::new(bucket, watch, call.groups());
     let watching = call.backend().metrics().watch();
@@ -66,6 +68,16 @@ pub async fn watch<B: Backend>(
         Ok(Some((next, state)))
     });
     Ok((first, Box::pin(rest)))
+}
+
+/// Counts a watch of a range, and returns a copy of the range. The buffer in which that arrived may be
+/// much larger.
+pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange) -> Result<(Permit, KeyRange), Error> {
+    let bytes = [&range.start, &range.end].into_iter().flatten().map(Bytes::len).sum::<usize>();
+    // The read that waits at the shard has an encoded copy, and a decoded one.
+    let permit = call.client().begin_watch_with(3 * bytes)?;
+    let copy = |bound: &Option<Bytes>| bound.as_deref().map(Bytes::copy_from_slice);
+    Ok((permit, KeyRange { start: copy(&range.start), end: copy(&range.end) }))
 }
 
 /// Reads the next changes, within `left_ms`.

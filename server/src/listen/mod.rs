@@ -93,7 +93,8 @@ where
                 Protocol::Http1 => metrics::Protocol::Rest,
                 _ => metrics::Protocol::Grpc,
             });
-            let served = async {
+            let served = client.in_turns(async {
+                let client = Rc::clone(&client);
                 match protocol {
                     Protocol::Http1 => {
                         drey_rest::serve(backend, client, caller, Box::new(stream), drey_etcd::route).await
@@ -110,7 +111,7 @@ where
                         .await
                     }
                 }
-            };
+            });
             futures_lite::future::or(served, closed).await
         }
         Ok((Protocol::Text, stream)) => {

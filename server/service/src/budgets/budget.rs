@@ -3,12 +3,14 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use drey_core::operation::LimitStatus;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+use super::shares::Held;
 
 /// The unit of budgets in bytes. With single bytes, large budgets would exceed the numbers of the
 /// semaphore.
@@ -96,13 +98,13 @@ impl Budget {
     /// Takes this amount, if it is available now.
     pub fn try_take(&self, amount: u64) -> Option<Permit> {
         let units = Arc::clone(&self.units).try_acquire_many_owned(self.units(amount)).ok()?;
-        Some(Permit { units, unit: self.unit })
+        Some(Permit { units, unit: self.unit, attached: None })
     }
 
     /// Takes this amount. Waits for it behind all earlier requests.
     pub async fn take(&self, amount: u64) -> Permit {
         let units = Arc::clone(&self.units).acquire_many_owned(self.units(amount)).await;
-        Permit { units: units.expect("the semaphore is never closed"), unit: self.unit }
+        Permit { units: units.expect("the semaphore is never closed"), unit: self.unit, attached: None }
     }
 
     /// Returns the amount that is in use.
@@ -129,9 +131,30 @@ fn units(amount: u64, unit: u64) -> u32 {
 pub struct Permit {
     units: OwnedSemaphorePermit,
     unit: u64,
+    attached: Option<Box<Attached>>,
+}
+
+/// What is returned together with a permit.
+#[derive(Debug)]
+enum Attached {
+    /// The same amount of an identity's share.
+    Share(Permit),
+    Held {
+        _resources: [Held; 2],
+    },
 }
 
 impl Permit {
+    /// Adds the same amount of an identity's share, which grows and shrinks with the permit.
+    pub(super) fn with_share(self, share: Option<Permit>) -> Permit {
+        Permit { attached: share.map(|share| Box::new(Attached::Share(share))), ..self }
+    }
+
+    /// Adds resources that are held as long as the permit.
+    pub(super) fn with_held(self, resources: [Held; 2]) -> Permit {
+        Permit { attached: Some(Box::new(Attached::Held { _resources: resources })), ..self }
+    }
+
     /// Returns the amount.
     pub fn amount(&self) -> u64 {
         self.units.num_permits() as u64 * self.unit
@@ -140,12 +163,25 @@ impl Permit {
     /// Adds another part of the same budget.
     pub fn merge(&mut self, more: Permit) {
         self.units.merge(more.units);
+        match (self.attached.as_deref_mut(), more.attached.map(|more| *more)) {
+            (Some(Attached::Share(share)), Some(Attached::Share(more)))
+                if Arc::ptr_eq(share.units.semaphore(), more.units.semaphore()) =>
+            {
+                share.merge(more);
+            }
+            // The connection serves another identity now. The first one keeps its part.
+            (Some(_), _) => {}
+            (None, more) => self.attached = more.map(Box::new),
+        }
     }
 
     /// Keeps this amount, and returns the rest to the budget.
     pub fn shrink(&mut self, amount: u64) {
         let surplus = self.units.num_permits().saturating_sub(units(amount, self.unit) as usize);
         drop(self.units.split(surplus));
+        if let Some(Attached::Share(share)) = self.attached.as_deref_mut() {
+            share.shrink(amount);
+        }
     }
 }
 
@@ -158,13 +194,15 @@ pub struct Limit {
     pub flag: &'static str,
     /// The maximum.
     max: AtomicU64,
+    /// Whether the memory budget allows less than the option.
+    is_reduced: AtomicBool,
     refused: AtomicU64,
 }
 
 impl Limit {
     /// Creates a limit without refusals.
     pub fn new(name: &'static str, flag: &'static str, max: u64) -> Limit {
-        Limit { name, flag, max: AtomicU64::new(max), refused: AtomicU64::new(0) }
+        Limit { name, flag, max: AtomicU64::new(max), is_reduced: AtomicBool::new(false), refused: AtomicU64::new(0) }
     }
 
     /// Returns the maximum.
@@ -174,7 +212,18 @@ impl Limit {
 
     /// Changes the maximum.
     pub fn set_max(&self, max: u64) {
-        self.max.store(max, Ordering::Relaxed);
+        self.set_within(max, u64::MAX);
+    }
+
+    /// Changes the maximum to that of the option, or to what the memory budget allows, if that is less.
+    pub(super) fn set_within(&self, wanted: u64, allowed: u64) {
+        self.max.store(wanted.min(allowed), Ordering::Relaxed);
+        self.is_reduced.store(allowed < wanted, Ordering::Relaxed);
+    }
+
+    /// Returns the option that would raise the limit.
+    pub(super) fn option(&self) -> &'static str {
+        if self.is_reduced.load(Ordering::Relaxed) { "--memory" } else { self.flag }
     }
 
     /// Counts a refusal.

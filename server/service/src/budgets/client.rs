@@ -1,23 +1,24 @@
 //! The budgets of one client: a connection, on the executor that serves it.
 
-use std::cell::Cell;
-use std::future::Future;
-use std::pin::pin;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::Error;
-use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
 use drey_io::{ClientId, mailbox, runtime};
 use tokio::sync::Notify;
 
 use super::Budgets;
-use super::budget::{Budget, Limit, Permit};
+use super::budget::Permit;
 use super::counts::{CALLS_GUARANTEED, CALLS_PER_LEASE, Counts, add};
 use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, PipelineGuard, Reserved, Waiting};
+use super::reserve::{Purpose, Scope, refuse, refuse_at, take, within};
 use super::settings::Limits;
+use super::shares::{Held, Resource, Tenant};
+use super::turns::Slice;
 
 /// Replies up to this size need no reservation, so small reads have no extra cost.
 pub const SMALL_REPLY_BYTES_MAX: usize = 16 << 10;
@@ -26,12 +27,14 @@ pub const SMALL_REPLY_BYTES_MAX: usize = 16 << 10;
 /// wait.
 const FREE_REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// The maximum number of requests of all clients that wait for memory. The first part of each one
-/// fills its flow-control window.
-const WAITING_MAX: u64 = 128;
+/// About the memory of a watch, without its range.
+const WATCH_BYTES: usize = 4 << 10;
 
-/// How long a call waits for memory before the node looks for stalled clients that hold it.
-const STALLED_CHECK_AFTER: Duration = Duration::from_secs(1);
+/// The smallest flow-control window of a connection, which HTTP/2 gives it from the start.
+const WINDOW_BYTES_MIN: u64 = 64 << 10;
+
+/// How long a connection that is too many for its identity stays open, so that it gets the reason.
+const SURPLUS_CLOSED_AFTER: Duration = Duration::from_millis(200);
 
 /// Completes when the client's connection must be closed.
 pub type Closed = mailbox::Reply<()>;
@@ -43,6 +46,12 @@ pub struct Client {
     pub(super) counts: Arc<Counts>,
     number: u64,
     cors_origins: Arc<[String]>,
+    /// Whom the connection counts for: the identity that it has shown last.
+    tenant: Cell<Tenant>,
+    /// The time of the tenant on this executor.
+    pub(super) slice: RefCell<Option<Rc<Slice>>>,
+    /// Its place among the connections of the tenant, or why it has none.
+    place: RefCell<Result<Option<Held>, Error>>,
     /// The number of requests that wait for memory.
     pub(super) waiting: Cell<u32>,
     pub(super) pipelines: Cell<u32>,
@@ -51,7 +60,7 @@ pub struct Client {
     /// The number of unread bytes of replies without a reservation.
     free_reply_bytes: Cell<usize>,
     /// Wakes the calls that wait until the client has read these replies.
-    caught_up: Notify,
+    pub(super) caught_up: Notify,
 }
 
 impl Client {
@@ -61,6 +70,9 @@ impl Client {
             counts,
             number,
             cors_origins,
+            tenant: Cell::new(Tenant::Everybody),
+            slice: RefCell::new(None),
+            place: RefCell::new(Ok(None)),
             waiting: Cell::new(0),
             pipelines: Cell::new(0),
             reply_bytes: Cell::new(SMALL_REPLY_BYTES_MAX),
@@ -87,6 +99,60 @@ impl Client {
         &self.budgets
     }
 
+    pub(crate) fn tenant(&self) -> Tenant {
+        self.tenant.get()
+    }
+
+    /// Counts the connection, and what it takes from now on, for another tenant. If that has too many
+    /// of the node's `connections_max`, the connection gets no more calls, and is closed.
+    pub(crate) fn serve(&self, tenant: Tenant, connections_max: Option<usize>) {
+        self.tenant.set(tenant);
+        self.slice.replace(Slice::of(tenant));
+        self.counts.move_to(self.budgets.share(tenant));
+        if let Some(max) = connections_max.map(|max| max as u64) {
+            // A connection takes little, and applications have many. So an identity gets more of them.
+            self.budgets.limit_of(Resource::Connections).set_max(max - max / 8);
+        }
+        if self.check_admitted().is_ok() {
+            let place = self.hold(Resource::Connections, 1).map(Some);
+            if place.is_err() {
+                let (budgets, number) = (Arc::clone(&self.budgets), self.number);
+                runtime::spawn_boxed(async move {
+                    runtime::sleep(SURPLUS_CLOSED_AFTER).await;
+                    budgets.close(number);
+                });
+            }
+            *self.place.borrow_mut() = place;
+        }
+    }
+
+    /// Fails if the connection is one too many for its identity. It is closed soon then.
+    pub fn check_admitted(&self) -> Result<(), Error> {
+        self.place.borrow().as_ref().map(drop).map_err(Error::clone)
+    }
+
+    /// Takes an amount of a resource, unless the client's identity or the node is at its limit.
+    pub fn hold(&self, resource: Resource, amount: usize) -> Result<Held, Error> {
+        let mut held = self.hold_nothing(resource);
+        held.grow(amount).map(|()| held)
+    }
+
+    /// Returns an amount of a resource that is nothing yet, and can grow.
+    pub fn hold_nothing(&self, resource: Resource) -> Held {
+        Held::nothing(self.share(), resource)
+    }
+
+    /// Returns the flow-control window for this connection, which is how much it can make the node
+    /// buffer. The more windows there are, the smaller is the next one.
+    pub fn reserve_window(&self, bytes_max: u32) -> (u32, Held) {
+        let mut held = self.hold_nothing(Resource::WindowBytes);
+        let (used, max) = held.use_of_identity();
+        let least = self.budgets.memory.window_bytes_min().max(WINDOW_BYTES_MIN).min(bytes_max.into());
+        let more = (max.saturating_sub(used) / 8).min(u64::from(bytes_max) - least);
+        let bytes = if held.grow(more as usize).is_ok() { least + more } else { least };
+        (bytes as u32, held)
+    }
+
     /// Counts a call until the guard is dropped. A reply holds the guard until it was sent.
     pub fn begin(self: &Rc<Self>) -> Result<CallGuard, Error> {
         let calls = self.counts.calls.load(Relaxed) + 1;
@@ -94,26 +160,36 @@ impl Client {
         if calls > limits.client_calls.max() {
             return Err(refuse(&limits.client_calls, "calls of this client are in progress", "wait for some of them"));
         }
-        if calls > CALLS_GUARANTEED + self.counts.leased.load(Relaxed) && !self.lease() {
-            self.budgets.close_stalled();
-            return Err(refuse(&limits.calls, "calls are in progress on this node", "try again later"));
+        let mut guard = self.guard();
+        if self.tenant() != Tenant::Everybody {
+            self.check_admitted()?;
+            // A connection can always make one call, so that a probe is answered.
+            if calls > 1 {
+                let share = self.share();
+                share.add(Resource::Calls, 1).inspect_err(|_| self.close_stalled(Scope::Identity))?;
+                guard.share = Some(share);
+            }
         }
-        Ok(self.guard())
+        if calls > CALLS_GUARANTEED + self.counts.leased.load(Relaxed) && !self.counts.lease() {
+            return Err(self.refuse_call());
+        }
+        Ok(guard)
+    }
+
+    fn refuse_call(&self) -> Error {
+        let (limit, share) = (&self.limits().calls, self.share());
+        let max = self.tenant().share_of(limit.max());
+        if self.tenant() != Tenant::Everybody && share.leased_calls.load(Relaxed) + CALLS_PER_LEASE > max {
+            self.close_stalled(Scope::Identity);
+            return refuse_at(limit, max, "calls of this identity are in progress", "wait for some of them");
+        }
+        self.close_stalled(Scope::Node);
+        refuse(limit, "calls are in progress on this node", "try again later")
     }
 
     pub(super) fn guard(self: &Rc<Self>) -> CallGuard {
         add(&self.counts.calls, 1);
-        CallGuard { client: Rc::clone(self) }
-    }
-
-    fn lease(&self) -> bool {
-        let calls = &self.budgets.calls;
-        if calls.fetch_add(CALLS_PER_LEASE, Relaxed) + CALLS_PER_LEASE > self.limits().calls.max() {
-            calls.fetch_sub(CALLS_PER_LEASE, Relaxed);
-            return false;
-        }
-        add(&self.counts.leased, CALLS_PER_LEASE as i64);
-        true
+        CallGuard { client: Rc::clone(self), share: None }
     }
 
     /// Counts a refusal as a call until its headers, which have this size, were sent and drop the
@@ -121,7 +197,7 @@ impl Client {
     pub fn begin_refusal(&self, bytes: usize) -> OutgoingRefusal {
         add(&self.counts.calls, 1);
         let generation = self.counts.unfinished.begin(bytes);
-        OutgoingRefusal { budgets: Arc::clone(&self.budgets), counts: Arc::clone(&self.counts), generation, bytes }
+        OutgoingRefusal { counts: Arc::clone(&self.counts), generation, bytes }
     }
 
     /// Returns whether the client has so many unread small replies that its next calls must wait.
@@ -144,8 +220,14 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn add_free_reply(&self, bytes: usize) {
+    /// Counts a reply without a reservation. Beyond what each client may have, it takes memory for
+    /// buffers. It exists already, so if there is none, the only way to free it is to close the client.
+    pub(super) fn add_free_reply(&self, bytes: usize) -> Option<Box<Held>> {
         self.free_reply_bytes.set(self.free_reply_bytes.get() + bytes);
+        if bytes == 0 || !self.is_behind() {
+            return None;
+        }
+        self.hold(Resource::BufferBytes, bytes).inspect_err(|_| self.budgets.close(self.number)).ok().map(Box::new)
     }
 
     pub(super) fn remove_free_reply(&self, bytes: usize) {
@@ -179,16 +261,7 @@ impl Client {
 
     /// Reserves memory for a reply. Waits for it for at most the remaining time of the call.
     pub(crate) async fn reserve_reply(&self, bytes: usize, left_ms: &mut u64) -> Result<Reserved, Error> {
-        let limits = self.limits();
-        let own = (&self.counts.replies, &limits.client_reply_bytes);
-        let common = (&self.budgets.replies, &limits.reply_bytes);
-        self.reserve(own, common, bytes as u64, left_ms).await.map_err(|limit| self.refuse_reply(limit))
-    }
-
-    fn refuse_reply(&self, limit: &Limit) -> Error {
-        let whose = if std::ptr::eq(limit, &self.limits().client_reply_bytes) { "this client" } else { "all clients" };
-        let what = format!("bytes of replies to {whose} are reserved or not received yet");
-        refuse(limit, &what, "receive them faster, or request less at a time")
+        self.reserve(Purpose::Reply, bytes as u64, bytes as u64, left_ms).await
     }
 
     /// Reserves the memory that a finished reply needs in addition to its reservation. Small
@@ -202,7 +275,8 @@ impl Client {
         }
         let limits = self.limits();
         // A reply that is larger than a budget needs all of it, but not more.
-        let needed = (bytes as u64).min(limits.client_reply_bytes.max()).min(limits.reply_bytes.max());
+        let needed =
+            (bytes as u64).min(limits.client_reply_bytes.max()).min(self.tenant().share_of(limits.reply_bytes.max()));
         let lack = needed.saturating_sub(has as u64);
         self.extend_reply(lack, lack, reserved)
     }
@@ -224,32 +298,25 @@ impl Client {
 
     /// Like [`Client::reserve_reply`], for such a reply.
     pub(crate) async fn reserve_assembled(&self, bytes: usize, left_ms: &mut u64) -> Result<Reserved, Error> {
-        let ([own, common], limits) = (self.shares_of_assembled(bytes), self.limits());
-        let refuse = |limit| self.refuse_reply(limit);
-        let own = self.take((&self.counts.replies, &limits.client_reply_bytes), own, left_ms).await.map_err(refuse)?;
-        let common = self.take((&self.budgets.replies, &limits.reply_bytes), common, left_ms).await.map_err(refuse)?;
-        Ok(Reserved { own, common })
+        let [own, common] = self.shares_of_assembled(bytes);
+        self.reserve(Purpose::Reply, own, common, left_ms).await
     }
 
     fn extend_reply(&self, own: u64, common: u64, reserved: &mut Option<Reserved>) -> Result<(), Error> {
-        let limits = self.limits();
-        let own = self.counts.replies.try_take(own).ok_or_else(|| self.refuse_reply(&limits.client_reply_bytes))?;
-        let common = self.budgets.replies.try_take(common).ok_or_else(|| {
-            self.budgets.close_stalled();
-            self.refuse_reply(&limits.reply_bytes)
+        let more = self.try_reserve(Purpose::Reply, own, common).map_err(|scope| {
+            self.close_stalled(scope);
+            self.refuse_memory(Purpose::Reply, scope)
         })?;
         match reserved {
-            Some(reserved) => reserved.merge(Reserved { own, common }),
-            None => *reserved = Some(Reserved { own, common }),
+            Some(reserved) => reserved.merge(more),
+            None => *reserved = Some(more),
         }
         Ok(())
     }
 
     /// Reserves memory for a request that is about to arrive, if it is available now.
     pub fn try_reserve_request(&self, bytes: usize) -> Option<Reserved> {
-        let own = self.counts.requests.try_take(bytes as u64)?;
-        let common = self.budgets.requests.try_take(bytes as u64)?;
-        Some(Reserved { own, common })
+        self.try_reserve(Purpose::Request, bytes as u64, bytes as u64).ok()
     }
 
     /// Reserves memory for a request that is about to arrive, and waits for it for at most
@@ -262,16 +329,17 @@ impl Client {
         waiting_max: u32,
     ) -> Result<Reserved, Error> {
         let _waiting = Waiting::new(&self);
-        if self.waiting.get() > waiting_max || self.budgets.waiting.load(Relaxed) > WAITING_MAX {
+        let place = self.hold(Resource::WaitingRequests, 1);
+        if self.waiting.get() > waiting_max || place.is_err() {
             left_ms = 0;
         }
-        let limits = self.limits();
-        let own = (&self.counts.requests, &limits.client_request_bytes);
-        let common = (&self.budgets.requests, &limits.request_bytes);
-        self.reserve(own, common, bytes as u64, &mut left_ms).await.map_err(|limit| {
-            let whose = if std::ptr::eq(limit, own.1) { "this client" } else { "all clients" };
-            refuse(limit, &format!("bytes of requests from {whose} are in progress"), "send fewer at a time")
-        })
+        self.reserve_unread_request(bytes, left_ms).await
+    }
+
+    /// Like [`Client::reserve_request`], for a request that stays in its socket while it waits. Any
+    /// number of these can wait.
+    pub async fn reserve_unread_request(&self, bytes: usize, mut left_ms: u64) -> Result<Reserved, Error> {
+        self.reserve(Purpose::Request, bytes as u64, bytes as u64, &mut left_ms).await
     }
 
     /// Counts the rest of a request, about this many bytes, as data that the client must still
@@ -285,25 +353,54 @@ impl Client {
     /// Admits a large write to the shards. Waits behind other large writes, for at most the
     /// remaining time of the call.
     pub(crate) async fn queue_write(&self, request: &Reserved, left_ms: &mut u64) -> Result<Permit, Error> {
+        let queued = self.take_shared(|share| &share.writes, &self.budgets.writes, request.own.amount(), left_ms).await;
         let limit = &self.limits().write_queue_bytes;
-        let queued = self.take((&self.budgets.writes, limit), request.own.amount(), left_ms).await;
-        queued.map_err(|limit| refuse(limit, "bytes of large writes are in progress", "write less at a time"))
+        queued.ok_or_else(|| refuse(limit, "bytes of large writes are in progress", "write less at a time"))
     }
 
-    /// Counts a scan, which may hold a view of the store. If the client has too many scans, waits
-    /// until others have ended, for at most the remaining time of the call.
+    /// Admits a write of an identity that is too small for [`Client::queue_write`].
+    pub(crate) async fn queue_medium_write(&self, bytes: usize, left_ms: &mut u64) -> Result<Permit, Error> {
+        let queued = take(&self.share().medium_writes, bytes as u64, left_ms, || {}).await;
+        let limit = &self.limits().write_queue_bytes;
+        queued.ok_or_else(|| refuse(limit, "bytes of this identity's writes are in progress", "write less at a time"))
+    }
+
+    /// Reserves memory for a large task, which waits at its executor.
+    pub(crate) async fn queue_task(&self, bytes: usize, left_ms: &mut u64) -> Result<Permit, Error> {
+        let queued = self.take_shared(|share| &share.tasks, &self.budgets.tasks, bytes as u64, left_ms).await;
+        let limit = &self.budgets.task_bytes;
+        let max = self.tenant().share_of(limit.max());
+        queued.ok_or_else(|| refuse_at(limit, max, "bytes of large commands wait to run", "send fewer at a time"))
+    }
+
+    /// Counts a scan, which may hold a view of the store. If the client or its identity has too many
+    /// scans, waits until others have ended, for at most the remaining time of the call.
     pub async fn begin_scan(&self, left_ms: &mut u64) -> Result<Permit, Error> {
         let limit = &self.limits().client_scans;
-        self.take((&self.counts.scans, limit), 1, left_ms)
-            .await
-            .map_err(|limit| refuse(limit, "scans of this client are in progress", "end some of them"))
+        let own = take(&self.counts.scans, 1, left_ms, || {}).await;
+        let own = own.ok_or_else(|| refuse(limit, "scans of this client are in progress", "end some of them"))?;
+        if self.tenant() == Tenant::Everybody {
+            return Ok(own);
+        }
+        let Some(share) = take(&self.share().scans, 1, left_ms, || self.close_stalled(Scope::Identity)).await else {
+            limit.refuse();
+            let max = self.tenant().share_of(VIEWS_MAX as u64);
+            return Err(Error::Overloaded(format!("{max} scans of this identity are in progress, the maximum")));
+        };
+        Ok(own.with_share(Some(share)))
     }
 
     /// Counts a watch, which lasts as long as the client wants.
     pub fn begin_watch(&self) -> Result<Permit, Error> {
+        self.begin_watch_with(0)
+    }
+
+    /// Like [`Client::begin_watch`], for a watch that keeps this many bytes of its request.
+    pub(crate) fn begin_watch_with(&self, bytes: usize) -> Result<Permit, Error> {
         let limit = &self.limits().client_watches;
-        let held = self.counts.watches.try_take(1);
-        held.ok_or_else(|| refuse(limit, "watches of this client are in progress", "end some of them"))
+        let own = self.counts.watches.try_take(1);
+        let own = own.ok_or_else(|| refuse(limit, "watches of this client are in progress", "end some of them"))?;
+        Ok(own.with_held([self.hold(Resource::Watches, 1)?, self.hold(Resource::HeldBytes, WATCH_BYTES + bytes)?]))
     }
 
     /// Counts a pipeline. The first one is free, because the client library opens one by itself.
@@ -313,178 +410,12 @@ impl Client {
         self.pipelines.set(self.pipelines.get() + 1);
         Ok(PipelineGuard { client: Rc::clone(self), _watch })
     }
-
-    async fn reserve<'a>(
-        &self,
-        own: (&Budget, &'a Limit),
-        common: (&Budget, &'a Limit),
-        bytes: u64,
-        left_ms: &mut u64,
-    ) -> Result<Reserved, &'a Limit> {
-        // Take from the client's own budget first. Then a client that waits for it does not hold a
-        // part of the shared budget.
-        let own = self.take(own, bytes, left_ms).await?;
-        let common = self.take(common, bytes, left_ms).await?;
-        Ok(Reserved { own, common })
-    }
-
-    async fn take<'a>(
-        &self,
-        (budget, limit): (&Budget, &'a Limit),
-        amount: u64,
-        left_ms: &mut u64,
-    ) -> Result<Permit, &'a Limit> {
-        if let Some(held) = budget.try_take(amount) {
-            return Ok(held);
-        }
-        if *left_ms == 0 {
-            return Err(limit);
-        }
-        // Boxed, because it is rare, and would make the future of every call larger.
-        Box::pin(self.wait(budget, limit, amount, left_ms)).await
-    }
-
-    async fn wait<'a>(
-        &self,
-        budget: &Budget,
-        limit: &'a Limit,
-        amount: u64,
-        left_ms: &mut u64,
-    ) -> Result<Permit, &'a Limit> {
-        let until_ms = runtime::now().mono_ms + *left_ms;
-        let mut taken = pin!(budget.take(amount));
-        loop {
-            let pause = STALLED_CHECK_AFTER.min(Duration::from_millis(*left_ms));
-            let held = within(pause, taken.as_mut()).await;
-            *left_ms = until_ms.saturating_sub(runtime::now().mono_ms);
-            match held {
-                Some(held) => return Ok(held),
-                None if *left_ms == 0 => return Err(limit),
-                None if self.budgets.is_held_by_clients(budget) => self.budgets.close_stalled(),
-                None => {}
-            }
-        }
-    }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
         // Return the leases here, because refusals can outlive their client.
-        self.budgets.calls.fetch_sub(self.counts.leased.swap(0, Relaxed), Relaxed);
+        self.counts.return_leased(self.counts.leased.load(Relaxed));
         self.budgets.disconnect(self.number);
-    }
-}
-
-async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
-    let late = async {
-        runtime::sleep(time).await;
-        None
-    };
-    futures_lite::future::or(async { Some(future.await) }, late).await
-}
-
-fn refuse(limit: &Limit, what: &str, try_this: &str) -> Error {
-    limit.refuse();
-    Error::Overloaded(format!("{} {what}, the maximum: {try_this} (the node's {})", limit.max(), limit.flag))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Outgoing, Settings};
-    use bytes::Bytes;
-    use futures_lite::future::{block_on, poll_once};
-
-    const MEMORY: u64 = 1 << 20;
-
-    fn budgets() -> Arc<Budgets> {
-        Budgets::new(&Settings { max_request_memory: MEMORY, max_reply_memory: MEMORY, ..Settings::default() })
-    }
-
-    fn taken(budgets: &Budgets, name: &str) -> u64 {
-        budgets.status().iter().find(|limit| limit.name == name).unwrap().used
-    }
-
-    #[test]
-    fn unread_small_replies_delay_further_calls_but_are_never_refused() {
-        let budgets = budgets();
-        let (greedy, _closed) = budgets.connect();
-        let _all = block_on(greedy.reserve_reply(MEMORY as usize, &mut 0)).unwrap();
-        let (client, _closed) = budgets.connect();
-        let reply = || {
-            let (bytes, mut reserved) = (Bytes::from(vec![0; SMALL_REPLY_BYTES_MAX]), None);
-            client.cover_reply(bytes.len(), &mut reserved).unwrap();
-            Outgoing::new(bytes, client.begin().unwrap(), reserved)
-        };
-        let mut replies: Vec<_> = (0..4).map(|_| reply()).collect();
-        assert!(block_on(poll_once(client.catch_up(&mut 1_000))).is_some());
-        replies.extend((0..100).map(|_| reply()));
-        assert!(client.is_behind());
-        let mut next = pin!(client.caught_up.notified());
-        assert!(block_on(poll_once(next.as_mut())).is_none());
-        replies.truncate(4);
-        assert!(block_on(poll_once(next)).is_some());
-        assert!(!client.is_behind());
-    }
-
-    #[test]
-    fn a_refusal_counts_as_a_call_until_its_headers_are_sent() {
-        let budgets = budgets();
-        let (client, _closed) = budgets.connect();
-        let mut refusals: Vec<_> = (0..100).map(|_| client.begin_refusal(200)).collect();
-        let call = client.begin().unwrap();
-        assert_eq!((taken(&budgets, "client_calls"), taken(&budgets, "calls")), (101, 32));
-        drop(call);
-        refusals.truncate(1);
-        assert_eq!(taken(&budgets, "calls"), 0, "an idle client holds none");
-        drop((client, refusals));
-        assert_eq!(taken(&budgets, "calls"), 0);
-    }
-
-    #[test]
-    fn a_reply_that_is_larger_than_expected_reserves_more() {
-        let budgets = budgets();
-        let (client, _closed) = budgets.connect();
-        let mut reserved = Some(block_on(client.reserve_reply(64 << 10, &mut 0)).unwrap());
-        client.cover_reply(640 << 10, &mut reserved).unwrap();
-        assert_eq!(taken(&budgets, "reply_bytes"), 640 << 10);
-        let (other, _closed) = budgets.connect();
-        assert!(other.cover_reply(640 << 10, &mut None).is_err());
-    }
-
-    #[test]
-    fn a_reply_that_is_larger_than_a_budget_needs_only_all_of_it() {
-        for (max_reply_memory, max_reply_memory_per_client) in [(MEMORY, 64 * MEMORY), (64 * MEMORY, MEMORY)] {
-            let budgets =
-                Budgets::new(&Settings { max_reply_memory, max_reply_memory_per_client, ..Settings::default() });
-            let (client, _closed) = budgets.connect();
-            for expected in [64 << 10, 2 * MEMORY as usize] {
-                let mut reserved = Some(block_on(client.reserve_reply(expected, &mut 0)).unwrap());
-                client.cover_reply(2 * MEMORY as usize, &mut reserved).unwrap();
-            }
-        }
-    }
-
-    #[test]
-    fn no_client_is_closed_for_a_budget_that_it_does_not_hold() {
-        let budgets = budgets();
-        let (client, _closed) = budgets.connect();
-        let counts = &client.counts;
-        for budget in [&counts.requests, &counts.replies, &counts.scans, &budgets.writes] {
-            assert!(!budgets.is_held_by_clients(budget));
-        }
-        assert!(budgets.is_held_by_clients(&budgets.replies));
-    }
-
-    #[test]
-    fn the_number_of_requests_that_wait_for_memory_is_limited() {
-        let budgets = budgets();
-        let (client, _closed) = budgets.connect();
-        let _all = client.try_reserve_request(MEMORY as usize).unwrap();
-        let _waiting: Vec<_> = (0..WAITING_MAX).map(|_| Waiting::new(&client)).collect();
-        let (other, _closed) = budgets.connect();
-        // This must not wait, because the test has no executor.
-        let refused = block_on(other.reserve_request(1, 1_000, 1)).unwrap_err();
-        assert!(refused.to_string().contains("--max-request-memory"), "{refused}");
     }
 }

@@ -1,10 +1,11 @@
 //! The counters and budgets of a client, which other executors can read.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::Budgets;
 use super::budget::Budget;
 use super::settings::Limits;
+use super::shares::{Share, try_add};
 use super::unfinished::Unfinished;
 
 /// The number of concurrent calls that each client can always make, whatever the other clients do.
@@ -27,10 +28,12 @@ pub(super) struct Counts {
     pub replies: Budget,
     pub scans: Budget,
     pub watches: Budget,
+    /// The share of the identity that the client has shown last.
+    share: Mutex<Arc<Share>>,
 }
 
 impl Counts {
-    pub fn new(limits: &Limits) -> Counts {
+    pub fn new(limits: &Limits, share: Arc<Share>) -> Counts {
         Counts {
             calls: AtomicU64::new(0),
             leased: AtomicU64::new(0),
@@ -39,6 +42,7 @@ impl Counts {
             replies: Budget::of_bytes(limits.client_reply_bytes.max()),
             scans: Budget::of_count(limits.client_scans.max()),
             watches: Budget::of_count(limits.client_watches.max()),
+            share: Mutex::new(share),
         }
     }
 
@@ -50,14 +54,46 @@ impl Counts {
         self.watches.resize(limits.client_watches.max());
     }
 
-    pub(super) fn end_call(&self, budgets: &Budgets) {
+    pub(super) fn share(&self) -> MutexGuard<'_, Arc<Share>> {
+        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts the client for another identity, with the calls that it has leased.
+    pub(super) fn move_to(&self, share: Arc<Share>) {
+        let leased = self.leased.load(Relaxed);
+        share.leased_calls.fetch_add(leased, Relaxed);
+        std::mem::replace(&mut *self.share(), share).leased_calls.fetch_sub(leased, Relaxed);
+    }
+
+    /// Takes further calls from the budgets of the identity and the node, if both have some.
+    pub(super) fn lease(&self) -> bool {
+        let share = self.share();
+        let max = share.budgets.limits.calls.max();
+        if !try_add(&share.leased_calls, CALLS_PER_LEASE, share.tenant.share_of(max).max(CALLS_PER_LEASE)) {
+            return false;
+        }
+        if !try_add(&share.budgets.calls, CALLS_PER_LEASE, max) {
+            share.leased_calls.fetch_sub(CALLS_PER_LEASE, Relaxed);
+            return false;
+        }
+        add(&self.leased, CALLS_PER_LEASE as i64);
+        true
+    }
+
+    pub(super) fn return_leased(&self, calls: u64) {
+        let share = self.share();
+        add(&self.leased, -(calls as i64));
+        share.leased_calls.fetch_sub(calls, Relaxed);
+        share.budgets.calls.fetch_sub(calls, Relaxed);
+    }
+
+    pub(super) fn end_call(&self) {
         let (calls, leased) = (add(&self.calls, -1), self.leased.load(Relaxed));
         // Return a lease only if a few more calls than that are free. Otherwise, a client whose
         // number of calls varies would take and return leases all the time. An idle client returns
         // all of them.
         if calls + CALLS_PER_LEASE <= leased + CALLS_GUARANTEED / 2 {
-            add(&self.leased, -(CALLS_PER_LEASE as i64));
-            budgets.calls.fetch_sub(CALLS_PER_LEASE, Relaxed);
+            self.return_leased(CALLS_PER_LEASE);
         }
     }
 }

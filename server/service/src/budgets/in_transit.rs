@@ -4,24 +4,28 @@
 use std::io::IoSlice;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
 
-use super::Budgets;
 use super::budget::Permit;
 use super::client::Client;
 use super::counts::Counts;
+use super::shares::{Held, Resource, Share};
 
 /// A call in progress. It counts until this is dropped.
 #[derive(Debug)]
 pub struct CallGuard {
     pub(super) client: Rc<Client>,
+    /// The share in whose [`Resource::Calls`] it counts, if any.
+    pub(super) share: Option<Arc<Share>>,
 }
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        self.client.counts.end_call(&self.client.budgets);
+        self.client.counts.end_call();
+        if let Some(share) = &self.share {
+            share.remove(Resource::Calls, 1);
+        }
     }
 }
 
@@ -38,7 +42,8 @@ impl Drop for PipelineGuard {
     }
 }
 
-/// Memory that is reserved for a request or a reply, in the client's budget and in the node's.
+/// Memory that is reserved for a request or a reply, in the budgets of the client, its identity and
+/// the node.
 #[derive(Debug)]
 pub struct Reserved {
     pub(super) own: Permit,
@@ -68,7 +73,6 @@ pub(super) struct Waiting<'a>(&'a Client);
 impl Waiting<'_> {
     pub(super) fn new(client: &Client) -> Waiting<'_> {
         client.waiting.set(client.waiting.get() + 1);
-        client.budgets.waiting.fetch_add(1, Relaxed);
         Waiting(client)
     }
 }
@@ -76,7 +80,6 @@ impl Waiting<'_> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.waiting.set(self.0.waiting.get() - 1);
-        self.0.budgets.waiting.fetch_sub(1, Relaxed);
     }
 }
 
@@ -107,7 +110,6 @@ impl Drop for IncomingRequest {
 /// written them. Headers must be `Send`, although these never leave the executor of their client.
 #[derive(Debug)]
 pub struct OutgoingRefusal {
-    pub(super) budgets: Arc<Budgets>,
     pub(super) counts: Arc<Counts>,
     pub(super) generation: usize,
     pub(super) bytes: usize,
@@ -116,7 +118,7 @@ pub struct OutgoingRefusal {
 impl Drop for OutgoingRefusal {
     fn drop(&mut self) {
         self.counts.unfinished.advance(self.generation, self.bytes);
-        self.counts.end_call(&self.budgets);
+        self.counts.end_call();
     }
 }
 
@@ -130,6 +132,7 @@ pub struct Outgoing {
     /// The number of bytes without a reservation.
     free_bytes: usize,
     _reserved: Option<Reserved>,
+    _buffer: Option<Box<Held>>,
 }
 
 impl Outgoing {
@@ -143,9 +146,9 @@ impl Outgoing {
             reserved.shrink(bytes.len());
             client.expect_less(bytes.len());
         }
-        client.add_free_reply(free_bytes);
+        let buffer = client.add_free_reply(free_bytes);
         let generation = client.counts.unfinished.begin(bytes.len());
-        Outgoing { bytes, call: Some(call), generation, free_bytes, _reserved: reserved }
+        Outgoing { bytes, call: Some(call), generation, free_bytes, _reserved: reserved, _buffer: buffer }
     }
 
     /// Creates a part of a reply whose call continues.
@@ -155,13 +158,13 @@ impl Outgoing {
 
     /// Creates a few bytes that belong to no call.
     pub fn uncounted(bytes: Bytes) -> Outgoing {
-        Outgoing { bytes, call: None, generation: 0, free_bytes: 0, _reserved: None }
+        Outgoing { bytes, call: None, generation: 0, free_bytes: 0, _reserved: None, _buffer: None }
     }
 }
 
 impl Drop for Outgoing {
     fn drop(&mut self) {
-        if let Some(CallGuard { client }) = &self.call {
+        if let Some(CallGuard { client, .. }) = &self.call {
             client.remove_free_reply(self.free_bytes);
             client.counts.unfinished.cancel(self.generation, self.bytes.len());
         }
@@ -183,7 +186,7 @@ impl Buf for Outgoing {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-        if let Some(CallGuard { client }) = &self.call {
+        if let Some(CallGuard { client, .. }) = &self.call {
             client.counts.unfinished.advance(self.generation, count);
         }
     }

@@ -1,14 +1,17 @@
-//! The limits on memory and concurrency for a node, a client and a call, in all protocols.
+//! The limits on memory and concurrency for a node, an identity, a client and a call, in all protocols.
 //!
 //! A protocol registers each client ([`Budgets::connect`]), serves every call through a
 //! [`Call`](crate::Call), and keeps an [`Outgoing`] for each reply until its transport has sent it.
 //! This is all that a protocol needs to respect the limits.
 //!
 //! - [`budget`] is an amount that many calls share;
-//! - [`settings`] has the limits and their options;
+//! - [`settings`] has the limits and their options, which the node's memory budget may reduce;
+//! - [`shares`] has the part of each budget that one identity can take, and [`reserve`] takes from
+//!   all three levels;
 //! - [`client`] has the budgets of one connection, and [`in_transit`] the guards for its data in
 //!   transit;
 //! - [`Budgets::change`] applies a reloaded configuration, also to connected clients;
+//! - [`turns`] shares the time of an executor among identities;
 //! - [`unfinished`] finds stalled clients, which keep others waiting;
 //! - this file has the budgets that all clients of a node share.
 
@@ -16,26 +19,44 @@ pub mod budget;
 pub mod client;
 mod counts;
 pub mod in_transit;
+mod reserve;
 pub mod settings;
+mod shares;
+#[cfg(test)]
+mod tests;
+mod turns;
 mod unfinished;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
+use drey_io::internal::MemoryPlan;
 use drey_io::mailbox::{ReplySender, reply};
 use drey_io::runtime;
 
-use budget::Budget;
+use budget::{Budget, Limit};
 use counts::Counts;
 use settings::Limits;
+pub(crate) use shares::Tenant;
+use shares::{Share, Usage};
 use unfinished::StallCheck;
 
 pub use client::{Client, Closed};
 pub use in_transit::Outgoing;
 pub use settings::Settings;
+pub use shares::{Held, Resource};
+pub use turns::InTurns;
+
+/// The maximum number of requests of all clients that wait for memory. The first part of each one
+/// fills its flow-control window.
+const WAITING_MAX: u64 = 128;
+
+/// The maximum size of the published messages that wait, however much memory there is.
+const MESSAGE_BYTES_MAX: u64 = 256 << 20;
 
 /// The minimum time between two checks for stalled clients.
 const STALLED_CHECK_INTERVAL_MS: u64 = 1_000;
@@ -55,8 +76,13 @@ pub struct Budgets {
     pub(crate) writes: Budget,
     /// The number of calls that clients have leased.
     pub(crate) calls: AtomicU64,
-    /// The number of requests that wait for memory.
-    pub(crate) waiting: AtomicU64,
+    /// Large tasks that wait or run, and their limit.
+    tasks: Budget,
+    task_bytes: Limit,
+    pub(crate) memory: MemoryPlan,
+    resources: [Limit; Resource::ALL.len()],
+    usage: Usage,
+    shares: Mutex<BTreeMap<Tenant, Weak<Share>>>,
     clients: Mutex<Clients>,
     checked_ms: AtomicU64,
     closed: AtomicU64,
@@ -103,30 +129,57 @@ struct Connected {
 }
 
 impl Budgets {
-    /// Creates the budgets of a node, with nothing in use.
+    /// Creates the budgets of a node, with nothing in use. They fit into [`drey_io::memory_budget`].
     pub fn new(settings: &Settings) -> Arc<Budgets> {
-        let limits = Limits::new(settings);
-        Arc::new(Budgets {
-            requests: Budget::of_bytes(limits.request_bytes.max()),
-            replies: Budget::of_bytes(limits.reply_bytes.max()),
-            writes: Budget::of_bytes(limits.write_queue_bytes.max()),
-            limits,
+        Budgets::within(settings, MemoryPlan::current())
+    }
+
+    fn within(settings: &Settings, memory: MemoryPlan) -> Arc<Budgets> {
+        let task_bytes = memory.task_bytes().min(TASKS_PENDING_BYTES_MAX as u64);
+        let budgets = Budgets {
+            limits: Limits::new(settings),
+            requests: Budget::of_bytes(0),
+            replies: Budget::of_bytes(0),
+            writes: Budget::of_bytes(0),
             calls: AtomicU64::new(0),
-            waiting: AtomicU64::new(0),
-            clients: Mutex::new(Clients { cors_origins: settings.cors_origins.clone().into(), ..Clients::default() }),
+            tasks: Budget::of_bytes(task_bytes),
+            task_bytes: Limit::new("task_bytes", "--memory", task_bytes),
+            memory,
+            resources: Resource::ALL.map(Resource::limit),
+            usage: Usage::default(),
+            shares: Mutex::default(),
+            clients: Mutex::default(),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),
-        })
+        };
+        let three_quarters = |max: usize| max as u64 / 4 * 3;
+        for (resource, max) in [
+            (Resource::HeldBytes, memory.held_bytes()),
+            (Resource::MessageBytes, memory.message_bytes().min(MESSAGE_BYTES_MAX)),
+            (Resource::BufferBytes, memory.buffer_bytes()),
+            (Resource::WindowBytes, memory.window_bytes()),
+            (Resource::WaitingRequests, WAITING_MAX),
+            (Resource::Watches, three_quarters(WATCHES_WAITING_MAX)),
+            // The first client with an identity finds out the node's limit.
+            (Resource::Connections, drey_io::open_files::CLIENTS_DEFAULT as u64),
+        ] {
+            budgets.limit_of(resource).set_max(max);
+        }
+        budgets.change(settings);
+        Arc::new(budgets)
     }
 
     /// Changes all limits, also for connected clients. A lower limit applies once the excess was
     /// returned. Changed origins of web pages apply to new connections.
     pub fn change(&self, settings: &Settings) {
-        self.limits.change(settings);
+        self.limits.change_within(settings, self.memory);
         let limits = &self.limits;
         self.requests.resize(limits.request_bytes.max());
         self.replies.resize(limits.reply_bytes.max());
         self.writes.resize(limits.write_queue_bytes.max());
+        let calls = u64::from(settings.max_calls).max(REQUESTS_PENDING_MAX as u64);
+        self.limit_of(Resource::Calls).set_within(calls / 4 * 3, self.memory.calls() / 4 * 3);
+        self.all_shares().iter().for_each(|share| share.resize());
         let mut clients = self.clients();
         clients.cors_origins = settings.cors_origins.clone().into();
         clients.connected.values().for_each(|client| client.counts.resize(limits));
@@ -135,8 +188,9 @@ impl Budgets {
     /// Registers a client. When the future completes, the client's connection must be closed.
     pub fn connect(self: &Arc<Self>) -> (Rc<Client>, Closed) {
         let (close, closed) = reply();
+        let share = self.share(Tenant::Everybody);
         let mut clients = self.clients();
-        let counts = Arc::new(Counts::new(&self.limits));
+        let counts = Arc::new(Counts::new(&self.limits, share));
         let cors_origins = Arc::clone(&clients.cors_origins);
         clients.last += 1;
         let number = clients.last;
@@ -149,26 +203,50 @@ impl Budgets {
         self.clients().connected.remove(&number);
     }
 
-    /// Returns whether other clients can return parts of this budget. Only the client itself can
-    /// free its own budget, and only the shards can finish large writes.
-    pub(crate) fn is_held_by_clients(&self, budget: &Budget) -> bool {
-        [&self.requests, &self.replies].into_iter().any(|common| std::ptr::eq(common, budget))
+    /// Closes the connection of a client that exceeds a limit.
+    fn close(&self, number: u64) {
+        let close = self.clients().connected.get_mut(&number).and_then(|client| client.close.take());
+        if close.is_some_and(|close| close.send(()).is_ok()) {
+            tracing::warn!("closed a client with too many unread replies, or whose identity has too many connections");
+        }
     }
 
-    /// Closes the clients that do not continue their transfers. Call this when a budget that
-    /// clients hold is exhausted. It checks at most once a second.
-    pub(crate) fn close_stalled(&self) {
-        self.close_stalled_at(runtime::now().mono_ms);
+    fn limit_of(&self, resource: Resource) -> &Limit {
+        &self.resources[resource as usize]
     }
 
-    fn close_stalled_at(&self, now_ms: u64) {
-        let checked_ms = self.checked_ms.load(Relaxed);
+    fn share(self: &Arc<Self>, tenant: Tenant) -> Arc<Share> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        shares.get(&tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let share = Arc::new(Share::new(tenant, Arc::clone(self)));
+            shares.retain(|_, share| share.strong_count() > 0);
+            shares.insert(tenant, Arc::downgrade(&share));
+            share
+        })
+    }
+
+    fn all_shares(&self) -> Vec<Arc<Share>> {
+        self.shares.lock().unwrap_or_else(PoisonError::into_inner).values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Closes the clients that do not continue their transfers: all, or those of one identity. Call
+    /// this when a budget that these clients hold is exhausted. It checks at most once a second.
+    fn close_stalled(&self, of: Option<&Share>) {
+        self.close_stalled_at(of, runtime::now().mono_ms);
+    }
+
+    fn close_stalled_at(&self, of: Option<&Share>, now_ms: u64) {
+        let checked = of.map_or(&self.checked_ms, |share| &share.checked_ms);
+        let checked_ms = checked.load(Relaxed);
         if now_ms < checked_ms + STALLED_CHECK_INTERVAL_MS
-            || self.checked_ms.compare_exchange(checked_ms, now_ms, Relaxed, Relaxed).is_err()
+            || checked.compare_exchange(checked_ms, now_ms, Relaxed, Relaxed).is_err()
         {
             return;
         }
         for client in self.clients().connected.values_mut() {
+            if of.is_some_and(|share| share.tenant != client.counts.share().tenant) {
+                continue;
+            }
             if client.check.is_stalled(&client.counts.unfinished, now_ms)
                 && let Some(close) = client.close.take()
             {
@@ -183,12 +261,12 @@ impl Budgets {
         }
     }
 
-    /// Returns the state of all limits. For limits per client, this is the use of the client that
-    /// uses most.
+    /// Returns the state of all limits. For limits per client or identity, this is the use of the one
+    /// that uses most.
     pub fn status(&self) -> Vec<LimitStatus> {
         let [calls, scans, watches, requests, replies] = self.clients().maxima(runtime::now().mono_ms);
         let limits = &self.limits;
-        vec![
+        let mut status = vec![
             limits.calls.status(self.calls.load(Relaxed)),
             limits.client_calls.status(calls),
             limits.client_scans.status(scans),
@@ -200,72 +278,21 @@ impl Budgets {
             limits.reply_bytes.status(self.replies.taken()),
             limits.client_reply_bytes.status(replies),
             limits.call_reply_bytes.status(0),
-        ]
+            self.task_bytes.status(self.tasks.taken()),
+        ];
+        let shares = self.all_shares();
+        status.extend(Resource::ALL.map(|resource| {
+            let identities = shares.iter().filter(|share| matches!(share.tenant, Tenant::Identity(_)));
+            let used = match resource.is_of_node() {
+                true => self.usage.of(resource).load(Relaxed),
+                false => identities.map(|share| share.usage.of(resource).load(Relaxed)).max().unwrap_or(0),
+            };
+            self.limit_of(resource).status(used)
+        }));
+        status
     }
 
     fn clients(&self) -> std::sync::MutexGuard<'_, Clients> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-    use futures_lite::future::{block_on, poll_once};
-
-    use unfinished::STALLED_MS_MAX;
-
-    fn budgets(max_calls: u32) -> Arc<Budgets> {
-        Budgets::new(&Settings { max_calls, ..Settings::default() })
-    }
-
-    #[test]
-    fn each_client_can_always_make_some_calls() {
-        let budgets = budgets(64);
-        let (greedy, _closed) = budgets.connect();
-        let calls: Vec<_> = std::iter::from_fn(|| greedy.begin().ok()).collect();
-        assert_eq!(calls.len(), 16 + 64);
-        let refused = greedy.begin().unwrap_err().to_string();
-        assert!(refused.contains("--max-calls"), "{refused}");
-        let (other, _closed) = budgets.connect();
-        let few: Vec<_> = std::iter::from_fn(|| other.begin().ok()).collect();
-        assert_eq!(few.len(), 16);
-        let status = budgets.status();
-        assert_eq!((status[0].used, status[0].refused, status[1].used), (64, 3, 80));
-        drop((calls, greedy));
-        assert!(other.begin().is_ok(), "what the other had is free again");
-    }
-
-    #[test]
-    fn an_idle_client_holds_no_calls() {
-        let budgets = budgets(64);
-        let (client, _closed) = budgets.connect();
-        let calls: Vec<_> = (0..17).map(|_| client.begin().unwrap()).collect();
-        assert_eq!(budgets.status()[0].used, 32);
-        drop(calls);
-        assert_eq!(budgets.status()[0].used, 0);
-    }
-
-    #[test]
-    fn only_stalled_clients_are_closed() {
-        let start_ms = runtime::now().mono_ms;
-        let budgets = budgets(64);
-        let connect = || {
-            let (client, closed) = budgets.connect();
-            let reply = Outgoing::part(Bytes::from_static(b"reply"), &client, None);
-            (client, closed, reply)
-        };
-        let (stalled, mut stalled_closed, _unread) = connect();
-        let (_reading, mut reading_closed, unread) = connect();
-        let (_idle, mut idle_closed) = budgets.connect();
-        budgets.close_stalled_at(start_ms + STALLED_MS_MAX);
-        assert!(block_on(poll_once(&mut stalled_closed)).is_none(), "this is the first check of its transfers");
-        drop(unread);
-        drop(Outgoing::part(Bytes::from_static(b"another"), &stalled, None));
-        budgets.close_stalled_at(start_ms + 2 * STALLED_MS_MAX);
-        assert_eq!(block_on(poll_once(&mut stalled_closed)), Some(Ok(())));
-        assert!(block_on(poll_once(&mut reading_closed)).is_none());
-        assert!(block_on(poll_once(&mut idle_closed)).is_none());
     }
 }

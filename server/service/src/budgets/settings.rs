@@ -1,6 +1,7 @@
 //! The limits for clients, as options of `drey start`.
 
 use clap::Args;
+use drey_io::internal::MemoryPlan;
 
 use super::budget::Limit;
 use crate::text::size;
@@ -158,6 +159,22 @@ impl Limits {
     pub fn change(&self, settings: &Settings) {
         let changed = Limits::new(settings);
         self.all().into_iter().zip(changed.all()).for_each(|(limit, changed)| limit.set_max(changed.max()));
+    }
+
+    /// Like [`Limits::change`], but no limit exceeds its part of the memory budget.
+    pub(super) fn change_within(&self, settings: &Settings, memory: MemoryPlan) {
+        let changed = Limits::new(settings);
+        let parts = [
+            (&self.calls, memory.calls()),
+            (&self.request_bytes, memory.request_bytes()),
+            (&self.client_request_bytes, memory.request_bytes()),
+            (&self.reply_bytes, memory.reply_bytes()),
+            (&self.client_reply_bytes, memory.reply_bytes()),
+        ];
+        for (limit, changed) in self.all().into_iter().zip(changed.all()) {
+            let part = parts.iter().find(|(known, _)| known.name == limit.name);
+            limit.set_within(changed.max(), part.map_or(u64::MAX, |(_, part)| *part));
+        }
     }
 }
 

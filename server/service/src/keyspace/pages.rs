@@ -89,6 +89,8 @@ impl Keyspace<'_> {
     pub(super) fn cover(self, bytes: usize) -> Result<(), Error> {
         let limit = &self.call.client().limits().reply_bytes;
         let bytes_max = BYTES_MAX.min(BUDGETS_MAX.saturating_mul(limit.max() as usize));
+        // The result and its encoding exist at once, and only a part of the first has a reservation.
+        let bytes_max = (bytes_max as u64).min(self.call.client().budgets().memory.reply_bytes()) as usize;
         if bytes > bytes_max {
             limit.refuse();
             return Err(Error::invalid(format!("the response has more than {} MiB: use a limit", bytes_max >> 20)));

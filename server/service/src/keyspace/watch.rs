@@ -52,11 +52,12 @@ impl Keyspace<'_> {
     /// Creates a watcher, which counts as one of its client's.
     pub fn watch(self, range: KeyRange, from: Version, with_previous: bool) -> Result<Watcher, Error> {
         range.check()?;
+        let (permit, range) = crate::watch::begin(self.call, &range)?;
         let mut read = EventsRead::default();
         (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
         (read.watcher, read.bytes_max) = (WATCHERS.fetch_add(1, Relaxed), SMALL_REPLY_BYTES_MAX);
         Ok(Watcher {
-            _permit: self.call.client().begin_watch()?,
+            _permit: permit,
             watching: self.call.backend().metrics().watch(),
             call: self.call.new_part(0),
             name: self.name.clone(),
@@ -124,13 +125,20 @@ impl Watcher {
             },
         };
         (self.read.from, self.read.origin) = (events.next, events.origin);
-        (self.read.bytes_max, self.reads_store) = match events.end {
+        let end = match events.end {
+            // The client must read the keys again, in pages, as if no node could send this version.
+            EventsEnd::Needs(bytes) if bytes as u64 > self.call.client().budgets().memory.reply_bytes() => {
+                EventsEnd::Compacted(events.next.next())
+            }
+            end => end,
+        };
+        (self.read.bytes_max, self.reads_store) = match end {
             EventsEnd::More => (LARGE_BYTES, false),
             EventsEnd::Stored => (LARGE_BYTES, true),
             EventsEnd::Needs(bytes) => (bytes.max(LARGE_BYTES), self.reads_store || bytes > FROM_MEMORY_BYTES_MAX),
             _ => (SMALL_REPLY_BYTES_MAX, false),
         };
-        if let EventsEnd::Compacted(first) = events.end {
+        if let EventsEnd::Compacted(first) = end {
             batch.compacted = Some(first);
             self.watching.compacted();
         }
