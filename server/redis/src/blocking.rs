@@ -2,6 +2,9 @@
 //!
 //! The bucket's executor decides whose turn it is ([`Waiter`]), and wakes that client. Only then does
 //! its connection send the command again, so a client that has disconnected takes nothing.
+//!
+//! A command may wait for ever. So it returns its memory for requests, which others wait for, and
+//! holds memory like a subscription.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -13,6 +16,7 @@ use drey_core::Error;
 use drey_core::executor::Waiter;
 use drey_io::mailbox::{self, Reply, ReplySender};
 use drey_io::runtime;
+use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::FutureExt;
 
@@ -20,6 +24,11 @@ use crate::batch::{self, Batch, Invocation};
 use crate::output::Connection;
 use crate::task::{self, Attempt, Wait};
 use crate::value::Value;
+
+/// The node, the executor and each poll have a copy of a command.
+const COPIES: usize = 3;
+/// Requests up to this size wait without holding memory, so that workers are never refused.
+const FREE_BYTES_MAX: usize = 4 << 10;
 
 /// The blocking commands of this process, by [`Waiter::number`].
 fn registered() -> MutexGuard<'static, BTreeMap<u64, Option<ReplySender<()>>>> {
@@ -47,19 +56,23 @@ struct Blocked<'a> {
     waiter: Waiter,
     /// Some while the executor counts it among its waiters.
     wait: Option<Wait>,
+    memory: Option<Held>,
 }
 
 enum Event {
     Ready,
     TimedOut,
     Disconnected,
+    /// The client has sent more behind the command than the node can keep.
+    Overflowed(Error),
 }
 
 /// Runs the only command of a batch, and sends its reply. Returns whether the connection stays open.
 pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) -> bool {
     let (began, since_us) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64);
     let waiter = Waiter { since_us, number: RandomState::new().hash_one(since_us) };
-    let mut blocked = Blocked { call, batch, arguments: batch.invocations[0].arguments.to_vec(), waiter, wait: None };
+    let mut blocked =
+        Blocked { call, batch, arguments: batch.invocations[0].arguments.to_vec(), waiter, wait: None, memory: None };
     loop {
         let (part, woken) = (call.new_part(TIMEOUT_DEFAULT_MS), blocked.listen());
         match blocked.attempt(&part, false).await {
@@ -78,10 +91,12 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) 
             }
         }
         drop(part);
-        let disconnected = async {
-            connection.wait_for_end().await;
-            Event::Disconnected
-        };
+        if let Err(error) = blocked.hold_memory(connection.pending_bytes.get()) {
+            connection.reply(call, batch.protocol, [&Value::Error(error.into())]);
+            return true;
+        }
+        let disconnected =
+            async { connection.wait_for_end(call).await.map_or_else(Event::Overflowed, |()| Event::Disconnected) };
         let woken = async {
             let _ = woken.await;
             Event::Ready
@@ -89,6 +104,10 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) 
         match disconnected.or(blocked.time_out(began)).or(woken).or(blocked.poll()).await {
             Event::Ready => {}
             Event::Disconnected => return false,
+            Event::Overflowed(error) => {
+                connection.reply(call, batch.protocol, [&Value::Error(error.into())]);
+                return false;
+            }
             Event::TimedOut => {
                 connection.reply(call, batch.protocol, [&Value::NullArray]);
                 return true;
@@ -109,6 +128,15 @@ fn is_cut_off(error: &Error) -> bool {
 }
 
 impl Blocked<'_> {
+    /// Exchanges the memory of the connection's requests, which have this size, for memory that may be held.
+    fn hold_memory(&mut self, bytes: usize) -> Result<(), Error> {
+        if self.memory.is_none() && bytes > FREE_BYTES_MAX {
+            self.memory = Some(self.call.client().hold(Resource::HeldBytes, COPIES * bytes)?);
+        }
+        self.call.begin(None, TIMEOUT_DEFAULT_MS, false);
+        Ok(())
+    }
+
     fn listen(&self) -> Reply<()> {
         let (sender, woken) = mailbox::reply();
         registered().insert(self.waiter.number, Some(sender));

@@ -8,6 +8,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_io::internal::MemoryPlan;
 
 use crate::shared_cache::SharedCache;
 
@@ -40,7 +41,8 @@ struct Cursors {
 
 impl Cursors {
     fn new() -> Cursors {
-        Cursors { hasher: RandomState::new(), positions: SharedCache::new(CURSORS_MAX, KEY_BYTES_MAX) }
+        let bytes_max = KEY_BYTES_MAX.min(MemoryPlan::current().protocol_cache_bytes());
+        Cursors { hasher: RandomState::new(), positions: SharedCache::new(CURSORS_MAX, bytes_max) }
     }
 
     fn remember(&mut self, owner: Owner, bucket: &BucketName, last_key: &[u8]) -> u64 {

@@ -44,7 +44,8 @@ pub(crate) enum Topic {
     Publish = 0,
     /// Counts the subscribers of each channel.
     Subscribers = 1,
-    /// Names the channels with subscribers, optionally those that match a pattern.
+    /// Names the channels with subscribers, optionally those that match a pattern. Counts the nodes
+    /// on which that would take too long.
     Channels = 2,
     /// Names the patterns with subscribers.
     Patterns = 3,
@@ -94,7 +95,11 @@ impl Question {
             Topic::Subscribers => {
                 answer.counts.extend(strings.iter().map(|channel| hub::subscribers(&bucket, channel)))
             }
-            Topic::Channels => answer.names = hub::channels(&bucket, strings.first()),
+            Topic::Channels => {
+                let found = hub::channels(&bucket, strings.first());
+                answer.counts.push(found.is_none().into());
+                answer.names = found.unwrap_or_default();
+            }
             Topic::Patterns => answer.names = hub::patterns(&bucket),
             Topic::Wake => drop(blocking::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),

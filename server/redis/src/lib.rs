@@ -4,7 +4,7 @@
 //! All commands that have arrived run in order, with as few operations as possible, while the
 //! replies to earlier ones are still being sent.
 //!
-//! - [`request`] parses requests, and [`value`] encodes replies;
+//! - [`request`] parses requests, within [`request_memory`], and [`value`] encodes replies;
 //! - [`output`] is the connection, with the replies that wait to be sent;
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`commands`] is the table of commands, and [`refusal`] that of errors;
@@ -31,6 +31,7 @@ mod keyspace;
 mod output;
 mod refusal;
 mod request;
+mod request_memory;
 #[cfg(feature = "scripts")]
 mod script;
 #[cfg(not(feature = "scripts"))]
@@ -54,25 +55,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_io::runtime;
 use drey_service::budgets::Closed;
-use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
 use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TIMEOUT_DEFAULT_MS, TimeSlice};
 pub use extension::extend;
 use futures_lite::future::{self, BoxedLocal};
 use output::Connection;
 use refusal::Refusal;
 pub use refusal::code_of;
-use request::{Parser, Request};
+use request::{ARGUMENT_BYTES, FREE_BYTES_MAX, Parser, Request};
+use request_memory::RequestMemory;
 use session::Session;
 use value::Value;
 
 /// The maximum number of requests that are parsed before they run.
 const REQUESTS_MAX: usize = 1_024;
 
-/// The maximum size of these requests, not counting the last one.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// The maximum memory of these requests, not counting the last one.
+const REQUEST_BYTES_MAX: usize = 512 << 10;
 
-/// A request up to this size needs no reservation.
-const FREE_REQUEST_BYTES_MAX: usize = 64 << 10;
+/// A connection keeps room for this many strings between its requests.
+const STRINGS_KEPT_MAX: usize = 512;
 
 /// The time limit for the client to close its side of a connection.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -93,11 +94,13 @@ pub fn serve(
         }
         Ok(())
     };
-    Box::pin(future::or(serve_client(backend, client, caller, stream), closed))
+    Box::pin(future::or(client.in_turns(serve_client(backend, Rc::clone(&client), caller, stream)), closed))
 }
 
 async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, stream: Socket) -> io::Result<()> {
-    let connection = Connection::new(stream, client.limits().client_reply_bytes.max() as usize);
+    // A client that reads late waits for itself, before its replies lack memory.
+    let queue_bytes_max = client.limits().client_reply_bytes.max().min(client.limits().reply_bytes.max() / 2);
+    let connection = Connection::new(stream, queue_bytes_max as usize);
     let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
     let has_waited = Cell::new(false);
     let mut serving = pin!(serve_requests(&call, &connection, &has_waited));
@@ -137,6 +140,9 @@ struct ParsedRequests {
     strings: Vec<Bytes>,
     /// The end of each request in `strings`.
     ends: Vec<usize>,
+    /// About the memory of all requests, and of the last one. Only that can be a large one.
+    bytes: usize,
+    last_bytes: usize,
 }
 
 impl ParsedRequests {
@@ -146,8 +152,12 @@ impl ParsedRequests {
     }
 
     fn clear(&mut self) {
+        if self.strings.capacity() > STRINGS_KEPT_MAX {
+            self.strings = Vec::new();
+        }
         self.strings.clear();
         self.ends.clear();
+        (self.bytes, self.last_bytes) = (0, 0);
     }
 }
 
@@ -156,7 +166,7 @@ impl ParsedRequests {
 async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<bool>) -> io::Result<()> {
     let mut session = Session::new(call);
     let mut parser = Parser::new(call.client().limits().call_request_bytes.max() as usize);
-    let mut memory = Memory::default();
+    let mut memory = RequestMemory::default();
     let mut pending = ParsedRequests::default();
     loop {
         let parsed = parse(&mut parser, &mut pending);
@@ -168,8 +178,11 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
         match parsed {
             Ok(None) if is_complete => {}
             Ok(None) => continue,
-            Ok(Some(too_large)) => {
-                connection.reply(call, session.protocol, [&Value::Error(Refusal::error(too_large))]);
+            Ok(Some((name, why))) => {
+                connection.reply(call, session.protocol, [&Value::Error(Refusal::error(why))]);
+                if commands::is(&name, "WATCH") {
+                    return Ok(());
+                }
                 continue;
             }
             Err(error) => {
@@ -177,21 +190,19 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
                 return Ok(());
             }
         }
-        parser.release();
-        if parser.incomplete().0 > FREE_REQUEST_BYTES_MAX
-            && let Err(error) = call.authenticate()
-        {
-            // Clients that are not authenticated get no shared memory.
-            connection.reply(call, session.protocol, [&Value::Error(error.into())]);
-            return Ok(());
-        }
-        if let Err(refusal) = memory.reserve(call, &parser).await {
+        // Without memory, the connection ends. So nothing runs that relies on the refused command.
+        let (bytes, missing) = parser.incomplete();
+        if let Err(refusal) = memory.expect(call, bytes, missing).await {
             connection.reply(call, session.protocol, [&Value::Error(refusal)]);
             return Ok(());
         }
         // Let the replies be sent, and give other clients a turn, however fast this one sends.
         if !has_waited.get() {
             runtime::yield_now().await;
+        }
+        if parser.resume() {
+            has_waited.set(false);
+            continue;
         }
         let received = session.read(call, connection, parser.space()).await?;
         has_waited.set(false);
@@ -204,17 +215,18 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
 }
 
 /// Parses requests that have arrived, as many as run at once. If the next one was discarded,
-/// returns the reason.
-fn parse(parser: &mut Parser, pending: &mut ParsedRequests) -> Result<Option<String>, request::ProtocolError> {
-    let mut bytes = 0;
-    while pending.ends.len() < REQUESTS_MAX && bytes < REQUEST_BYTES_MAX {
+/// returns its name and the reason.
+fn parse(parser: &mut Parser, pending: &mut ParsedRequests) -> Result<Option<(Bytes, String)>, request::ProtocolError> {
+    while pending.ends.len() < REQUESTS_MAX && pending.bytes < REQUEST_BYTES_MAX && pending.last_bytes <= FREE_BYTES_MAX
+    {
         let start = pending.strings.len();
         match parser.next(&mut pending.strings)? {
             Some(Request::Complete) => {
-                bytes += pending.strings[start..].iter().map(Bytes::len).sum::<usize>();
+                pending.last_bytes = pending.strings[start..].iter().map(|string| string.len() + ARGUMENT_BYTES).sum();
+                pending.bytes += pending.last_bytes;
                 pending.ends.push(pending.strings.len());
             }
-            Some(Request::TooLarge(why)) => return Ok(Some(why)),
+            Some(Request::TooLarge { name, why }) => return Ok(Some((name, why))),
             None => break,
         }
     }
@@ -227,7 +239,7 @@ async fn run(
     connection: &Connection,
     session: &mut Session,
     pending: &ParsedRequests,
-    memory: &mut Memory,
+    memory: &mut RequestMemory,
 ) -> bool {
     let requests = pending.requests();
     clients::count_commands(requests.len());
@@ -237,13 +249,18 @@ async fn run(
     while !rest.is_empty() {
         connection.wait_for_room().await;
         let call = call.new_part(TIMEOUT_DEFAULT_MS);
-        // The memory of a large request stays reserved until the shards have processed it.
+        if let Err(error) = call.client().check_admitted() {
+            connection.reply(&call, session.protocol, [&Value::Error(error.into())]);
+            return false;
+        }
         call.begin(memory.take(), TIMEOUT_DEFAULT_MS, false);
+        call.keep_request();
         let guard = call.client().begin();
         let count = session.run(&call, rest, connection).await;
         // A client that waits has no call in progress.
         drop(guard);
         if count == 0 {
+            connection.pending_bytes.set(pending.bytes);
             Box::pin(session.block(&call, rest[0], connection)).await;
         }
         rest = &rest[count.max(1)..];
@@ -255,41 +272,4 @@ async fn run(
         }
     }
     true
-}
-
-/// The memory that is reserved for a request while it arrives.
-#[derive(Default)]
-struct Memory {
-    reserved: Option<(usize, Reserved)>,
-    rest: Option<IncomingRequest>,
-}
-
-impl Memory {
-    /// Reserves memory for the request that is arriving, if it is large.
-    async fn reserve(&mut self, call: &Call, parser: &Parser) -> Result<(), Refusal> {
-        let (bytes, missing) = parser.incomplete();
-        if bytes <= FREE_REQUEST_BYTES_MAX {
-            return Ok(());
-        }
-        if self.reserved.as_ref().is_none_or(|(reserved, _)| *reserved < bytes) {
-            // Round up, because more may follow. Release the earlier reservation first.
-            let bytes = bytes.next_power_of_two();
-            self.reserved = None;
-            let reserving = Rc::clone(call.client()).reserve_request(bytes, TIMEOUT_DEFAULT_MS, 1);
-            self.reserved = Some((bytes, reserving.await?));
-        }
-        self.rest.get_or_insert_with(|| call.client().expect_request(missing));
-        Ok(())
-    }
-
-    fn receive(&mut self, bytes: usize) {
-        if let Some(rest) = &mut self.rest {
-            rest.received(bytes);
-        }
-    }
-
-    fn take(&mut self) -> Option<Reserved> {
-        self.rest = None;
-        self.reserved.take().map(|(_, reserved)| reserved)
-    }
 }

@@ -12,6 +12,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
+use drey_core::Error;
+use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
@@ -19,15 +21,17 @@ use crate::value::{Protocol, Value};
 
 /// Small replies are collected up to this size before they are queued together.
 const COLLECTED_BYTES_MAX: usize = 16 << 10;
-/// How much a blocked client may send before the end of its connection goes unnoticed.
-const AHEAD_BYTES_MAX: usize = 64 << 10;
+/// What a blocked client sends is kept in parts of this size. The first one is free.
+const AHEAD_PART_BYTES: usize = 4 << 10;
 
 /// A client's connection: what it sends, and its replies. Reading and writing take turns on one
 /// task.
 pub(crate) struct Connection {
     stream: RefCell<Socket>,
     /// What has arrived while a command was blocked.
-    ahead: RefCell<BytesMut>,
+    ahead: RefCell<VecDeque<(BytesMut, Option<Held>)>>,
+    /// The memory of the parsed requests, which a blocked command keeps.
+    pub pending_bytes: Cell<usize>,
     /// Encoded replies that are not queued yet.
     collected: RefCell<BytesMut>,
     /// Replies in the queue for the transport.
@@ -45,6 +49,7 @@ impl Connection {
         Connection {
             stream: RefCell::new(stream),
             ahead: RefCell::default(),
+            pending_bytes: Cell::new(0),
             collected: RefCell::default(),
             queue: RefCell::default(),
             queue_bytes: Cell::new(0),
@@ -55,35 +60,81 @@ impl Connection {
 
     /// Receives data from the client. Returns 0 at the end of the stream.
     pub(crate) async fn read(&self, space: &mut [u8]) -> io::Result<usize> {
-        let ahead = self.ahead.borrow().len().min(space.len());
-        if ahead == 0 {
-            return self.receive(space).await;
+        match self.read_kept(space) {
+            0 => self.receive(space).await,
+            count => Ok(count),
         }
-        self.ahead.borrow_mut().copy_to_slice(&mut space[..ahead]);
-        Ok(ahead)
     }
 
-    /// Waits until the client has disconnected. What it sends meanwhile is kept.
-    pub(crate) async fn wait_for_end(&self) {
-        let mut space = [0; 512];
-        while self.ahead.borrow().len() < AHEAD_BYTES_MAX {
-            let Ok(received @ 1..) = self.receive(&mut space).await else { return };
-            self.ahead.borrow_mut().extend_from_slice(&space[..received]);
+    fn read_kept(&self, space: &mut [u8]) -> usize {
+        let mut ahead = self.ahead.borrow_mut();
+        let Some((part, _)) = ahead.front_mut() else { return 0 };
+        let count = part.len().min(space.len());
+        part.copy_to_slice(&mut space[..count]);
+        if part.is_empty() {
+            ahead.pop_front();
         }
-        std::future::pending().await
+        if ahead.is_empty() {
+            *ahead = VecDeque::new();
+        }
+        count
+    }
+
+    /// Waits until the client has disconnected. What it sends meanwhile is kept. Fails if there is no
+    /// memory for that, and the connection must end then: a client's end arrives behind all its data,
+    /// so it could go unnoticed if the data stayed in the socket.
+    pub(crate) async fn wait_for_end(&self, call: &Call) -> Result<(), Error> {
+        poll_fn(|context| {
+            let mut space = [0; AHEAD_PART_BYTES];
+            while let Ok(received @ 1..) =
+                ready!(Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, &mut space))
+            {
+                self.keep(call, &space[..received])?;
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
+    fn keep(&self, call: &Call, bytes: &[u8]) -> Result<(), Error> {
+        let mut ahead = self.ahead.borrow_mut();
+        if let Some((last, _)) = ahead.back_mut().filter(|(last, _)| last.len() + bytes.len() <= last.capacity()) {
+            last.extend_from_slice(bytes);
+            return Ok(());
+        }
+        let limit = &call.client().limits().client_request_bytes;
+        if (ahead.len() * AHEAD_PART_BYTES) as u64 >= limit.max() {
+            limit.refuse();
+            let (max, flag) = (limit.max(), limit.flag);
+            return Err(Error::Overloaded(format!("{max} bytes wait behind this command, the maximum ({flag})")));
+        }
+        let memory =
+            (!ahead.is_empty()).then(|| call.client().hold(Resource::HeldBytes, AHEAD_PART_BYTES)).transpose()?;
+        let mut part = BytesMut::with_capacity(AHEAD_PART_BYTES);
+        part.extend_from_slice(bytes);
+        ahead.push_back((part, memory));
+        Ok(())
     }
 
     async fn receive(&self, space: &mut [u8]) -> io::Result<usize> {
         poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, space)).await
     }
 
-    /// Adds the replies of a call.
-    pub(crate) fn reply<'a>(&self, call: &Call, protocol: Protocol, values: impl IntoIterator<Item = &'a Value>) {
-        for value in values {
-            value.encode(protocol, &mut self.collected.borrow_mut());
-            if self.collected.borrow().len() > COLLECTED_BYTES_MAX {
-                self.enqueue(call);
-            }
+    /// Adds the replies of a call. Large ones are queued together, with the memory that it has reserved.
+    pub(crate) fn reply<'a>(
+        &self,
+        call: &Call,
+        protocol: Protocol,
+        values: impl IntoIterator<Item = &'a Value, IntoIter: Clone>,
+    ) {
+        let (values, mut collected) = (values.into_iter(), self.collected.borrow_mut());
+        // A buffer that grew by itself could take twice the memory.
+        collected.reserve(values.clone().map(|value| value.size(2 * Value::FRAME_BYTES)).sum());
+        values.for_each(|value| value.encode(protocol, &mut collected));
+        let is_large = collected.len() > COLLECTED_BYTES_MAX;
+        drop(collected);
+        if is_large {
+            self.enqueue(call);
         }
     }
 
@@ -149,7 +200,10 @@ impl Connection {
     }
 
     fn enqueue(&self, call: &Call) {
-        let bytes = self.collected.borrow_mut().split().freeze();
+        let mut collected = self.collected.borrow_mut();
+        // The rest of a large buffer would keep all of it as long as the connection lives.
+        let is_large = collected.capacity() > 4 * COLLECTED_BYTES_MAX;
+        let bytes = if is_large { std::mem::take(&mut *collected) } else { collected.split() }.freeze();
         self.queue_bytes.set(self.queue_bytes.get() + bytes.len());
         self.queue.borrow_mut().push_back(call.reply_part(bytes));
     }

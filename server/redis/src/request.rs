@@ -25,6 +25,15 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of strings that a client can announce, as in Redis.
 const ANNOUNCED_ARGUMENTS_MAX: usize = 1 << 20;
 
+/// A request up to this size needs no reservation. A larger one gets a buffer of its own.
+pub(crate) const FREE_BYTES_MAX: usize = 64 << 10;
+
+/// About the memory of each string of a request while it runs, without its bytes.
+pub(crate) const ARGUMENT_BYTES: usize = 128;
+
+/// No command has a longer name.
+const NAME_BYTES_MAX: usize = 32;
+
 /// The minimum and the maximum size of the buffer for one read.
 const SPACE_BYTES: Range<usize> = 4 << 10..64 << 10;
 
@@ -39,8 +48,8 @@ pub(crate) struct ProtocolError(String);
 pub(crate) enum Request {
     /// The request is complete. Its strings, at least one, were added to those of the caller.
     Complete,
-    /// The request was discarded, for this reason.
-    TooLarge(String),
+    /// The request was discarded, for this reason. The name is that of its command, if it can be one.
+    TooLarge { name: Bytes, why: String },
 }
 
 /// Extracts requests from a stream of bytes.
@@ -60,6 +69,12 @@ pub(crate) struct Parser {
     state: State,
     /// The strings of the request that is being parsed.
     strings: Vec<Range<usize>>,
+    /// The number of strings in the next request, while parsing waits until there is memory for them.
+    paused_for: Option<usize>,
+    /// Whether the next request has that memory.
+    has_memory: bool,
+    /// The name of the command that is being discarded.
+    discarded: Bytes,
     request_bytes_max: usize,
     space_bytes: usize,
 }
@@ -95,6 +110,9 @@ impl Parser {
             searched: 0,
             state: State::Start,
             strings: Vec::new(),
+            paused_for: None,
+            has_memory: false,
+            discarded: Bytes::new(),
             request_bytes_max,
             space_bytes: SPACE_BYTES.start,
         }
@@ -125,23 +143,39 @@ impl Parser {
         self.space_bytes = space_bytes.clamp(SPACE_BYTES.start, SPACE_BYTES.end);
     }
 
-    /// Returns the size of the incomplete request, as far as it is known, and the number of missing
-    /// bytes.
+    /// Returns the memory that the incomplete request will take, as far as that is known, and the
+    /// number of missing bytes.
     pub(crate) fn incomplete(&self) -> (usize, usize) {
+        let of_strings = |left: usize| match self.strings.len() + left {
+            count @ ..=ARGUMENTS_MAX => count * ARGUMENT_BYTES,
+            _ => 0,
+        };
         match self.state {
-            State::String { length, .. } => {
+            State::String { left, length } => {
                 let end = self.at + length + 2;
-                (end, end.saturating_sub(self.received))
+                (end + of_strings(left + 1), end.saturating_sub(self.received))
             }
-            _ => (self.received, 0),
+            State::Length { left } => (self.received + of_strings(left), 0),
+            _ => (self.received + self.paused_for.unwrap_or(0) * ARGUMENT_BYTES, 0),
         }
     }
 
-    /// Releases the memory of completed requests.
-    pub(crate) fn release(&mut self) {
-        if self.received == 0 && self.buffer.len() > SPACE_BYTES.end {
-            self.buffer = BytesMut::new();
+    /// Notes that there is memory for the incomplete request. Returns whether parsing has waited for
+    /// that, and continues without further data.
+    pub(crate) fn resume(&mut self) -> bool {
+        let was_paused = self.paused_for.take().is_some();
+        self.has_memory |= was_paused;
+        was_paused
+    }
+
+    /// Returns whether the next request has so many strings that they need a reservation first. Its
+    /// first line is parsed again then.
+    fn pauses_for(&mut self, strings: usize) -> bool {
+        let pauses = strings * ARGUMENT_BYTES > FREE_BYTES_MAX && !self.has_memory;
+        if pauses {
+            (self.paused_for, self.at) = (Some(strings), 0);
         }
+        pauses
     }
 
     /// Parses the next request, if it is complete, and adds its strings to `arguments`.
@@ -171,7 +205,10 @@ impl Parser {
                 }),
                 State::DiscardLength { left: 0, why } => {
                     self.state = State::Start;
-                    return Ok(Some(Request::TooLarge(self.explain(why))));
+                    return Ok(Some(Request::TooLarge {
+                        name: std::mem::take(&mut self.discarded),
+                        why: self.explain(why),
+                    }));
                 }
                 State::DiscardLength { left, why } => {
                     let length = self.length()?;
@@ -198,18 +235,20 @@ impl Parser {
         let count = number(&self.buffer[line.start + 1..line.end])
             .filter(|count| *count <= ANNOUNCED_ARGUMENTS_MAX as i64)
             .ok_or_else(|| ProtocolError("invalid multibulk length".to_owned()))?;
-        match usize::try_from(count) {
-            Ok(left @ 1..=ARGUMENTS_MAX) => return Ok(Some(State::Length { left })),
-            Ok(0) | Err(_) => self.state = State::Start,
-            Ok(left) => self.state = State::DiscardLength { left, why: Excess::Strings(left) },
+        if let Ok(left @ 1..) = usize::try_from(count) {
+            let pauses = left <= ARGUMENTS_MAX && self.pauses_for(left);
+            return Ok((!pauses).then_some(State::Length { left }));
         }
         self.discard(self.at);
-        Ok(Some(self.state))
+        Ok(Some(State::Start))
     }
 
     /// Parses a request as people type it.
     fn words(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(line) = self.line(LINE_BYTES_MAX, "too big inline request")? else { return Ok(None) };
+        if self.pauses_for(1 + self.buffer[line.clone()].iter().filter(|byte| !byte.is_ascii_graphic()).count()) {
+            return Ok(None);
+        }
         let words =
             split_words(&self.buffer[line]).ok_or_else(|| ProtocolError("unbalanced quotes in request".to_owned()))?;
         self.discard(self.at);
@@ -235,13 +274,16 @@ impl Parser {
 
     /// Returns the state after the length of a string.
     fn string(&mut self, left: usize, length: usize) -> State {
-        let bytes = self.at + length + 2;
-        if bytes <= self.request_bytes_max {
+        let (bytes, count) = (self.at + length + 2, self.strings.len() + 1 + left);
+        let is_name = self.strings.is_empty() && left > 0 && length <= NAME_BYTES_MAX;
+        if is_name || (count <= ARGUMENTS_MAX && bytes <= self.request_bytes_max) {
             return State::String { left, length };
         }
-        self.strings.clear();
+        let why = if count > ARGUMENTS_MAX { Excess::Strings(count) } else { Excess::Bytes(bytes) };
+        let name = std::mem::take(&mut self.strings).into_iter().next().filter(|name| name.len() <= NAME_BYTES_MAX);
+        self.discarded = name.map(|name| Bytes::copy_from_slice(&self.buffer[name])).unwrap_or_default();
         self.discard(self.at);
-        State::DiscardString { left, bytes: length + 2, why: Excess::Bytes(bytes) }
+        State::DiscardString { left, bytes: length + 2, why }
     }
 
     /// Returns whether a string is complete, with the end of its line.
@@ -275,13 +317,22 @@ impl Parser {
     fn finish(&mut self, arguments: &mut Vec<Bytes>) {
         let request = self.take(self.at);
         arguments.extend(self.strings.drain(..).map(|string| request.slice(string)));
+        if self.strings.capacity() * ARGUMENT_BYTES > FREE_BYTES_MAX {
+            self.strings = Vec::new();
+        }
         self.state = State::Start;
     }
 
     fn take(&mut self, bytes: usize) -> Bytes {
         self.received -= bytes;
         self.at = 0;
-        self.buffer.split_to(bytes).freeze()
+        self.has_memory = false;
+        let taken = self.buffer.split_to(bytes).freeze();
+        if bytes > FREE_BYTES_MAX {
+            // The rest would keep the whole buffer as long as the connection lives.
+            self.buffer = BytesMut::from(&self.buffer[..self.received]);
+        }
+        taken
     }
 
     fn discard(&mut self, bytes: usize) {
@@ -309,6 +360,13 @@ mod tests {
 
     const REQUEST_BYTES_MAX: usize = 200 << 10;
 
+    fn next(parser: &mut Parser, arguments: &mut Vec<Bytes>) -> Result<Option<Request>, ProtocolError> {
+        match parser.next(arguments)? {
+            None if parser.resume() => parser.next(arguments),
+            request => Ok(request),
+        }
+    }
+
     /// Parses all requests in `bytes`, which arrive in parts of this size.
     fn parse(bytes: &[u8], part: usize) -> Result<Vec<Result<Vec<Bytes>, String>>, ProtocolError> {
         let mut parser = Parser::new(REQUEST_BYTES_MAX);
@@ -322,10 +380,10 @@ mod tests {
                 parser.receive(count);
                 left = &left[count..];
                 let mut arguments = Vec::new();
-                while let Some(request) = parser.next(&mut arguments)? {
+                while let Some(request) = next(&mut parser, &mut arguments)? {
                     requests.push(match request {
                         Request::Complete => Ok(std::mem::take(&mut arguments)),
-                        Request::TooLarge(why) => Err(why),
+                        Request::TooLarge { name, why } => Err(format!("{}: {why}", name.escape_ascii())),
                     });
                 }
             }
@@ -362,9 +420,41 @@ mod tests {
         for part in [1, 5000, 1 << 22] {
             let requests = parse(bytes.as_bytes(), part).unwrap();
             assert!(requests[0].as_ref().unwrap_err().contains("--max-request-size"), "{requests:?}");
-            assert!(requests[1].as_ref().unwrap_err().contains("20000 arguments"), "{requests:?}");
+            assert!(
+                requests[1].as_ref().unwrap_err().starts_with("k: the command has 20000 arguments"),
+                "{requests:?}"
+            );
+            assert!(requests[0].as_ref().unwrap_err().starts_with("SET: "), "{requests:?}");
             assert_eq!(requests[2], Ok(vec![Bytes::from("PING")]));
         }
+    }
+
+    #[test]
+    fn many_strings_are_parsed_only_after_their_memory_is_reserved() {
+        for request in [format!("*2000\r\n{}", "$0\r\n\r\n".repeat(2_000)), "a ".repeat(2_000) + "\n"] {
+            let (mut parser, mut arguments) = (Parser::new(REQUEST_BYTES_MAX), Vec::new());
+            parser.space_bytes = SPACE_BYTES.end;
+            parser.space()[..request.len()].copy_from_slice(request.as_bytes());
+            parser.receive(request.len());
+            assert_eq!((parser.next(&mut arguments), arguments.len()), (Ok(None), 0));
+            assert!(parser.incomplete().0 > 2_000 * ARGUMENT_BYTES && parser.resume());
+            assert_eq!((parser.next(&mut arguments), arguments.len()), (Ok(Some(Request::Complete)), 2_000));
+        }
+    }
+
+    #[test]
+    fn a_parser_keeps_nothing_of_a_large_request() {
+        let request = format!("*9000\r\n{}P", "$9\r\n123456789\r\n".repeat(9_000));
+        let (mut parser, mut arguments) = (Parser::new(REQUEST_BYTES_MAX), Vec::new());
+        for (at, byte) in request.bytes().enumerate() {
+            parser.space()[0] = byte;
+            parser.receive(1);
+            assert!(at != 9 || parser.incomplete().0 > 9_000 * ARGUMENT_BYTES, "the size is known from the start");
+            next(&mut parser, &mut arguments).unwrap();
+        }
+        assert_eq!((arguments.len(), parser.strings.capacity()), (9_000, 0));
+        arguments.truncate(1);
+        assert!(arguments[0].is_unique());
     }
 
     #[test]

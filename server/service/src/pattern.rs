@@ -51,9 +51,87 @@ impl Pattern {
         text.strip_prefix(prefix).is_some_and(|text| Matcher::new(rest, text.len()).matches(text))
     }
 
+    /// Prepares the pattern for many texts of at most this length, of which few may match.
+    pub fn compile(&self, text_bytes_max: usize) -> CompiledPattern {
+        // The parts before the first star, and those behind the last one so far.
+        let (mut head, mut tail, mut has_middle) = (0, None, false);
+        for part in Parts(&self.0) {
+            match (part, &mut tail) {
+                (Part::Star, tail) => has_middle |= tail.replace(0).is_some_and(|parts| parts > 0),
+                (_, Some(tail)) => *tail += 1,
+                (_, None) => head += 1,
+            }
+        }
+        let form =
+            if has_middle { Form::Searching(self.matcher(text_bytes_max)) } else { Form::Anchored { head, tail } };
+        CompiledPattern { pattern: self.clone(), form }
+    }
+
     /// Prepares the pattern for texts of at most this length.
     pub fn matcher(&self, text_bytes_max: usize) -> Matcher {
         Matcher::new(&self.0, text_bytes_max)
+    }
+}
+
+/// A pattern in the form that matches fastest, and whose cost is known.
+#[derive(Debug)]
+pub struct CompiledPattern {
+    pattern: Pattern,
+    form: Form,
+}
+
+#[derive(Debug)]
+enum Form {
+    /// There is nothing between two stars, so each part has a fixed place: so many at the beginning of
+    /// a text, and so many at its end if there is a star.
+    Anchored {
+        head: usize,
+        tail: Option<usize>,
+    },
+    Searching(Matcher),
+}
+
+impl CompiledPattern {
+    /// Returns whether the whole text matches.
+    pub fn matches(&self, text: &[u8]) -> bool {
+        let (head, tail) = match self.form {
+            Form::Searching(ref matcher) => return matcher.matches(text),
+            Form::Anchored { head, tail: None } if text.len() == head => (head, 0),
+            Form::Anchored { head, tail: Some(tail) } if text.len() >= head + tail => (head, tail),
+            Form::Anchored { .. } => return false,
+        };
+        let mut bytes = text[..head].iter().chain(&text[text.len() - tail..]);
+        Parts(&self.pattern.0).all(|part| match part {
+            Part::Star => true,
+            Part::Byte(only) => bytes.next() == Some(&only),
+            Part::Set(set) => bytes.next().is_some_and(|byte| set.contains(*byte)),
+        })
+    }
+
+    /// Returns the most work of a match with a text of this length. A step compares one byte with 64
+    /// positions of a pattern.
+    pub fn steps(&self, text_bytes: usize) -> usize {
+        /// An anchored pattern is parsed for each match.
+        const STEPS_PER_PARSED_BYTE: usize = 8;
+        match &self.form {
+            Form::Anchored { .. } => STEPS_PER_PARSED_BYTE * self.pattern.0.len(),
+            Form::Searching(matcher) => matcher.stars.len() * text_bytes,
+        }
+    }
+
+    /// Returns whether a text with this beginning may have to be searched to its end.
+    pub fn searches_behind(&self, beginning: &[u8]) -> bool {
+        let Form::Searching(matcher) = &self.form else { return false };
+        let accepts_any_rest = matcher.ends_with_star() && matcher.matches(beginning);
+        self.pattern.may_begin_with(beginning) && !accepts_any_rest
+    }
+
+    /// Returns the memory that it needs in addition to the pattern.
+    pub fn bytes(&self) -> usize {
+        match &self.form {
+            Form::Anchored { .. } => 0,
+            Form::Searching(matcher) => size_of::<u64>() * (matcher.entered.len() + matcher.stars.len()),
+        }
     }
 }
 
@@ -94,17 +172,37 @@ impl Matcher {
     /// Returns whether the whole text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
         let Some(last) = self.last.filter(|last| *last <= text.len()) else { return false };
-        let words = self.stars.len();
+        let (words, last_bit) = (self.stars.len(), 1 << (last % 64));
+        // Nothing leaves the last state if a star follows it.
+        let final_bit = self.stars[words - 1] & last_bit;
+        if let [stars] = self.stars[..] {
+            let mut states = 1;
+            for byte in text {
+                states = ((states << 1) & self.entered[usize::from(*byte)]) | (states & stars);
+                if states == 0 || states & final_bit != 0 {
+                    break;
+                }
+            }
+            return states & last_bit != 0;
+        }
         let mut states = vec![0_u64; words];
         states[0] = 1;
         for byte in text {
             let entered = &self.entered[usize::from(*byte) * words..][..words];
-            let mut carry = 0;
+            let (mut carry, mut any) = (0, 0);
             for ((word, entered), stars) in states.iter_mut().zip(entered).zip(&self.stars) {
                 (*word, carry) = ((((*word << 1) | carry) & entered) | (*word & stars), *word >> 63);
+                any |= *word;
+            }
+            if any == 0 || states[words - 1] & final_bit != 0 {
+                break;
             }
         }
-        (states[last / 64] >> (last % 64)) & 1 == 1
+        states[words - 1] & last_bit != 0
+    }
+
+    fn ends_with_star(&self) -> bool {
+        self.last.is_some_and(|last| (self.stars[last / 64] >> (last % 64)) & 1 == 1)
     }
 }
 
@@ -176,7 +274,9 @@ mod tests {
     use super::*;
 
     fn matches(pattern: &'static str, text: &str) -> bool {
-        Pattern::new(pattern.into()).matches(text.as_bytes())
+        let (pattern, text) = (Pattern::new(pattern.into()), text.as_bytes());
+        assert_eq!(pattern.compile(4_096).matches(text), pattern.matches(text), "{pattern:?}");
+        pattern.matches(text)
     }
 
     #[test]
@@ -219,6 +319,40 @@ mod tests {
         }
         assert!(is_match(b"*[a-\xff]".to_vec()) && is_match(b"*[^\0-\xfe]".to_vec()));
         assert!(!is_match(b"*[\x7f-\xfe]".to_vec()) && !is_match(b"?".repeat(1 << 20)));
+    }
+
+    /// The definition, which backtracks.
+    fn matches_slowly(pattern: &[u8], text: &[u8]) -> bool {
+        match (pattern, text) {
+            ([], text) => text.is_empty(),
+            ([b'*', rest @ ..], text) => (0..=text.len()).any(|skipped| matches_slowly(rest, &text[skipped..])),
+            ([part, rest @ ..], [byte, text @ ..]) => [b'?', *byte].contains(part) && matches_slowly(rest, text),
+            (_, []) => false,
+        }
+    }
+
+    #[test]
+    fn all_short_patterns_match_as_defined_once_they_are_compiled() {
+        let all = |letters: &'static [u8]| {
+            let word = move |length, number: usize| -> Vec<u8> {
+                (0..length).map(|place| letters[number / letters.len().pow(place) % letters.len()]).collect()
+            };
+            (0..=5).flat_map(move |length| (0..letters.len().pow(length)).map(move |number| word(length, number)))
+        };
+        for pattern in all(b"ab?*") {
+            let compiled = Pattern::new(pattern.clone().into()).compile(5);
+            for text in all(b"ab") {
+                assert_eq!(compiled.matches(&text), matches_slowly(&pattern, &text), "{pattern:?} {text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_part_between_two_stars_needs_a_search() {
+        let compiled = |pattern: &'static str| Pattern::new(pattern.into()).compile(4_096);
+        assert_eq!(["a**b", "*a*"].map(|pattern| compiled(pattern).steps(4_096)), [32, 4_096]);
+        let searches = ["k:*a", "k*:*", "x*a*", "k:*a*"].map(|pattern| compiled(pattern).searches_behind(b"k:"));
+        assert_eq!(searches, [false, false, false, true]);
     }
 
     #[test]

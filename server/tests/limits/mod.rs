@@ -3,4 +3,5 @@
 mod buckets;
 mod budgets;
 mod growing_requests;
+mod memory;
 mod worst_inputs;

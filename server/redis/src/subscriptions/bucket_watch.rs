@@ -1,6 +1,7 @@
 //! The watch of a bucket for all subscriptions of a connection, and the messages for each of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Version;
@@ -8,6 +9,7 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::Change;
 use drey_io::calls::watch::Watch;
 use drey_service::Call;
+use drey_service::pattern::CompiledPattern;
 
 use super::changes::{EndlessChanges, Start, follow};
 use super::channels::{Kind, Source, Subscription, event_of};
@@ -29,29 +31,45 @@ pub(super) struct BucketWatch {
 /// What a subscription needs of a bucket.
 pub(super) struct Interest {
     source: Source,
-    /// The first version that it gets.
-    first: Version,
+    /// Some for a pattern.
+    pattern: Option<Arc<CompiledPattern>>,
+    /// Where its messages begin.
+    start: Start,
+}
+
+/// A change, as far as its notifications tell of it.
+pub(super) struct Event {
+    version: Version,
+    name: Bytes,
+    key: Bytes,
+}
+
+impl Event {
+    /// Returns `None` for a change that Redis does not report.
+    pub(super) fn of(change: &Change) -> Option<Event> {
+        let (name, key) = event_of(change);
+        SILENT_EVENTS.iter().all(|silent| name != *silent).then_some(Event { version: change.version, name, key })
+    }
 }
 
 impl Interest {
-    fn new(source: Source, start: Start) -> Interest {
-        Interest { source, first: if let Start::At(version) = start { version } else { Version(0) } }
+    pub(super) fn new(source: Source, pattern: Option<Arc<CompiledPattern>>, start: Start) -> Interest {
+        Interest { source, pattern, start }
+    }
+
+    pub(super) fn bucket(&self) -> &BucketName {
+        &self.source.bucket
     }
 }
 
 impl BucketWatch {
-    /// Watches a bucket for a first subscription.
-    pub(super) fn new(call: &Call, subscription: Subscription, source: Source, start: Start) -> BucketWatch {
-        let bucket = source.bucket.clone();
-        let interests = BTreeMap::from([(subscription, Interest::new(source, start))]);
+    /// Watches a bucket for a first subscription. After further ones, [`BucketWatch::adapt`] must follow.
+    pub(super) fn new(call: &Call, subscription: Subscription, interest: Interest) -> BucketWatch {
+        let (bucket, start) = (interest.bucket().clone(), interest.start);
+        let interests = BTreeMap::from([(subscription, interest)]);
         let watch = BucketWatch::needed(&interests);
         let changes = follow(call, bucket.clone(), watch.clone(), start);
         BucketWatch { bucket, interests, watch, position: start, changes }
-    }
-
-    /// Adds a subscription. [`BucketWatch::adapt`] must follow.
-    pub(super) fn add(&mut self, subscription: Subscription, source: Source, start: Start) {
-        self.interests.insert(subscription, Interest::new(source, start));
     }
 
     /// Returns the smallest watch that has the changes for all of these subscriptions.
@@ -74,30 +92,25 @@ impl BucketWatch {
         }
     }
 
-    /// Returns the messages about a change.
-    pub(super) fn messages(&self, change: &Change) -> Vec<Value> {
-        let (event, key) = event_of(change);
-        let mut messages = Vec::new();
-        if SILENT_EVENTS.iter().any(|silent| event == *silent) {
-            return messages;
-        }
+    /// Adds the messages about a change.
+    pub(super) fn add_messages(&self, event: &Event, messages: &mut Vec<Value>) {
         for kind in Kind::ALL {
             // Nearly all subscriptions call the bucket by the same name.
             let mut last: Option<(&str, (Bytes, Bytes))> = None;
-            for (subscription, Interest { source, first }) in &self.interests {
-                if change.version < *first {
+            for (subscription, Interest { source, pattern, start }) in &self.interests {
+                if matches!(start, Start::At(first) if event.version < *first) {
                     continue;
                 }
                 let (database, (channel, text)) = match last.take() {
                     Some(last) if last.0 == source.database => last,
-                    _ => (source.database.as_str(), kind.message(&source.database, &event, &key)),
+                    _ => (source.database.as_str(), kind.message(&source.database, &event.name, &event.key)),
                 };
-                if subscription.matches(&channel) {
+                if pattern.as_ref().map_or_else(|| *subscription.name() == channel, |pattern| pattern.matches(&channel))
+                {
                     messages.push(subscription.message(&channel, &text));
                 }
                 last = Some((database, (channel, text)));
             }
         }
-        messages
     }
 }

@@ -44,7 +44,7 @@ impl Kind {
     pub(super) const ALL: [Kind; 2] = [Kind::Keyspace, Kind::Keyevent];
 
     /// Returns the beginning of the channels of a bucket.
-    fn prefix(self, database: &str) -> String {
+    pub(super) fn prefix(self, database: &str) -> String {
         let kind = if self == Kind::Keyspace { "keyspace" } else { "keyevent" };
         format!("__{kind}@{database}__:")
     }
@@ -86,7 +86,7 @@ impl Subscription {
         }
     }
 
-    pub(super) fn matches(&self, channel: &Bytes) -> bool {
+    fn matches(&self, channel: &Bytes) -> bool {
         match self {
             Subscription::Channel(name) => name == channel,
             Subscription::Pattern(pattern) => pattern.matches(channel),
@@ -101,7 +101,7 @@ impl Subscription {
     }
 
     /// Returns the beginning that all channels of this subscription have in common.
-    fn common_prefix(&self) -> Bytes {
+    pub(super) fn common_prefix(&self) -> Bytes {
         match self {
             Subscription::Channel(name) => name.clone(),
             Subscription::Pattern(pattern) => pattern.prefix(),

@@ -1,152 +1,151 @@
-//! The subscribers of this process, and the published messages that wait for them.
+//! The subscribers of this process, by their identities.
 //!
 //! Channels belong to no bucket, as in Redis. But a message has the bucket that its publisher has
-//! selected, and only reaches subscribers who may read that bucket.
+//! selected, and only reaches subscribers who may read that bucket. The subscriptions of others cost
+//! it nothing.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
+use drey_core::operation::Owner;
 use drey_core::system::{Grant, Permission};
-use drey_io::mailbox::{Mailbox, Sender, mailbox};
-use drey_service::pattern::{Matcher, Pattern};
+use drey_io::mailbox::{Mailbox, mailbox};
+use drey_service::budgets::Held;
+use drey_service::pattern::{CompiledPattern, Pattern};
 
 use super::channels::Subscription;
+use super::patterns::Patterns;
+use super::queue::{Message, Queue};
 use crate::refusal::Refusal;
 
 /// The maximum length of a channel that gets messages.
 pub(super) const CHANNEL_BYTES_MAX: usize = 4 << 10;
-/// A subscriber for which more waits is disconnected.
-const WAITING_BYTES_MAX: usize = 32 << 20;
-/// While all waiting messages take more memory than the first, the second is that limit.
-const ALL_BYTES_MAX: usize = 128 << 20;
-const TIGHT_WAITING_BYTES_MAX: usize = 64 << 10;
-/// The maximum size of all patterns. Each message is compared with each one.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// About the memory of a pattern or a waiting message, without its bytes.
-const OVERHEAD_BYTES: usize = 64;
 
-static HUB: Mutex<Hub> = Mutex::new(Hub { listeners: BTreeMap::new(), pattern_bytes: 0 });
-static ALL_BYTES: AtomicUsize = AtomicUsize::new(0);
+/// The most work that the patterns of one identity may cause for a message, and for a changed key. It
+/// runs on the threads of the shards. A step of [`CompiledPattern::steps`] takes about a nanosecond.
+const MESSAGE_STEPS_MAX: usize = 2 << 20;
+const CHANGE_STEPS_MAX: usize = 4 << 20;
+/// The most work of a search for channels, and what each channel adds to that of its pattern.
+const SEARCH_STEPS_MAX: usize = 16 << 20;
+const CHANNEL_STEPS: usize = 16;
 
-struct Hub {
-    listeners: BTreeMap<Subscription, Listeners>,
-    pattern_bytes: usize,
+const TOO_SLOW: Refusal = Refusal::new(
+    "BUSY the patterns of this identity would take too long to match: subscribe to channels, or to patterns that \
+     begin differently or have only one `*`",
+);
+
+static HUB: Mutex<BTreeMap<Owner, Audience>> = Mutex::new(BTreeMap::new());
+
+/// The subscribers with one identity.
+struct Audience {
+    grants: Vec<Grant>,
+    /// Counts the messages that wait for them.
+    message_memory: Held,
+    channels: BTreeMap<Bytes, (Subscription, Listeners)>,
+    patterns: Patterns,
+    /// The work that a changed key causes for their connections together.
+    change_steps: usize,
+}
+
+/// A subscriber's queue, with a number that tells it from the others.
+#[derive(Clone)]
+pub(super) struct Listener {
+    number: u64,
+    queue: Arc<Queue>,
 }
 
 /// The subscribers of a channel or pattern.
-struct Listeners {
-    by_number: BTreeMap<u64, (Arc<Queue>, Arc<[Grant]>)>,
-    /// The beginning of a pattern's channels, and the prepared pattern.
-    pattern: Option<(Bytes, Matcher)>,
-}
-
-struct Queue {
-    waiting: Mutex<Waiting>,
-    bell: Sender<()>,
-}
-
 #[derive(Default)]
-struct Waiting {
-    deliveries: VecDeque<Delivery>,
-    bytes: usize,
-    has_overflowed: bool,
-}
+pub(super) struct Listeners(BTreeMap<u64, Arc<Queue>>);
 
-/// A message for one subscription.
-pub(super) struct Delivery {
-    pub subscription: Subscription,
-    pub message: Arc<Message>,
-    _memory: Counted,
-}
-
-pub(super) struct Message {
-    pub bucket: BucketName,
-    pub channel: Bytes,
-    pub text: Bytes,
-    memory: Counted,
-}
-
-/// A part of [`ALL_BYTES`].
-struct Counted(usize);
-
-impl Counted {
-    fn new(bytes: usize) -> Counted {
-        ALL_BYTES.fetch_add(bytes, Ordering::Relaxed);
-        Counted(bytes)
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        ALL_BYTES.fetch_sub(self.0, Ordering::Relaxed);
-    }
+/// What a subscription needs from the hub.
+pub(super) struct Entry {
+    pub gets_messages: bool,
+    /// Some for a pattern.
+    pub pattern: Option<Arc<CompiledPattern>>,
+    /// The work of searching a changed key for the pattern.
+    pub change_steps: usize,
+    pub _memory: Held,
 }
 
 /// A connection's side of the hub.
 pub(super) struct Subscriber {
-    number: u64,
-    names: BTreeSet<Subscription>,
-    queue: Arc<Queue>,
+    listener: Listener,
+    /// Each with the identity that the connection had when it subscribed.
+    entries: BTreeMap<Subscription, (Owner, Entry)>,
     bell: Mailbox<()>,
+}
+
+impl Listeners {
+    pub(super) fn insert(&mut self, Listener { number, queue }: Listener) {
+        self.0.insert(number, queue);
+    }
+
+    pub(super) fn remove(&mut self, listener: &Listener) {
+        self.0.remove(&listener.number);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 impl Subscriber {
     pub(super) fn new() -> Subscriber {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let (sender, bell) = mailbox(1);
-        let queue = Arc::new(Queue { waiting: Mutex::default(), bell: sender });
-        Subscriber { number: COUNT.fetch_add(1, Ordering::Relaxed), names: BTreeSet::new(), queue, bell }
+        let listener = Listener { number: COUNT.fetch_add(1, Ordering::Relaxed), queue: Arc::new(Queue::new(sender)) };
+        Subscriber { listener, entries: BTreeMap::new(), bell }
     }
 
-    /// Adds all these subscriptions, or none.
-    pub(super) fn add(&mut self, names: &[&Subscription], grants: &Arc<[Grant]>) -> Result<(), Refusal> {
-        let mut hub = locked(&HUB);
-        let bytes: usize =
-            names.iter().filter(|name| !hub.listeners.contains_key(name)).map(|name| pattern_bytes(name)).sum();
-        if hub.pattern_bytes + bytes > PATTERN_BYTES_MAX {
-            return Err(Refusal::new("BUSY this node has too many different patterns: subscribe to channels"));
+    /// Adds all these subscriptions, which must be new, or none.
+    pub(super) fn add(
+        &mut self,
+        entries: Vec<(Subscription, Entry)>,
+        owner: Owner,
+        grants: Vec<Grant>,
+        message_memory: Held,
+    ) -> Result<(), Refusal> {
+        let mut hub = hub();
+        let mut audience = match hub.remove(&owner) {
+            Some(known) => Audience { grants, message_memory, ..known },
+            None => Audience {
+                grants,
+                message_memory,
+                channels: BTreeMap::new(),
+                patterns: Patterns::default(),
+                change_steps: 0,
+            },
+        };
+        entries.iter().for_each(|(name, entry)| audience.insert(name, entry, &self.listener));
+        let fits = audience.patterns.steps_max() <= MESSAGE_STEPS_MAX && audience.change_steps <= CHANGE_STEPS_MAX;
+        if fits {
+            self.entries.extend(entries.into_iter().map(|(name, entry)| (name, (owner, entry))));
+        } else {
+            entries.iter().for_each(|(name, entry)| audience.remove(name, entry, &self.listener));
         }
-        hub.pattern_bytes += bytes;
-        for &name in names {
-            let listener = (Arc::clone(&self.queue), Arc::clone(grants));
-            hub.listeners.entry(name.clone()).or_insert_with_key(Listeners::of).by_number.insert(self.number, listener);
-            self.names.insert(name.clone());
+        if !audience.is_empty() {
+            hub.insert(owner, audience);
         }
-        Ok(())
+        if fits { Ok(()) } else { Err(TOO_SLOW) }
     }
 
     pub(super) fn remove(&mut self, name: &Subscription) {
-        let mut hub = locked(&HUB);
-        self.names.remove(name);
-        let Some(Listeners { by_number: listeners, .. }) = hub.listeners.get_mut(name) else { return };
-        listeners.remove(&self.number);
-        if listeners.is_empty() {
-            hub.listeners.remove(name);
-            hub.pattern_bytes -= pattern_bytes(name);
+        let Some((owner, entry)) = self.entries.remove(name) else { return };
+        let mut hub = hub();
+        let Some(audience) = hub.get_mut(&owner) else { return };
+        audience.remove(name, &entry, &self.listener);
+        if audience.is_empty() {
+            hub.remove(&owner);
         }
     }
 
-    /// Takes the oldest message.
-    pub(super) fn pop(&self) -> Option<Delivery> {
-        let mut waiting = locked(&self.queue.waiting);
-        let Some(delivery) = waiting.deliveries.pop_front() else {
-            waiting.deliveries.shrink_to(16);
-            return None;
-        };
-        waiting.bytes -= delivery.message.memory.0;
-        Some(delivery)
-    }
-
-    pub(super) fn waiting(&self) -> usize {
-        locked(&self.queue.waiting).deliveries.len()
-    }
-
-    pub(super) fn has_overflowed(&self) -> bool {
-        locked(&self.queue.waiting).has_overflowed
+    pub(super) fn queue(&self) -> &Queue {
+        &self.listener.queue
     }
 
     /// Waits until the queue may have got its first message, or has overflowed.
@@ -157,122 +156,118 @@ impl Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        std::mem::take(&mut self.names).iter().for_each(|name| self.remove(name));
-    }
-}
-
-impl Queue {
-    fn push(&self, subscription: &Subscription, message: &Arc<Message>) {
-        let is_tight = ALL_BYTES.load(Ordering::Relaxed) > ALL_BYTES_MAX;
-        let mut waiting = locked(&self.waiting);
-        if waiting.has_overflowed || waiting.bytes > if is_tight { TIGHT_WAITING_BYTES_MAX } else { WAITING_BYTES_MAX }
-        {
-            *waiting = Waiting { has_overflowed: true, ..Waiting::default() };
-        } else {
-            waiting.bytes += message.memory.0;
-            let (subscription, message) = (subscription.clone(), Arc::clone(message));
-            waiting.deliveries.push_back(Delivery { subscription, message, _memory: Counted::new(OVERHEAD_BYTES) });
-        }
-        if waiting.deliveries.len() <= 1 {
-            // If the mailbox is full, the bell has rung already.
-            let _ = self.bell.send(());
+        while let Some(name) = self.entries.keys().next().cloned() {
+            self.remove(&name);
         }
     }
 }
 
-impl Listeners {
-    fn of(name: &Subscription) -> Listeners {
-        let pattern = match name {
-            Subscription::Pattern(pattern) => Some((pattern.prefix(), pattern.matcher(CHANNEL_BYTES_MAX))),
-            Subscription::Channel(_) => None,
-        };
-        Listeners { by_number: BTreeMap::new(), pattern }
+impl Audience {
+    fn is_empty(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty() && self.change_steps == 0
     }
 
-    fn matches(&self, channel: &[u8]) -> bool {
-        self.pattern.as_ref().is_some_and(|(prefix, matcher)| channel.starts_with(prefix) && matcher.matches(channel))
+    fn insert(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
+        self.change_steps += entry.change_steps;
+        match &entry.pattern {
+            _ if !entry.gets_messages => {}
+            Some(pattern) => self.patterns.insert(name, pattern, listener.clone()),
+            None => {
+                let unknown = || (name.clone(), Listeners::default());
+                self.channels.entry(name.name().clone()).or_insert_with(unknown).1.insert(listener.clone());
+            }
+        }
     }
 
-    fn reading<'a>(&'a self, bucket: &'a BucketName) -> impl Iterator<Item = &'a Queue> {
-        let may_read = |grants: &[Grant]| grants.iter().any(|grant| grant.allows(Permission::Read, bucket.as_str()));
-        self.by_number.values().filter(move |(_, grants)| may_read(grants)).map(|(queue, _)| &**queue)
+    fn remove(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
+        self.change_steps -= entry.change_steps;
+        match &entry.pattern {
+            _ if !entry.gets_messages => {}
+            Some(_) => self.patterns.remove(name, listener),
+            None => {
+                let Some((_, listeners)) = self.channels.get_mut(name.name()) else { return };
+                listeners.remove(listener);
+                if listeners.is_empty() {
+                    self.channels.remove(name.name());
+                }
+            }
+        }
+    }
+
+    fn receivers<'a>(&'a self, channel: &'a Bytes) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
+        let exact = self.channels.get(channel).map(|(name, listeners)| (name, listeners));
+        let all = exact.into_iter().chain(self.patterns.matching(channel));
+        all.flat_map(|(name, listeners)| listeners.0.values().map(move |queue| (name, &**queue)))
     }
 }
 
-impl Hub {
-    fn receivers<'a>(
-        &'a self,
-        bucket: &'a BucketName,
-        channel: &'a Bytes,
-    ) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
-        let exact = self.listeners.get_key_value(&Subscription::Channel(channel.clone()));
-        let matching = self.listeners.range(first_pattern()..).filter(|(_, all)| all.matches(channel));
-        exact.into_iter().chain(matching).flat_map(|(name, all)| all.reading(bucket).map(move |queue| (name, queue)))
-    }
+/// Returns the audiences that may read a bucket.
+fn reading<'a>(hub: &'a BTreeMap<Owner, Audience>, bucket: &'a BucketName) -> impl Iterator<Item = &'a Audience> {
+    let allows = |grant: &Grant| grant.allows(Permission::Read, bucket.as_str());
+    hub.values().filter(move |audience| audience.grants.iter().any(allows))
 }
 
 /// Queues a message for its receivers on this node. Returns their number.
-pub(crate) fn deliver(bucket: &BucketName, [channel, text]: &[Bytes; 2]) -> u32 {
-    // The buffer in which they arrived may be much larger.
-    let copy = || Message {
-        bucket: bucket.clone(),
-        channel: Bytes::copy_from_slice(channel),
-        text: Bytes::copy_from_slice(text),
-        memory: Counted::new(channel.len() + text.len() + OVERHEAD_BYTES),
-    };
-    let (mut message, mut count) = (None, 0);
-    for (subscription, queue) in locked(&HUB).receivers(bucket, channel) {
-        queue.push(subscription, message.get_or_insert_with(|| Arc::new(copy())));
-        count += 1;
+pub(crate) fn deliver(bucket: &BucketName, pair: &[Bytes; 2]) -> u32 {
+    let mut count = 0;
+    for audience in reading(&hub(), bucket) {
+        let mut message = None;
+        for (subscription, queue) in audience.receivers(&pair[0]) {
+            let message = message.get_or_insert_with(|| Message::new(bucket, pair, &audience.message_memory));
+            queue.push(subscription, message.as_ref());
+            count += 1;
+        }
     }
     count
 }
 
 /// Returns the number that [`deliver`] would return.
 pub(crate) fn receivers(bucket: &BucketName, channel: &Bytes) -> usize {
-    locked(&HUB).receivers(bucket, channel).count()
+    reading(&hub(), bucket).map(|audience| audience.receivers(channel).count()).sum()
 }
 
 /// Returns the number of a channel's subscribers, without patterns.
 pub(crate) fn subscribers(bucket: &BucketName, channel: &Bytes) -> u32 {
-    let name = Subscription::Channel(channel.clone());
-    locked(&HUB).listeners.get(&name).map_or(0, |listeners| listeners.reading(bucket).count() as u32)
+    let hub = hub();
+    let known = reading(&hub, bucket).filter_map(|audience| audience.channels.get(channel));
+    known.map(|(_, listeners)| listeners.0.len() as u32).sum()
 }
 
-/// Returns the channels with subscribers.
-pub(crate) fn channels(bucket: &BucketName, pattern: Option<&Bytes>) -> Vec<Bytes> {
-    let matcher = pattern.map(|pattern| Pattern::new(pattern.clone()).matcher(CHANNEL_BYTES_MAX));
-    let matches = |name: &Subscription| matcher.as_ref().is_none_or(|matcher| matcher.matches(name.name()));
-    names(bucket, locked(&HUB).listeners.range(..first_pattern()).filter(|(name, _)| matches(name)))
+/// Returns the channels with subscribers, or `None` if the search would take too long.
+pub(crate) fn channels(bucket: &BucketName, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
+    let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
+    let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
+    let (hub, mut steps) = (hub(), 0);
+    let candidates = reading(&hub, bucket).flat_map(|audience| {
+        audience.channels.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
+    });
+    let affordable = candidates.take_while(|name| {
+        steps += CHANNEL_STEPS + compiled.steps(name.len());
+        steps <= SEARCH_STEPS_MAX
+    });
+    let found = names(affordable.filter(|name| compiled.matches(name)));
+    (steps <= SEARCH_STEPS_MAX).then_some(found)
 }
 
 /// Returns the patterns with subscribers.
 pub(crate) fn patterns(bucket: &BucketName) -> Vec<Bytes> {
-    names(bucket, locked(&HUB).listeners.range(first_pattern()..))
+    names(reading(&hub(), bucket).flat_map(|audience| audience.patterns.names()))
 }
 
-/// Stops after the first name that is too much for a reply.
-fn names<'a>(bucket: &BucketName, all: impl Iterator<Item = (&'a Subscription, &'a Listeners)>) -> Vec<Bytes> {
-    let (mut names, mut bytes) = (Vec::new(), 0);
-    for (name, _) in all.filter(|(_, listeners)| listeners.reading(bucket).next().is_some()) {
-        names.push(name.name().clone());
-        bytes += name.name().len() + size_of::<Bytes>();
+/// Returns each name once. Stops after the first one that is too much for a reply.
+fn names<'a>(all: impl Iterator<Item = &'a Bytes>) -> Vec<Bytes> {
+    let (mut names, mut bytes) = (std::collections::BTreeSet::new(), 0);
+    for name in all {
+        if names.insert(name) {
+            bytes += name.len() + size_of::<Bytes>();
+        }
         if bytes > REPLY_BYTES_MAX {
             break;
         }
     }
-    names
+    names.into_iter().cloned().collect()
 }
 
-/// All patterns sort behind all channels.
-fn first_pattern() -> Subscription {
-    Subscription::Pattern(Pattern::new(Bytes::new()))
-}
-
-fn pattern_bytes(name: &Subscription) -> usize {
-    if matches!(name, Subscription::Pattern(_)) { name.name().len() + OVERHEAD_BYTES } else { 0 }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn hub() -> MutexGuard<'static, BTreeMap<Owner, Audience>> {
+    HUB.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,11 +3,13 @@
 use std::io;
 
 use drey_core::system::Permission;
+use drey_service::budgets::client::SMALL_REPLY_BYTES_MAX;
 use drey_service::{Call, TimeSlice};
 use futures_lite::future;
 
 use super::channels::Subscription;
-use super::hub::{Delivery, Subscriber};
+use super::hub::Subscriber;
+use super::queue::Delivery;
 use crate::output::Connection;
 use crate::value::{Protocol, Value};
 
@@ -25,24 +27,30 @@ impl Subscriber {
         let mut slice = TimeSlice::begin();
         loop {
             let overflowed = async {
-                while !self.has_overflowed() {
+                while !self.queue().has_overflowed() {
                     self.changed().await;
                 }
             };
             future::or(connection.wait_until_sent(), overflowed).await;
-            if self.has_overflowed() {
+            if self.queue().has_overflowed() {
                 tracing::warn!("disconnected a Redis subscriber that reads its messages too slowly");
                 return Err(io::Error::other("the subscriber reads too slowly"));
             }
+            // Each subscriber gets a copy of a message. A large one is a part of its own, with a reservation.
+            if call.reserve_part(self.queue().next_bytes().unwrap_or(0)).await.is_err() {
+                continue;
+            }
             let mut bytes = 0;
             while bytes < PART_BYTES
-                && let Some(delivery) = self.pop()
+                && self.queue().next_bytes().is_some_and(|next| bytes == 0 || next <= SMALL_REPLY_BYTES_MAX)
+                && let Some(delivery) = self.queue().pop()
             {
                 let Some(message) = delivery.value(call) else { return Ok(0) };
                 bytes += message.bytes();
                 connection.reply(call, protocol, [&message]);
             }
             match bytes {
+                0 if self.queue().has_overflowed() => {}
                 0 => self.changed().await,
                 _ => slice.yield_if_used().await,
             }
@@ -51,7 +59,7 @@ impl Subscriber {
 
     /// Takes the messages that wait now.
     pub(super) fn take_messages(&self, call: &Call) -> Vec<Value> {
-        (0..self.waiting()).filter_map(|_| self.pop()?.value(call)).collect()
+        (0..self.queue().len()).filter_map(|_| self.queue().pop()?.value(call)).collect()
     }
 }
 

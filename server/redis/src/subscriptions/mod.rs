@@ -5,8 +5,10 @@
 //! that reads slowly.
 //!
 //! - [`publish`] passes a message to the [`hub`] of each node, and [`messages`] to the clients;
+//! - [`patterns`] finds the patterns that a message matches, and [`queue`] keeps it for a client;
 //! - [`channels`] knows the names of channels, and which keys a subscription needs;
-//! - [`bucket_watch`] makes the messages for all subscriptions to a bucket;
+//! - [`bucket_watch`] makes the messages for all subscriptions to a bucket, and [`notifications`]
+//!   sends them;
 //! - [`changes`] has the changes of a bucket without an end.
 
 mod bucket_watch;
@@ -14,18 +16,21 @@ mod changes;
 mod channels;
 pub(crate) mod hub;
 mod messages;
+mod notifications;
+mod patterns;
 pub(crate) mod publish;
+mod queue;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::future::poll_fn;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::task::Poll;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use drey_core::name::BucketName;
-use drey_core::operation::Change;
 use drey_core::system::Permission;
+use drey_service::budgets::Resource;
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice};
 use futures_lite::future;
@@ -35,16 +40,25 @@ use crate::commands::Command;
 use crate::output::Connection;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
-use bucket_watch::BucketWatch;
-use changes::{Start, present};
-use channels::Subscription;
-use hub::Subscriber;
+use bucket_watch::{BucketWatch, Interest};
+use changes::present;
+use channels::{Kind, Source, Subscription};
+use hub::{CHANNEL_BYTES_MAX, Entry, Subscriber};
+use notifications::Notifications;
 
 /// The maximum number of subscriptions of a connection.
 const SUBSCRIPTIONS_MAX: usize = 1_024;
 
 /// The maximum size of their names. Each change is compared with all of them.
 const NAME_BYTES_MAX: usize = 64 << 10;
+
+/// About the memory of a subscription, and of its interest in one bucket, without their names.
+const SUBSCRIPTION_BYTES: usize = 1 << 10;
+const INTEREST_BYTES: usize = 512;
+
+/// The longest channel of any kind. That of a notification has a bucket and a key.
+const LONGEST_CHANNEL_BYTES: usize = "__keyspace@__:".len() + BUCKET_NAME_BYTES_MAX + KEY_BYTES_MAX;
+const _: () = assert!(LONGEST_CHANNEL_BYTES >= CHANNEL_BYTES_MAX);
 
 /// Returns whether a command subscribes or unsubscribes.
 pub(crate) fn is_about(command: &Command) -> bool {
@@ -73,21 +87,6 @@ pub(crate) struct Subscriptions {
     names: BTreeSet<Subscription>,
     subscriber: Subscriber,
     notifications: Notifications,
-}
-
-/// The changes of keys that a connection has subscribed to.
-#[derive(Default)]
-struct Notifications {
-    /// The watches. The one that waits longest for its turn is the first.
-    watches: VecDeque<BucketWatch>,
-    /// Changes whose messages were not sent yet.
-    unsent: Option<Unsent>,
-}
-
-struct Unsent {
-    bucket: BucketName,
-    changes: std::vec::IntoIter<Change>,
-    call: Call,
 }
 
 impl Default for Box<Subscriptions> {
@@ -149,7 +148,7 @@ impl Subscriptions {
         self.notifications.watches.iter_mut().for_each(|watch| watch.adapt(call));
         if !subscribes {
             // No message may follow the end of its subscription.
-            messages.splice(..0, self.subscriber.take_messages(call));
+            messages.splice(..0, [self.subscriber.take_messages(call), self.notifications.take_messages()].concat());
         }
         Ok(messages)
     }
@@ -167,14 +166,14 @@ impl Subscriptions {
         let mut starts = BTreeMap::new();
         let mut interests = Vec::with_capacity(new.len());
         let mut slice = TimeSlice::begin();
-        let mut published = Vec::new();
+        let mut entries = Vec::with_capacity(new.len());
         for subscription in new {
             slice.yield_if_used().await;
             let (before, mut denied) = (interests.len(), None);
             let sources = subscription.sources()?;
             // Clients cannot publish notifications. `*` and the like get both kinds of messages.
             let gets_messages = sources.is_empty() || !subscription.name().starts_with(b"__key");
-            published.extend(gets_messages.then_some(subscription));
+            let entry = entry_of(call, subscription, &sources, gets_messages)?;
             for source in sources {
                 let place = (source.bucket.clone(), source.with_previous);
                 let start = match starts.get(&place) {
@@ -186,7 +185,7 @@ impl Subscriptions {
                     }
                 };
                 match start {
-                    Ok(start) => interests.push((subscription, source, start)),
+                    Ok(start) => interests.push((subscription, Interest::new(source, entry.pattern.clone(), start))),
                     // A pattern for all databases means those that the client may read.
                     Err(error @ Error::PermissionDenied(_)) => denied = Some(error),
                     Err(error) => return Err(error.into()),
@@ -197,9 +196,10 @@ impl Subscriptions {
                 Some(error) => return Err(error.into()),
                 None => call.require(Permission::Read, bucket, "subscribe")?,
             }
+            entries.push((subscription.clone(), entry));
         }
         let watched = self.notifications.watches.iter().map(|watch| &watch.bucket);
-        let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, source, _)| &source.bucket)).collect();
+        let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, interest)| interest.bucket())).collect();
         let limit = &call.client().limits().client_watches;
         if buckets.len() as u64 > limit.max() {
             limit.refuse();
@@ -210,13 +210,12 @@ impl Subscriptions {
                 limit.flag
             )));
         }
-        self.subscriber.add(&published, &call.permissions()?.grants.into())?;
-        for (subscription, source, start) in interests {
-            match self.notifications.watches.iter_mut().find(|watch| watch.bucket == source.bucket) {
-                Some(watch) => watch.add(subscription.clone(), source, start),
-                None => {
-                    self.notifications.watches.push_back(BucketWatch::new(call, subscription.clone(), source, start))
-                }
+        let message_memory = call.client().hold_nothing(Resource::MessageBytes);
+        self.subscriber.add(entries, call.owner(), call.permissions()?.grants, message_memory)?;
+        for (subscription, interest) in interests {
+            match self.notifications.watches.iter_mut().find(|watch| watch.bucket == *interest.bucket()) {
+                Some(watch) => drop(watch.interests.insert(subscription.clone(), interest)),
+                None => self.notifications.watches.push_back(BucketWatch::new(call, subscription.clone(), interest)),
             }
         }
         Ok(())
@@ -232,51 +231,18 @@ impl Subscriptions {
     }
 }
 
-impl Notifications {
-    /// Sends messages about changes. Returns only if the connection must end, because the client
-    /// has lost the permission to read a bucket. Continues where it was if it is called again.
-    async fn send(&mut self, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
-        loop {
-            let mut slice = TimeSlice::begin();
-            while let Some(unsent) = &mut self.unsent {
-                let watch = self.watches.iter().find(|watch| watch.bucket == unsent.bucket);
-                let (Some(change), Some(watch)) = (unsent.changes.next(), watch) else {
-                    self.unsent = None;
-                    break;
-                };
-                connection.reply(&unsent.call, protocol, &watch.messages(&change));
-                // There can be many messages about one change.
-                connection.wait_for_room().await;
-                slice.yield_if_used().await;
-            }
-            connection.wait_until_sent().await;
-            match self.next().await {
-                Ok(unsent) => self.unsent = Some(unsent),
-                Err(error) => {
-                    tracing::debug!(%error, "a Redis subscriber is disconnected");
-                    return Ok(0);
-                }
-            }
-        }
-    }
-
-    /// Waits for the next changes of any bucket.
-    async fn next(&mut self) -> Result<Unsent, Error> {
-        poll_fn(|context| {
-            for place in 0..self.watches.len() {
-                let watch = &mut self.watches[place];
-                let Poll::Ready(Some(next)) = watch.changes.as_mut().poll_next(context) else { continue };
-                let (changes, call) = next?;
-                watch.position = Start::At(changes.next);
-                let unsent = Unsent { bucket: watch.bucket.clone(), changes: changes.changes.into_iter(), call };
-                // The others come first in the next turn.
-                if let Some(watch) = self.watches.remove(place) {
-                    self.watches.push_back(watch);
-                }
-                return Poll::Ready(Ok(unsent));
-            }
-            Poll::Pending
-        })
-        .await
-    }
+/// Takes the memory of a subscription, and compiles its pattern.
+fn entry_of(call: &Call, name: &Subscription, sources: &[Source], gets_messages: bool) -> Result<Entry, Error> {
+    // The hub has the name and its prefix, and an interest the two ends of a range.
+    let name_bytes = 2 * name.name().len();
+    let bytes = SUBSCRIPTION_BYTES + name_bytes + sources.len() * (INTEREST_BYTES + name_bytes);
+    let mut memory = call.client().hold(Resource::HeldBytes, bytes)?;
+    let Subscription::Pattern(pattern) = name else {
+        return Ok(Entry { gets_messages, pattern: None, change_steps: 0, _memory: memory });
+    };
+    let pattern = pattern.compile(LONGEST_CHANNEL_BYTES);
+    memory.grow(pattern.bytes())?;
+    let searches_keys = |source: &Source| pattern.searches_behind(Kind::Keyspace.prefix(&source.database).as_bytes());
+    let change_steps = if sources.iter().any(searches_keys) { pattern.steps(KEY_BYTES_MAX) } else { 0 };
+    Ok(Entry { gets_messages, pattern: Some(Arc::new(pattern)), change_steps, _memory: memory })
 }

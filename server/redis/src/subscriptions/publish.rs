@@ -1,11 +1,13 @@
 //! `PUBLISH` and `PUBSUB`, for the whole cluster.
 
 use bytes::Bytes;
+use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
 use drey_service::{Call, TimeSlice};
 
 use super::hub::CHANNEL_BYTES_MAX;
+use crate::commands::is;
 use crate::extension::{Topic, ask_all};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -63,13 +65,21 @@ pub(crate) async fn describe(
     call.require(Permission::Read, bucket, "pubsub")?;
     names.iter().try_for_each(|name| check_channel(name))?;
     let ask = |topic| ask_all(call, topic, bucket, names.to_vec());
+    // Each node answers with a list of names.
+    if !is(subcommand, "NUMSUB") {
+        call.reserve_part(REPLY_BYTES_MAX).await?;
+    }
     let reply = match (subcommand.to_ascii_uppercase().as_slice(), names) {
         (b"NUMSUB", _) => {
             let counts = names.iter().cloned().zip(ask(Topic::Subscribers).await?.counts);
             Value::Array(counts.flat_map(|(name, count)| [Value::Bytes(name), Value::Integer(count.into())]).collect())
         }
         (b"CHANNELS", [] | [_]) => {
-            Value::Array(ask(Topic::Channels).await?.names.into_iter().map(Value::Bytes).collect())
+            let found = ask(Topic::Channels).await?;
+            if found.counts.iter().any(|failed| *failed > 0) {
+                return Err(Refusal::new("ERR the search would take too long: use a pattern with a longer beginning"));
+            }
+            Value::Array(found.names.into_iter().map(Value::Bytes).collect())
         }
         (b"NUMPAT", []) => Value::Integer(ask(Topic::Patterns).await?.names.len() as i64),
         (b"CHANNELS" | b"NUMPAT", _) => return Err(Refusal::arity("pubsub")),

@@ -1,0 +1,288 @@
+//! Tests the memory budget of a node, and the share of one identity in it.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::{Duration, Instant};
+
+use drey_client::Client;
+use drey_client::proto::CreateTokenRequest;
+use serde_json::Value;
+
+use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// With 128 MiB, clients may hold 8 MiB, and one identity three quarters of that.
+const HELD_BYTES_MAX: u64 = 6 << 20;
+
+/// A small node with two tenants, each with a bucket of its name.
+struct Node {
+    cluster: Cluster,
+    root: String,
+    greedy: String,
+    modest: String,
+}
+
+impl Node {
+    fn start(options: &[&str]) -> Node {
+        let cluster = Cluster::start_single_with(&[&["--groups", "1", "--memory", "128MiB"], options].concat());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let [root, greedy, modest] = runtime.block_on(async {
+            let builder = || Client::builder(cluster.addresses()).timeout(TIMEOUT);
+            let request = CreateTokenRequest { name: "root".into(), admin: true, ..CreateTokenRequest::default() };
+            let root = builder().connect().unwrap().create_token(request).await.unwrap().unwrap();
+            let admin = builder().token(&root).unwrap().connect().unwrap();
+            let tenant = async |name: &str| {
+                admin.create_bucket(name).await.unwrap();
+                let grants = vec![format!("{name}:write"), "default:write".to_owned(), "etcd:admin".to_owned()];
+                let request = CreateTokenRequest { name: name.into(), grants, ..CreateTokenRequest::default() };
+                admin.create_token(request).await.unwrap().unwrap()
+            };
+            [root, tenant("greedy").await, tenant("modest").await]
+        });
+        Node { cluster, root, greedy, modest }
+    }
+
+    fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(self.cluster.address(0)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream
+    }
+
+    fn redis(&self, token: &str) -> Redis {
+        let mut redis = Redis(BufReader::new(self.connect()));
+        assert_eq!(redis.request(&format!("AUTH {token}")), "+OK");
+        redis
+    }
+
+    /// Sends an HTTP request, and returns the connection.
+    fn http(&self, token: &str, request: &str, body: &str) -> TcpStream {
+        let headers = format!("Host: n1\r\nAuthorization: Bearer {token}\r\ndrey-bucket: etcd\r\nConnection: close");
+        let mut stream = self.connect();
+        let length = body.len();
+        stream
+            .write_all(format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}").as_bytes())
+            .unwrap();
+        stream
+    }
+
+    /// Returns a sample of the metrics of limits, such as `used`.
+    fn limit(&self, name: &str, sample: &str) -> u64 {
+        let mut metrics = String::new();
+        self.http(&self.root, "GET /metrics", "").read_to_string(&mut metrics).unwrap();
+        let start = format!("drey_limit_{sample}{{limit=\"{name}\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
+    }
+
+    fn wait_for_use(&self, name: &str, holds: impl Fn(u64) -> bool) {
+        wait_until(name, || holds(self.limit(name, "used")));
+    }
+
+    fn wait_for_blocked(&self, count: usize) {
+        let (mut root, line) = (self.redis(&self.root), format!("blocked_clients:{count}\r"));
+        wait_until(&line, || root.request("INFO clients").contains(&line));
+    }
+
+    /// Subscribes on new connections until the identity may hold no further byte. Returns them.
+    fn exhaust_held_memory(&self) -> Vec<Redis> {
+        let mut held = Vec::new();
+        for count in [1_000, 100, 10, 1] {
+            loop {
+                let mut redis = self.redis(&self.greedy);
+                match subscribe(&mut redis, "SUBSCRIBE", (0..count).map(|number| format!("{}-{number}", held.len()))) {
+                    Ok(()) => held.push(redis),
+                    Err(refusal) => {
+                        assert!(refusal.starts_with("-BUSY") && refusal.contains("--memory"), "{refusal}");
+                        break;
+                    }
+                }
+                assert!(held.len() < 50, "nothing is refused");
+            }
+        }
+        held
+    }
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Sends a command of any size.
+fn send(redis: &mut Redis, words: &[&str]) {
+    let strings: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    redis.0.get_mut().write_all(format!("*{}\r\n{strings}", words.len()).as_bytes()).unwrap();
+}
+
+fn subscribe(redis: &mut Redis, command: &str, names: impl Iterator<Item = String>) -> Result<(), String> {
+    let names: Vec<_> = names.collect();
+    send(redis, &std::iter::once(command).chain(names.iter().map(String::as_str)).collect::<Vec<_>>());
+    names.iter().map(|_| redis.reply()).find(|reply| reply.starts_with('-')).map_or(Ok(()), Err)
+}
+
+#[test]
+fn a_node_shows_its_budget_and_the_limits_that_follow() {
+    let cluster = Cluster::start_single_with(&["--memory", "768MiB", "--max-reply-memory", "1GiB"]);
+    let status = cluster.command(0, &["node"]);
+    let limits = status["metadata"]["limits"].as_array().unwrap();
+    let max =
+        |name| limits.iter().find(|limit| limit["name"] == name).map(|limit| &limit["max"]).and_then(Value::as_u64);
+    assert_eq!(max("memory_bytes"), Some(768 << 20));
+    assert_eq!([max("reply_bytes"), max("task_threads"), max("connections_clients")], [64 << 20, 2, 1_536].map(Some));
+    assert_eq!(cluster.metric(0, "drey_limit_max{limit=\"memory_bytes\"}"), f64::from(768 << 20));
+}
+
+#[test]
+fn subscriptions_and_watches_of_all_protocols_share_a_budget_that_no_identity_exhausts() {
+    let node = Node::start(&[]);
+    let held = node.exhaust_held_memory();
+    assert!((HELD_BYTES_MAX - 2_048..=HELD_BYTES_MAX).contains(&node.limit("held_bytes", "used")));
+    // Each returns the beginning of its response, up to the first event.
+    let watches = |token: &str| {
+        let etcd = node.http(token, "POST /v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+        [(node.http(token, "GET /v1/buckets/default/watch", ""), "\r\n\r\n"), (etcd, "}}")].map(|(mut stream, end)| {
+            let mut received = Vec::new();
+            while !received.ends_with(end.as_bytes()) {
+                received.push(0);
+                stream.read_exact(received.last_chunk_mut::<1>().unwrap()).unwrap();
+            }
+            String::from_utf8(received).unwrap()
+        })
+    };
+    let [rest, etcd] = watches(&node.greedy);
+    assert!(rest.starts_with("HTTP/1.1 429") && etcd.contains("--memory"), "{rest}\n{etcd}");
+    let [rest, etcd] = watches(&node.modest);
+    assert!(
+        rest.starts_with("HTTP/1.1 200") && etcd.contains(r#""created":true"#) && !etcd.contains("cancel"),
+        "{etcd}"
+    );
+    assert_eq!(node.redis(&node.modest).request("SUBSCRIBE news"), "subscribe news :1");
+    drop(held);
+    node.wait_for_use("held_bytes", |used| used < 16 << 10);
+}
+
+#[test]
+fn blocked_commands_hold_no_memory_for_requests() {
+    let node = Node::start(&[]);
+    let id = format!("{}1", "0".repeat(900_000));
+    let block = || {
+        let mut redis = node.redis(&node.greedy);
+        send(&mut redis, &["XREAD", "BLOCK", "0", "STREAMS", "s", &id]);
+        redis
+    };
+    let blocked = [block(), block()];
+    node.wait_for_use("held_bytes", |used| used > 5_000_000);
+    assert_eq!(node.limit("request_bytes", "used"), 0);
+    assert!(block().reply().starts_with("-BUSY"));
+    // Small ones are never refused.
+    assert_eq!(node.redis(&node.greedy).request("BRPOP jobs 0.01"), "*-1");
+    drop(blocked);
+    node.wait_for_use("held_bytes", |used| used == 0);
+}
+
+#[test]
+fn a_client_that_has_left_takes_no_job_whatever_it_sent_behind() {
+    for runtime in ["auto", "epoll"] {
+        let node = Node::start(&["--runtime", runtime]);
+        let mut producer = node.redis(&node.modest);
+        // The last amount exceeds what the node keeps.
+        for pings in [0, 12_000, 500_000, 2_000_000] {
+            let mut worker = node.redis(&node.greedy);
+            send(&mut worker, &["BRPOP", "jobs", "0"]);
+            node.wait_for_blocked(1);
+            let is_kept = 6 * pings < HELD_BYTES_MAX as usize;
+            let sent = worker.0.get_mut().write_all("PING\r\n".repeat(pings).as_bytes());
+            assert!(sent.is_ok() || !is_kept);
+            drop(worker);
+            node.wait_for_blocked(0);
+            assert_eq!([producer.request("LPUSH jobs job"), producer.request("RPOP jobs")], [":1", "job"]);
+        }
+    }
+}
+
+#[test]
+fn commands_behind_a_blocked_one_run_in_order() {
+    let node = Node::start(&[]);
+    let mut worker = node.redis(&node.greedy);
+    send(&mut worker, &["BRPOP", "jobs", "0"]);
+    node.wait_for_blocked(1);
+    let echoes: String = (0..20_000).map(|number| format!("ECHO {number}\r\n")).collect();
+    worker.0.get_mut().write_all(echoes.as_bytes()).unwrap();
+    node.wait_for_use("held_bytes", |used| used > 200_000);
+    assert_eq!(node.redis(&node.modest).request("LPUSH jobs job"), ":1");
+    assert_eq!(worker.reply(), "jobs job");
+    (0..20_000).for_each(|number| assert_eq!(worker.reply(), number.to_string()));
+    assert_eq!(node.limit("held_bytes", "used"), 0);
+}
+
+#[test]
+fn an_identity_has_only_as_many_slow_patterns_as_match_quickly() {
+    let node = Node::start(&[]);
+    let patterns =
+        |count, form: &'static str| (0..count).map(move |number: u32| form.replace('#', &number.to_string()));
+    let (mut greedy, mut modest) = (node.redis(&node.greedy), node.redis(&node.modest));
+    let refusal = subscribe(&mut greedy, "PSUBSCRIBE", patterns(600, "news*#*")).unwrap_err();
+    assert!(refusal.contains("too long to match"), "{refusal}");
+    // No channel has several of these prefixes.
+    subscribe(&mut greedy, "PSUBSCRIBE", patterns(600, "user-#:*x*")).unwrap();
+    subscribe(&mut greedy, "PSUBSCRIBE", patterns(400, "news*#*")).unwrap();
+    subscribe(&mut modest, "PSUBSCRIBE", patterns(400, "news*#*")).unwrap();
+    let mut publisher = node.redis(&node.root);
+    assert_eq!([publisher.request("PUBLISH user-17:axe a"), publisher.request("PUBLISH news-7 b")], [":1", ":2"]);
+    assert_eq!([publisher.request("SELECT modest"), publisher.request("PUBLISH news-7 c")], ["+OK", ":1"]);
+    assert_eq!([greedy.reply(), greedy.reply()], ["pmessage user-17:*x* user-17:axe a", "pmessage news*7* news-7 b"]);
+    assert_eq!([modest.reply(), modest.reply()], ["pmessage news*7* news-7 b", "pmessage news*7* news-7 c"]);
+}
+
+#[test]
+fn the_patterns_of_notifications_count_for_each_connection() {
+    let node = Node::start(&[]);
+    // Each of these takes as long as 33 short ones.
+    let slow = format!("__keyspace@0__:*{}*", "?".repeat(2_040));
+    let try_slow = |token: &str| {
+        let mut redis = node.redis(token);
+        subscribe(&mut redis, "PSUBSCRIBE", [slow.clone()].into_iter()).map(|()| redis)
+    };
+    let mut held: Vec<_> = (0..31).map(|_| try_slow(&node.greedy).unwrap()).collect();
+    assert!(try_slow(&node.greedy).is_err_and(|refusal| refusal.contains("too long to match")));
+    assert!(try_slow(&node.modest).is_ok());
+    assert_eq!(node.redis(&node.greedy).request("PSUBSCRIBE __key*__:*"), "psubscribe __key*__:* :1");
+    held.pop().unwrap().0.get_ref().shutdown(Shutdown::Both).unwrap();
+    wait_until("a free place", || try_slow(&node.greedy).is_ok());
+}
+
+#[test]
+fn each_subscriber_gets_a_large_message_although_not_all_copies_fit_at_once() {
+    let node = Node::start(&[]);
+    let mut subscribers: Vec<_> = (0..40).map(|_| node.redis(&node.greedy)).collect();
+    subscribers.iter_mut().for_each(|redis| assert_eq!(redis.request("SUBSCRIBE news"), "subscribe news :1"));
+    let (mut publisher, text) = (node.redis(&node.greedy), "v".repeat(1 << 20));
+    send(&mut publisher, &["PUBLISH", "news", &text]);
+    assert_eq!(publisher.reply(), ":40");
+    std::thread::scope(|scope| {
+        for redis in &mut subscribers {
+            scope.spawn(|| assert!(redis.reply() == format!("message news {text}")));
+        }
+    });
+    assert_eq!(node.limit("buffer_bytes", "refused_total"), 0);
+}
+
+#[test]
+fn an_identity_leaves_connections_to_the_others() {
+    let node = Node::start(&["--max-connections", "32"]);
+    let mut held: Vec<_> = (0..28).map(|_| node.redis(&node.greedy)).collect();
+    let mut surplus = Redis(BufReader::new(node.connect()));
+    let refusal = surplus.request(&format!("AUTH {}", node.greedy));
+    assert!(refusal.starts_with("-BUSY") && refusal.contains("--max-connections"), "{refusal}");
+    assert_eq!(surplus.0.read(&mut [0]).unwrap(), 0);
+    assert_eq!(node.redis(&node.modest).request("SET k v"), "+OK");
+    held.pop();
+    node.wait_for_use("identity_connections", |used| used == 27);
+    assert_eq!(node.redis(&node.greedy).request("GET k"), "v");
+}
