@@ -8,6 +8,7 @@ use drey_core::executor::internal::TaskView;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Command, Entry, Owner, Reply, Write};
+use drey_service::budgets::Resource;
 use drey_service::pattern::{Matcher, Pattern};
 use drey_service::scan::{Scan, scan};
 use drey_service::{Call, Overlay, TimeSlice, buckets, kv};
@@ -201,6 +202,8 @@ pub(crate) async fn keys(call: &Call, bucket: &BucketName, pattern: &Bytes) -> R
     let options = Scan { range: filter.range(None)?, keys_only: true, ..Scan::default() };
     let limit = &call.client().limits().call_reply_bytes;
     let (mut found, mut bytes) = (Vec::new(), 0);
+    // It cannot wait for memory, because the next page needs some, too.
+    let mut memory = call.client().hold_nothing(Resource::BufferBytes);
     let mut pages = scan(call, bucket.clone(), options).await?;
     while let Some(page) = pages.next().await {
         let page = match page {
@@ -208,7 +211,9 @@ pub(crate) async fn keys(call: &Call, bucket: &BucketName, pattern: &Bytes) -> R
             Err(error) => return or_empty(bucket, error, Value::Array(Vec::new())),
         };
         let keys = filter.select(page.entries).await;
-        bytes += keys.iter().map(Value::bytes).sum::<usize>();
+        let more = keys.iter().map(Value::bytes).sum();
+        memory.grow(more)?;
+        bytes += more;
         found.extend(keys);
         if bytes as u64 > limit.max() {
             limit.refuse();

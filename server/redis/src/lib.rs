@@ -180,9 +180,7 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
             Ok(None) => continue,
             Ok(Some((name, why))) => {
                 connection.reply(call, session.protocol, [&Value::Error(Refusal::error(why))]);
-                if commands::is(&name, "WATCH") {
-                    return Ok(());
-                }
+                session.note_refusal(&name);
                 continue;
             }
             Err(error) => {

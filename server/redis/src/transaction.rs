@@ -3,20 +3,42 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drey_core::Version;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
 use drey_core::name::{BucketName, Key};
+use drey_core::{Error, Version};
 use drey_service::Client;
-use drey_service::budgets::in_transit::Reserved;
+use drey_service::budgets::{Held, Resource};
 
 use crate::batch::Invocation;
 use crate::commands::Command;
 use crate::refusal::Refusal;
+use crate::request::ARGUMENT_BYTES;
 use crate::subscriptions;
 use crate::value::Value;
 
-/// A transaction up to this size needs no reservation.
-const FREE_BYTES_MAX: usize = 16 << 10;
+/// Commands and watched keys each hold no memory of the node's budget until they take this much.
+const FREE_BYTES_MAX: usize = 32 << 10;
+
+/// The memory of queued commands or of watched keys, which a client can keep as long as it likes.
+#[derive(Debug, Default)]
+struct Memory {
+    bytes: usize,
+    held: Option<Held>,
+}
+
+impl Memory {
+    /// Makes room for these strings, and for the copy of them that `EXEC` sends.
+    fn add<'a>(&mut self, client: &Client, strings: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Error> {
+        let bytes = strings.into_iter().map(|string| 2 * string.len() + ARGUMENT_BYTES).sum();
+        self.bytes += bytes;
+        match &mut self.held {
+            Some(held) => held.grow(bytes)?,
+            None if self.bytes > FREE_BYTES_MAX => self.held = Some(client.hold(Resource::HeldBytes, self.bytes)?),
+            None => {}
+        }
+        Ok(())
+    }
+}
 
 /// The commands since `MULTI`.
 #[derive(Debug, Default)]
@@ -25,7 +47,7 @@ pub(crate) struct Transaction {
     pub is_broken: bool,
     commands: Vec<(&'static Command, Vec<Bytes>)>,
     bytes: usize,
-    reserved: Option<Reserved>,
+    memory: Memory,
 }
 
 impl Transaction {
@@ -51,11 +73,7 @@ impl Transaction {
                 "the transaction is too large: the maximum is {BATCH_OPS_MAX} commands and {BATCH_BYTES_MAX} bytes"
             )));
         }
-        if self.bytes > FREE_BYTES_MAX && self.reserved.is_none() {
-            let reserved = client.try_reserve_request(2 * BATCH_BYTES_MAX);
-            self.reserved =
-                Some(reserved.ok_or(Refusal::new("BUSY no memory is left for large transactions: try again"))?);
-        }
+        self.memory.add(client, arguments)?;
         // Copy the arguments, because the buffer in which they arrived is much larger.
         let copies = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
         self.commands.push((command, copies));
@@ -76,6 +94,7 @@ pub(crate) struct Watched {
     /// The same keys, to find them.
     names: BTreeSet<Key>,
     bytes: usize,
+    memory: Memory,
     /// Whether a `WATCH` has failed, so that `EXEC` lacks one of its guards.
     has_failed: bool,
 }
@@ -103,6 +122,7 @@ impl Watched {
     /// version.
     pub(crate) fn add(
         &mut self,
+        client: &Client,
         bucket: &BucketName,
         found: impl Iterator<Item = (Key, Version)>,
     ) -> Result<(), Refusal> {
@@ -112,6 +132,7 @@ impl Watched {
             // Copy the key, because the buffer in which it arrived is much larger.
             let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
             if self.names.insert(key.clone()) {
+                self.memory.add(client, [key.as_bytes()])?;
                 self.bytes += key.as_bytes().len();
                 self.keys.push((key, version));
             }

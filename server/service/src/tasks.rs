@@ -9,6 +9,7 @@ use drey_core::operation::{BatchOp, Command, Operation, Write};
 use drey_core::system::Permission;
 use drey_io::metrics::Started;
 
+use crate::budgets::Resource;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::NotedCall;
 use crate::{Backend, Call, audit};
@@ -39,7 +40,11 @@ impl<B: Backend> Call<B> {
         let mut left_ms = self.left_ms();
         let _queued = match program.len() {
             0..=SMALL_TASK_BYTES_MAX => None,
-            bytes => Some(Box::pin(self.client().queue_task(bytes, &mut left_ms)).await?),
+            bytes => {
+                // The program exists already, and can be much larger than its request.
+                let _waiting = self.client().hold(Resource::BufferBytes, bytes)?;
+                Some(Box::pin(self.client().queue_task(bytes, &mut left_ms)).await?)
+            }
         };
         self.has_changed.set(true);
         let mut task = Task::new(bucket.clone(), self.owner(), program);

@@ -168,6 +168,27 @@ fn subscriptions_and_watches_of_all_protocols_share_a_budget_that_no_identity_ex
 }
 
 #[test]
+fn a_transaction_that_a_budget_refuses_has_no_effect() {
+    let node = Node::start(&[]);
+    let (_held, mut redis) = (node.exhaust_held_memory(), node.redis(&node.greedy));
+    let (long_key, large, too_large) = ("k".repeat(4_000), "v".repeat(100 << 10), "v".repeat(5 << 20));
+    for value in [&large, &too_large] {
+        assert_eq!([redis.request("MULTI"), redis.request("SET a 1")], ["+OK", "+QUEUED"]);
+        send(&mut redis, &["SET", "b", value]);
+        assert!(redis.reply().contains("the maximum"));
+        assert!(redis.request("EXEC").starts_with("-EXECABORT"));
+    }
+    let long_keys: Vec<_> = (0..20).map(|number| format!("{long_key}{number}")).collect();
+    for keys in [long_keys.iter().map(String::as_str).collect(), vec!["k"; 20_000]] {
+        send(&mut redis, &[vec!["WATCH"], keys].concat());
+        assert!(redis.reply().contains("the maximum"));
+        assert_eq!([redis.request("MULTI"), redis.request("SET a 1")], ["+OK", "+QUEUED"]);
+        assert!(redis.request("EXEC").starts_with("-EXECABORT"));
+    }
+    assert_eq!(redis.request("EXISTS a b"), ":0");
+}
+
+#[test]
 fn blocked_commands_hold_no_memory_for_requests() {
     let node = Node::start(&[]);
     let id = format!("{}1", "0".repeat(900_000));

@@ -17,11 +17,12 @@ mod shebang;
 mod steps;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_io::internal::MemoryPlan;
 use drey_service::{Backend, Call, Overlay};
 use sha1::{Digest, Sha1};
 
@@ -140,7 +141,9 @@ fn check_size(source: &[u8]) -> Result<(), Refusal> {
 
 /// Returns the scripts that were loaded or run.
 fn known_scripts() -> MutexGuard<'static, SharedCache<Name, Bytes>> {
-    static KNOWN: Mutex<SharedCache<Name, Bytes>> = Mutex::new(SharedCache::new(SCRIPTS_MAX, SCRIPT_BYTES_MAX));
+    static KNOWN: LazyLock<Mutex<SharedCache<Name, Bytes>>> = LazyLock::new(|| {
+        Mutex::new(SharedCache::new(SCRIPTS_MAX, SCRIPT_BYTES_MAX.min(MemoryPlan::current().protocol_cache_bytes())))
+    });
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -21,7 +21,7 @@ impl Session {
             let keys: Vec<Key> = names.iter().map(key).collect::<Result<_, _>>()?;
             Watched::check_count(keys.len())?;
             let versions = versions_of(call, &self.bucket, &keys).await?;
-            self.watched.add(&self.bucket, keys.into_iter().zip(versions))
+            self.watched.add(call.client(), &self.bucket, keys.into_iter().zip(versions))
         };
         added.await.inspect_err(|_| self.watched.fail()).map(|()| Value::OK)
     }
