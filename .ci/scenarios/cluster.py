@@ -22,6 +22,7 @@ class Node:
         self.log = log
         self.options = list(options)
         self.program = PROGRAM
+        self.shards = SHARDS
         # A command that runs the node's command, for instance in a network namespace.
         self.within = list(within)
         self.process = None
@@ -33,7 +34,7 @@ class Node:
         founding = ["--initial-members", members] if members else []
         command = [*self.within, self.program, "start", "--name", self.name, "--listen", self.address,
                    "--data-dir", str(self.data_dir),
-                   *founding, "--shards", str(SHARDS), *self.options, *more]
+                   *founding, "--shards", str(self.shards), *self.options, *more]
         with self.log.open("ab") as log:
             # A separate session: signals of the terminal reach only the script, which then ends the
             # node.
