@@ -20,7 +20,11 @@ pub struct Cluster {
     /// Options of each node, besides its name, address and directory.
     options: Vec<Vec<String>>,
     processes: Vec<Option<Child>>,
+    /// The program of the nodes, with its first arguments.
+    program: Vec<String>,
 }
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_drey");
 
 impl Cluster {
     /// Starts three nodes on unused ports.
@@ -35,12 +39,27 @@ impl Cluster {
 
     /// Starts only the first nodes of three founders.
     pub fn start_some(count: usize, options: &[&str]) -> Cluster {
+        Cluster::found(&[PROGRAM], count, options)
+    }
+
+    /// Starts three nodes with another program, whose last argument is drey.
+    pub fn start_through(program: &[&str]) -> Cluster {
+        Cluster::found(program, 3, &[])
+    }
+
+    fn empty(directory: tempfile::TempDir) -> Cluster {
+        let program = vec![PROGRAM.to_owned()];
+        Cluster { directory, members: Vec::new(), options: Vec::new(), processes: Vec::new(), program }
+    }
+
+    fn found(program: &[&str], count: usize, options: &[&str]) -> Cluster {
+        let program = program.iter().map(|&word| word.to_owned()).collect();
         let members: Vec<(String, String)> = (1..=3).map(|n| (format!("n{n}"), reserve_address())).collect();
         let directory = tempfile::tempdir().unwrap();
         let list: Vec<String> = members.iter().map(|(name, address)| format!("{name}={address}")).collect();
         let options: Vec<String> = options.iter().map(|&option| option.to_owned()).collect();
         let options = vec![[vec!["--initial-members".to_owned(), list.join(",")], options].concat(); 3];
-        let mut cluster = Cluster { directory, members, options, processes: vec![None, None, None] };
+        let mut cluster = Cluster { directory, members, options, processes: vec![None, None, None], program };
         (0..count).for_each(|node| cluster.start_node(node));
         (0..count).for_each(|node| cluster.wait_until_listening(node));
         cluster
@@ -54,7 +73,7 @@ impl Cluster {
     /// Starts a single node with these options.
     pub fn start_single_with(options: &[&str]) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster { directory, members: Vec::new(), options: Vec::new(), processes: Vec::new() };
+        let mut cluster = Cluster::empty(directory);
         cluster.add("n1", options.iter().map(|&option| option.to_owned()).collect());
         cluster.wait_until_listening(0);
         cluster
@@ -64,7 +83,7 @@ impl Cluster {
     pub fn start_on(data: &Path, name: &str) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         std::fs::rename(data, directory.path().join(format!("0-{name}"))).unwrap();
-        let mut cluster = Cluster { directory, members: Vec::new(), options: Vec::new(), processes: Vec::new() };
+        let mut cluster = Cluster::empty(directory);
         cluster.add(name, Vec::new());
         cluster
     }
@@ -135,7 +154,7 @@ impl Cluster {
     /// Runs a command against a node, and returns its JSON output.
     pub fn command(&self, node: usize, arguments: &[&str]) -> serde_json::Value {
         self.wait_until_listening(node);
-        let output = Command::new(env!("CARGO_BIN_EXE_drey"))
+        let output = Command::new(PROGRAM)
             .args(["--server", self.address(node), "--output", "json", "--timeout", "20s"])
             .args(arguments)
             .output()
@@ -164,7 +183,7 @@ impl Cluster {
 
     /// Runs a command that must fail. Returns its exit code and its errors.
     pub fn refused(&self, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
-        let output = Command::new(env!("CARGO_BIN_EXE_drey"))
+        let output = Command::new(PROGRAM)
             .args(["--server", self.address(node), "--timeout", "5s"])
             .args(arguments)
             .output()
@@ -205,7 +224,8 @@ impl Cluster {
     pub fn start_node(&mut self, node: usize) {
         let (name, address) = &self.members[node];
         let log = File::options().create(true).append(true).open(self.log_path(node)).unwrap();
-        let process = Command::new(env!("CARGO_BIN_EXE_drey"))
+        let process = Command::new(&self.program[0])
+            .args(&self.program[1..])
             .args(["start", "--name", name, "--listen", address])
             .args(&self.options[node])
             .arg("--data-dir")

@@ -7,6 +7,7 @@
 mod etcd;
 mod grpc;
 mod measured_node;
+mod neighbor;
 mod redis;
 mod rest;
 mod target;
