@@ -50,6 +50,12 @@ pub(super) struct EntryHeader {
 }
 
 impl EntryHeader {
+    /// Returns this header with an earlier time, if there is one.
+    pub fn not_after(self, clock_ms: Option<u64>) -> EntryHeader {
+        let clock_ms = clock_ms.map_or(self.stamp.clock_ms, |clock_ms| clock_ms.min(self.stamp.clock_ms));
+        EntryHeader { stamp: Stamp { clock_ms, ..self.stamp }, ..self }
+    }
+
     pub fn payload(self, commands: EntryBuilder) -> Vec<u8> {
         let entry = commands.in_cluster_of(self.format);
         if self.ends_outage { entry.ending_outage() } else { entry }.finish(self.epoch, self.stamp)

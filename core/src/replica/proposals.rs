@@ -47,6 +47,8 @@ struct GatheredEntry {
     entry: EntryBuilder,
     waiters: Vec<Waiter>,
     deletes_ranges: bool,
+    /// The time at which its only write takes effect, if that is not the time of its proposal.
+    stamp_ms: Option<u64>,
 }
 
 struct ProposedEntry {
@@ -81,7 +83,9 @@ impl Proposals {
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
         let deletes_ranges = command.deletes_ranges();
         let is_full = |gathered: &GatheredEntry| {
-            gathered.entry.len() + bytes > self.entry_bytes_max || (deletes_ranges && gathered.deletes_ranges)
+            gathered.entry.len() + bytes > self.entry_bytes_max
+                || (deletes_ranges && gathered.deletes_ranges)
+                || gathered.stamp_ms.is_some()
         };
         if self.gathered.back().is_none_or(is_full) {
             self.gathered.push_back(GatheredEntry::default());
@@ -92,20 +96,30 @@ impl Proposals {
         last.waiters.push(waiter);
     }
 
+    /// Adds a write whose time has come since the last turn. Its entry precedes those with later stamps.
+    fn push_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+        let mut entry = EntryBuilder::new();
+        entry.push_with_receipts(command, receipts);
+        let place = self.gathered.partition_point(|other| other.stamp_ms.is_some_and(|other_ms| other_ms <= stamp_ms));
+        let gathered = GatheredEntry { entry, waiters: vec![waiter], deletes_ranges: false, stamp_ms: Some(stamp_ms) };
+        self.gathered.insert(place, gathered);
+    }
+
     /// The size of the entries that are not proposed yet.
     pub fn gathered_bytes(&self) -> usize {
         self.gathered.iter().map(|gathered| gathered.entry.len()).sum()
     }
 
-    /// Passes each gathered entry to `propose`. If that fails, its error answers the writes in the entry.
+    /// Passes each gathered entry to `propose`, with its own time if it has one. If that fails, its error
+    /// answers the writes in the entry.
     pub fn flush(
         &mut self,
-        mut propose: impl FnMut(EntryBuilder) -> Result<(Term, LogIndex), Error>,
+        mut propose: impl FnMut(EntryBuilder, Option<u64>) -> Result<(Term, LogIndex), Error>,
         answers: &mut Vec<Answer>,
     ) {
         for gathered in self.gathered.drain(..) {
             let waiters = gathered.waiters;
-            match propose(gathered.entry) {
+            match propose(gathered.entry, gathered.stamp_ms) {
                 Ok((term, index)) => self.proposed.push_back(ProposedEntry { index, term, waiters }),
                 Err(error) => answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone())))),
             }
@@ -160,6 +174,11 @@ impl Proposals {
 }
 
 impl Replica {
+    /// Like [`Replica::write_admitted`], for a write that takes effect at a time since the last turn.
+    pub fn write_admitted_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+        self.proposals.push_at(stamp_ms, command, receipts, waiter);
+    }
+
     /// Returns the index up to which the log has all accepted writes, once they are proposed.
     pub fn index_of_accepted_writes(&self) -> Option<LogIndex> {
         self.proposals.gathered.is_empty().then(|| self.raft.last_index())
@@ -173,7 +192,7 @@ impl Replica {
         }
         let Some(header) = self.entry_header(turn) else { return };
         let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
-        let propose = |entry| match raft.propose(header.payload(entry)) {
+        let propose = |entry, stamp_ms| match raft.propose(header.not_after(stamp_ms).payload(entry)) {
             Ok((term, index)) => {
                 stamps.proposed(index);
                 Ok((term, index))

@@ -306,7 +306,7 @@ impl Shard {
         mut round: RoundWrite,
         out: &mut Vec<Output>,
     ) -> Result<(), Error> {
-        let (write, RoundWrite { receipts, has_scanned, .. }) = (round.take_write()?, round);
+        let (write, RoundWrite { receipts, has_scanned, stamp_ms, .. }) = (round.take_write()?, round);
         let command = Command { bucket: name.bucket.clone(), id: None, write };
         let group = command.group(self.config.groups);
         command.validate()?;
@@ -332,7 +332,10 @@ impl Shard {
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
         replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
         let id = self.request_for(Purpose::Executor(name.clone()), deadline_ms, Stage::Here);
-        self.with_replica(now, group, out, |replica, _| replica.write_admitted(&command, &receipts, Waiter::Local(id)));
+        self.with_replica(now, group, out, |replica, _| match stamp_ms {
+            Some(stamp_ms) => replica.write_admitted_at(stamp_ms, &command, &receipts, Waiter::Local(id)),
+            None => replica.write_admitted(&command, &receipts, Waiter::Local(id)),
+        });
         Ok(())
     }
 
