@@ -12,6 +12,7 @@ sections (without any: the first four):
   growth     one node with a million keys, and one with ten million
   scripts    scripts and transactions on one key, beside Valkey and on three nodes; an endless script
   tail       the p99.9 of 64 writers
+  api        like leader, but drey gets the same calls of etcd's API as etcd
 
 Both systems keep running, and the load alternates between them. The figures are medians of the
 rounds, and a ratio is the median of the rounds' ratios. Any error of a call ends the script. With
@@ -131,15 +132,16 @@ class Benchmark:
         print(f"| {row} | {one:,.0f} | {other:,.0f} | {statistics.median(ratios):.2f} ({spread}) |", flush=True)
 
     @contextlib.contextmanager
-    def clusters(self) -> Iterator[tuple[System, System]]:
+    def clusters(self, drey_target: str = "drey") -> Iterator[tuple[System, System]]:
         with self.running("before" if self.options.before else "etcd", 3) as peer, self.running("drey", 3) as drey:
+            drey.target = drey_target
             for system in (peer, drey):
                 self.fill(system, f"--key-count {KEYS}")
             yield peer, drey
 
-    def throughput(self, route: str) -> None:
+    def throughput(self, route: str, drey_target: str = "drey") -> None:
         common = f"--key-count {KEYS} --connections 16 --to {route}"
-        with self.clusters() as (peer, drey):
+        with self.clusters(drey_target) as (peer, drey):
             table(f"operations a second, to {route}", peer.name, "drey")
             for row, words in ROWS.items():
                 if row == "gets, 1 client":
@@ -147,13 +149,16 @@ class Benchmark:
                     for system in (peer, drey):
                         self.load(system, f"{common} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
                 self.compare(row, *(partial(self.figure, system, f"{common} {words}") for system in (peer, drey)))
-            if route == "leader":
+            if route == "leader" and drey_target == "drey":
                 single_calls = partial(self.figure, peer, f"{common} {ROWS['gets, 1,000 clients']}")
                 self.compare(LIBRARY_ROW, single_calls, partial(self.library_rate, drey))
 
     def library_rate(self, system: System) -> float:
         words = f"--server {processes.addresses(system.nodes)} --key-count {KEYS} --duration {self.options.seconds}s"
         return float(summary_of(run(self.options.bench, "library", "--warmup=300ms", *words.split()))["ops_per_second"])
+
+    def api(self) -> None:
+        self.throughput("leader", "etcd")
 
     def leader(self) -> None:
         self.throughput("leader")
@@ -355,4 +360,4 @@ def main(benchmark: type[Benchmark], description: str | None, sections: list[str
 
 
 if __name__ == "__main__":
-    main(Benchmark, __doc__, ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail"])
+    main(Benchmark, __doc__, ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail", "api"])
