@@ -70,6 +70,7 @@ fn a_script_cannot_catch_a_limit() {
         ("cjson.encode(string.rep('x', 9e6))", "too large"),
         ("cjson.decode(string.rep('[', 200) .. string.rep(']', 200))", "recursion limit"),
         ("string.match(string.rep('a', 1e5), '[' .. string.rep('b', 1e5) .. ']')", "pattern is too long"),
+        ("cjson.encode_max_depth(5)", "does not support"),
         ("struct.pack('b', 1)", "'struct'"),
     ] {
         for catch in ["body()", "pcall(body)", "xpcall(body, function() return 'fine' end)"] {

@@ -72,9 +72,11 @@ impl Interpreter {
         let checked = Rc::clone(&execution);
         lua.set_interrupt(move |_| checked.borrow_mut().check().map(|()| VmState::Continue));
         let load = |name: &str, source: &'static str| lua.load(source).set_name(name);
-        load("=packages", include_str!("packages.lua")).call::<()>((codecs(&lua, &execution)?, mlua::Value::NULL))?;
+        let meet_limit = limit_marker(&lua, &execution)?;
+        let natives = (codecs(&lua, &execution)?, mlua::Value::NULL, &meet_limit);
+        load("=packages", include_str!("packages.lua")).call::<()>(natives)?;
         let find = lua.create_function(|_, search| Ok(find_text(search)))?;
-        load("=library", include_str!("library.lua")).call::<()>((find, limit_marker(&lua, &execution)?))?;
+        load("=library", include_str!("library.lua")).call::<()>((find, meet_limit))?;
         let (execute, metatable) =
             load("=prelude", include_str!("prelude.lua")).call(host(&lua, &execution, &is_retired)?)?;
         steps::install(&lua)?;

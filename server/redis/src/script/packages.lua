@@ -1,6 +1,6 @@
 -- The libraries that Redis adds to Lua: cjson, cmsgpack and bit. Each function of `native` returns
--- the text of its error, or nil and its results.
-local native, null = ...
+-- the text of its error, or nil and its results. After `meet_limit`, the next error stops the script.
+local native, null, meet_limit = ...
 local error, select, tonumber, type, unpack = error, select, tonumber, type, unpack
 local abs, concat, format, huge, min, sub = math.abs, table.concat, string.format, math.huge, math.min, string.sub
 local unsigned = bit32
@@ -29,6 +29,17 @@ end
 
 function cjson.decode(text)
   return results(native.decode(text_of(text)))
+end
+
+local SETTINGS = {
+  'decode_invalid_numbers', 'decode_max_depth', 'encode_invalid_numbers', 'encode_keep_buffer', 'encode_max_depth',
+  'encode_number_precision', 'encode_sparse_array', 'new',
+}
+for _, name in SETTINGS do
+  cjson[name] = function()
+    meet_limit()
+    error('drey does not support cjson.' .. name, 2)
+  end
 end
 
 cmsgpack = {}
