@@ -168,3 +168,15 @@ async fn grants_cover_channels_and_each_command_of_a_script() {
     assert_eq!(replies, ["+OK", ":0", "+OK", ":1"]);
     assert_eq!(app.reply(), "message news hello");
 }
+
+#[tokio::test]
+async fn a_flushall_that_is_denied_for_one_bucket_empties_none() {
+    let setup = Setup::start().await;
+    let grants = vec!["default:write".to_owned(), "app:write".to_owned()];
+    let request = CreateTokenRequest { name: "both".to_owned(), grants, ..CreateTokenRequest::default() };
+    let token = setup.client(&setup.root).create_token(request).await.unwrap().unwrap();
+    let mut client = setup.redis(&token);
+    assert_eq!(["SELECT 0", "SET a 1", "SELECT app"].map(|line| client.request(line)), ["+OK"; 3]);
+    assert!(client.request("FLUSHALL").starts_with("-NOPERM"));
+    assert_eq!(["SELECT 0", "GET a"].map(|line| client.request(line)), ["+OK", "1"]);
+}

@@ -27,13 +27,15 @@ fn only_the_errors_of_redis_leave_a_part_of_a_transaction() {
     for member in 0..3 {
         assert_eq!(call(&mut client, &["SADD", "large", &format!("{member}{}", x(900_000))]), ":1");
     }
-    let (long, huge) = (x(5_000), x(VALUE_BYTES_MAX + 1));
+    let (long, huge, too_long) = (x(5_000), x(VALUE_BYTES_MAX + 1), x(5 << 20));
     // Each with whether a script can send it, and whether Redis has its error.
-    let commands: [(&[&str], bool, bool); 13] = [
+    let commands: [(&[&str], bool, bool); 15] = [
         (&["LPUSH", "large", "x"], true, true),
         (&["SET", "a", "b", "EX", "0"], true, true),
         (&["SET", "a", &huge], true, false),
+        (&["SET", "a", &too_long], false, false),
         (&["SET", "", "b"], true, false),
+        (&["PUBLISH", &long, "b"], true, false),
         (&["GET", &long], true, false),
         (&["SET", "a", "b", "EX", "9999999999"], true, false),
         (&["SETRANGE", "a", "2000000", "b"], true, false),
@@ -96,7 +98,7 @@ fn a_refused_command_of_a_pipeline_leaves_the_others() {
 fn exec_fails_after_a_refused_watch() {
     let (_cluster, mut client) = single();
     let long = x(5_000);
-    for keys in [vec!["a", &long], vec!["a"; 5_000]] {
+    for keys in [vec!["a", &long], vec!["a"; 5_000], vec!["a"; 20_000]] {
         assert!(call(&mut client, &[&["WATCH"], &keys[..]].concat()).starts_with("-ERR"));
         assert_eq!(client.request("WATCH b"), "+OK");
         assert_eq!([client.request("MULTI"), client.request("INCR a")], ["+OK", "+QUEUED"]);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
+use drey_core::system::Permission;
 use drey_io::runtime;
 use drey_service::{Call, kv};
 use futures_lite::future;
@@ -289,6 +290,10 @@ impl Session {
             "FLUSHDB" => keyspace::flush(call, &self.bucket).await,
             "FLUSHALL" => {
                 let numbered = (0..DATABASES).map(bucket_of_number).filter(|bucket| *bucket != self.bucket);
+                // A denial halfway would leave some buckets empty.
+                for bucket in numbered.clone().chain([self.bucket.clone()]) {
+                    call.require(Permission::Write, &bucket, "flushall")?;
+                }
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;
                 }

@@ -18,7 +18,7 @@ const MESSAGES_MAX: usize = 64;
 pub(crate) fn check_channel(channel: &[u8]) -> Result<(), Refusal> {
     match channel.len() {
         0..=CHANNEL_BYTES_MAX => Ok(()),
-        bytes => Err(Refusal::error(format_args!("the channel has {bytes} bytes; the maximum is {CHANNEL_BYTES_MAX}"))),
+        bytes => Err(Refusal::limit(format_args!("the channel has {bytes} bytes; the maximum is {CHANNEL_BYTES_MAX}"))),
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) async fn describe(
         (b"CHANNELS", [] | [_]) => {
             let found = ask(Topic::Channels).await?;
             if found.counts.iter().any(|failed| *failed > 0) {
-                return Err(Refusal::new("ERR the search would take too long: use a pattern with a longer beginning"));
+                return Err(Refusal::limit("the search would take too long: use a pattern with a longer beginning"));
             }
             Value::Array(found.names.into_iter().map(Value::Bytes).collect())
         }

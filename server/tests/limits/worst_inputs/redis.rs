@@ -231,6 +231,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("COMMAND DOCS SET*16000", "at most"),
     ("COMMAND GETKEYS DEL a*16000", ""),
     ("CONFIG GET ?^1000*300", ""),
+    ("PUBLISH x^5000 a", "the channel has"),
     ("PUBLISH a x^4000000", ""),
     ("PUBSUB NUMSUB x^200*16000", "the reply has"),
     ("INFO everything*16000", ""),
