@@ -50,8 +50,8 @@ fn use_many_idempotency_keys(client: &mut DrillClient<'_>) -> Result<u64, Stop> 
     for numbers in others.chunks(CHUNK_LEN) {
         all_served(&client.request_all(numbers.iter().copied().map(count))?)?;
     }
-    // The second key is still known, the first one is not.
-    in_turn(client, [1, 0])?;
+    // The older keys of other buckets stay. This one has most, and keeps at least half of all.
+    in_turn(client, [IDEMPOTENCY_KEYS_MAX / 2 + 1, 0])?;
     Ok(IDEMPOTENCY_KEYS_MAX as u64 + 2)
 }
 
