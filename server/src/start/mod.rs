@@ -218,6 +218,9 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
             started => started.map_err(from_repair_error),
         },
         Err(error) => Err(from_start_error(&error.into())),
+        Ok(None) if args.join.is_empty() && args.replace_lost => {
+            Node::start_replaceable(config).map_err(|error| from_start_error(&error))
+        }
         Ok(None) if args.join.is_empty() => Node::start_blocking(config).map_err(|error| from_start_error(&error)),
         Ok(None) => Node::join_cluster(config, &args.join, JOIN_WITHIN, log_join_attempt)
             .map_err(|error| from_join_error(&error)),

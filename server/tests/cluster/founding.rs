@@ -50,3 +50,29 @@ fn a_majority_of_the_founders_serves_everything() {
     wait_until_ready(&cluster, 2);
     assert_eq!(request(&cluster, 2, "GET /v1/buckets/etcd/keys/k", "").text(), "v");
 }
+
+#[test]
+fn two_founders_that_lost_their_disks_form_no_cluster() {
+    let mut cluster = Cluster::start_with(&["--replace-lost"]);
+    (0..3).for_each(|node| wait_until_ready(&cluster, node));
+    cluster.command(2, &["set", "precious", "yes"]);
+    (0..3).for_each(|node| cluster.kill(node));
+    for node in [0, 1] {
+        cluster.wipe(node);
+        cluster.start_node(node);
+    }
+    cluster.wait_until_listening(1);
+    // A write waits longer than an election takes.
+    assert_eq!(request(&cluster, 0, "PUT /v1/buckets/default/keys/later", "yes").status, 503);
+    for node in [0, 1] {
+        assert_eq!(request(&cluster, node, "GET /readyz", "").status, 503);
+        assert_eq!(request(&cluster, node, "GET /livez", "").status, 200);
+        assert_eq!(cluster.metric(node, "drey_reachable_members"), 1.0);
+    }
+
+    cluster.start_node(2);
+    for node in [0, 1] {
+        assert_eq!(cluster.wait_for_exit(node, TIMEOUT), Some(5));
+        assert!(cluster.log(node).contains("lost its data directory"), "{}", cluster.log(node));
+    }
+}
