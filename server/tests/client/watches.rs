@@ -289,3 +289,15 @@ fn watchers_get_every_change_once_while_nodes_are_killed() {
         println!("{WATCHERS} watchers got {} changes", expected.1);
     });
 }
+
+#[tokio::test]
+async fn a_lock_that_a_dropped_call_has_taken_is_released() {
+    let cluster = processes::Cluster::start_single();
+    let bucket = connect(cluster.addresses()).bucket("default");
+    let mut changes = bucket.watch(Watch::key("lock")).await.unwrap();
+    let acquire = bucket.lock("lock").time_to_live(Duration::from_secs(3_600)).acquire();
+    assert!(futures_lite::future::poll_once(acquire).await.is_none());
+    let mut next = async || tokio::time::timeout(TIMEOUT, changes.next()).await.unwrap().unwrap().kind;
+    assert!(matches!(next().await, ChangeKind::Put(_)));
+    assert!(matches!(next().await, ChangeKind::Delete(_)));
+}
