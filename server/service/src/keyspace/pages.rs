@@ -14,6 +14,13 @@ const BUDGETS_MAX: usize = 4;
 const PAGE_BYTES: usize = 1 << 20;
 /// How often a read begins again. After a lack of memory, it reserves twice as much in advance.
 const ATTEMPTS_MAX: usize = 10;
+/// The most ranges of a transaction that share the read of a page.
+const RANGES_PER_PAGE_MAX: usize = 128;
+/// A page that adds less to the result has ended because it had read 16 MiB, or a large value.
+const SPARSE_PAGE_BYTES: usize = 512 << 10;
+/// The most such pages of a transaction, besides those of its longest range. Otherwise, each of
+/// thousands of ranges could search the whole keyspace.
+const SPARSE_PAGES_MAX: usize = 16;
 
 /// Why a result is not complete.
 enum Interruption {
@@ -35,6 +42,14 @@ struct Assembly<'a> {
     mode: ReadMode,
     version: Version,
     bytes: usize,
+}
+
+/// A range of a transaction, with its result so far.
+struct Range<'a> {
+    query: &'a Query,
+    found: &'a mut Found,
+    bytes: usize,
+    sparse_pages: usize,
 }
 
 impl Keyspace<'_> {
@@ -104,39 +119,77 @@ impl Keyspace<'_> {
 
 impl Assembly<'_> {
     async fn complete_branch(&mut self, transaction: &Transaction, branch: &mut Branch) -> Result<(), Interruption> {
-        let ops = if branch.succeeded { &transaction.success } else { &transaction.failure };
-        for pair in ops.iter().zip(&mut branch.results) {
-            match pair {
-                (TransactionOp::Query(query), TransactionResult::Found(found)) => self.complete(query, found).await?,
-                (TransactionOp::Transaction(nested), TransactionResult::Transaction(branch)) => {
-                    Box::pin(self.complete_branch(nested, branch)).await?;
-                }
-                _ => return Err(wrong_outcome().into()),
+        let mut ranges = Vec::new();
+        collect_ranges(transaction, branch, &mut ranges)?;
+        self.bytes = ranges.iter().map(|range| range.bytes).sum();
+        let mut sparse_pages = 0;
+        let mut of_longest_range = 0;
+        loop {
+            ranges.retain(|range| range.found.rest.is_some());
+            let count = ranges.len().min(RANGES_PER_PAGE_MAX);
+            if count == 0 {
+                return Ok(());
+            }
+            let bytes_before = self.bytes;
+            self.read_page(&mut ranges[..count]).await?;
+            if self.bytes < bytes_before + SPARSE_PAGE_BYTES {
+                sparse_pages += 1;
+                ranges[0].sparse_pages += 1;
+                of_longest_range = of_longest_range.max(ranges[0].sparse_pages);
+            }
+            if sparse_pages - of_longest_range > SPARSE_PAGES_MAX {
+                return Err(
+                    Error::invalid("the ranges of the transaction search too much: read them one by one").into()
+                );
             }
         }
-        Ok(())
     }
 
-    async fn complete(&mut self, query: &Query, found: &mut Found) -> Result<(), Interruption> {
-        let (keyspace, mut bytes) = (self.keyspace, found.size());
-        while let Some(next) = query.after(found, self.version) {
-            keyspace.cover(self.bytes + bytes).map_err(|error| match error {
-                Error::Overloaded(_) => Interruption::NoMemory(self.bytes + bytes + PAGE_BYTES),
-                error => error.into(),
-            })?;
-            let page =
-                match keyspace.read_unreserved(self.mode, KeyspaceRead::Query(next), keyspace.call.left_ms()).await {
-                    Ok((_, Outcome::Found(page))) => page,
-                    Err(Error::Compacted(_)) if query.read.at.is_none() => return Err(Interruption::Overtaken),
-                    other => return Err(other.err().unwrap_or_else(wrong_outcome).into()),
-                };
-            bytes += page.size();
-            query.join(found, page);
-            if found.more {
-                bytes = found.size();
-            }
+    /// Continues the ranges in their order, as far as one read allows.
+    async fn read_page(&mut self, ranges: &mut [Range<'_>]) -> Result<(), Interruption> {
+        let keyspace = self.keyspace;
+        keyspace.cover(self.bytes).map_err(|error| match error {
+            Error::Overloaded(_) => Interruption::NoMemory(self.bytes + PAGE_BYTES),
+            error => error.into(),
+        })?;
+        let next = ranges.iter().filter_map(|range| range.query.after(range.found, self.version));
+        let next = Transaction::new(Vec::new(), next.map(TransactionOp::Query).collect(), Vec::new());
+        let is_current = |range: &Range| range.query.read.at.is_none();
+        let page =
+            match keyspace.read_unreserved(self.mode, KeyspaceRead::Transaction(next), keyspace.call.left_ms()).await {
+                Ok((_, Outcome::Branch(page))) => page,
+                Err(Error::Compacted(_)) if ranges.iter().any(is_current) => return Err(Interruption::Overtaken),
+                other => return Err(other.err().unwrap_or_else(wrong_outcome).into()),
+            };
+        for (range, result) in ranges.iter_mut().zip(page.results) {
+            let TransactionResult::Found(part) = result else { return Err(wrong_outcome().into()) };
+            let joined_bytes = range.bytes + part.size();
+            range.query.join(range.found, part);
+            // The limit has removed entries.
+            let bytes = if range.found.more { range.found.size() } else { joined_bytes };
+            self.bytes = self.bytes - range.bytes + bytes;
+            range.bytes = bytes;
         }
-        self.bytes += bytes;
         Ok(())
     }
+}
+
+fn collect_ranges<'a>(
+    transaction: &'a Transaction,
+    branch: &'a mut Branch,
+    ranges: &mut Vec<Range<'a>>,
+) -> Result<(), Error> {
+    let ops = if branch.succeeded { &transaction.success } else { &transaction.failure };
+    for pair in ops.iter().zip(&mut branch.results) {
+        match pair {
+            (TransactionOp::Query(query), TransactionResult::Found(found)) => {
+                ranges.push(Range { query, bytes: found.size(), found, sparse_pages: 0 });
+            }
+            (TransactionOp::Transaction(nested), TransactionResult::Transaction(branch)) => {
+                collect_ranges(nested, branch, ranges)?;
+            }
+            _ => return Err(wrong_outcome()),
+        }
+    }
+    Ok(())
 }
