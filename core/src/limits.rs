@@ -123,6 +123,9 @@ pub const TRANSACTION_DEPTH_MAX: usize = 16;
 /// The maximum size of the keys and values in the ranges of a transaction, with 256 bytes more for
 /// each key.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of the values of the keys that a transaction compares, each as often as it is
+/// named. It is above what a task reads.
+pub const COMPARED_BYTES_MAX: usize = 128 << 20;
 /// The maximum number of keys that the transaction of a keyspace removes, and that a lease loses in
 /// one version.
 pub const REMOVED_KEYS_MAX: usize = 16_384;

@@ -48,6 +48,7 @@ pub(super) fn page() -> String {
     let calls = [
         ("operations of a batch or a transaction", Count(limits::BATCH_OPS_MAX), ""),
         ("keys and values of a batch", Bytes(limits::BATCH_BYTES_MAX), ""),
+        ("values of the keys that a transaction compares", Bytes(limits::COMPARED_BYTES_MAX), ""),
         ("keys that one call reads", Count(limits::GET_MANY_KEYS_MAX), ""),
         ("the reply to a batch", Bytes(limits::REPLY_BYTES_MAX), "Scans have no limit: they come in parts"),
         (

@@ -7,7 +7,8 @@
 
 use bytes::BufMut;
 
-use crate::limits::BATCH_OPS_MAX;
+use crate::error::Error;
+use crate::limits::{BATCH_OPS_MAX, COMPARED_BYTES_MAX};
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_key;
@@ -55,8 +56,15 @@ impl Applier<'_> {
     ) -> Outcome {
         let target = self.target(bucket)?;
         let mut succeeded = true;
+        let mut compared_bytes = 0;
         for (key, condition) in compare {
-            succeeded &= condition::holds(Some(condition), self.existing(&target, key)?.record.as_ref());
+            let record = self.existing(&target, key)?.record;
+            compared_bytes += record.as_ref().map_or(0, |record| record.value.len());
+            if compared_bytes > COMPARED_BYTES_MAX && self.has_bounds() {
+                let max_mib = COMPARED_BYTES_MAX >> 20;
+                return Err(Error::invalid(format!("the compared keys have more than {max_mib} MiB: split it")).into());
+            }
+            succeeded &= condition::holds(Some(condition), record.as_ref());
         }
         let results = self.apply_ops(&target, if succeeded { success } else { failure })?;
         Ok(Reply::Txn { succeeded, version: self.version_of(&target), results })

@@ -136,8 +136,19 @@ fn transactions() -> Vec<Input> {
     let compare = Compare { result: CompareResult::NotEqual.into(), key, range_end, ..Default::default() };
     let deepest = (1..TRANSACTION_DEPTH_MAX).fold(txn([put("new".to_owned(), 1, 0)]), |inner, _| txn([nest(inner)]));
     let nested_json = |depth| r#"{"success":[{"request_txn":"#.repeat(depth) + "{}" + &"}]}".repeat(depth);
+    let few_large = RangeRequest { key: "large/10".into(), range_end: "large/19".into(), ..fruitless() };
     vec![
+        call("KV/Txn", "ranges that admit nothing", txn(list(read(fruitless()))))
+            .refused("too much")
+            // One range is free, and the others may read 16 pages.
+            .within(Cost { read_bytes: 768 * MIB, ..Cost::MAX }),
+        call("KV/Txn", "shorter ranges that admit nothing", txn(list(read(few_large))))
+            .refused("too much")
+            .within(Cost { read_bytes: 768 * MIB, ..Cost::MAX }),
         call("KV/Txn", "counts", txn(list(read(RangeRequest { count_only: true, ..range("small") })))),
+        call("KV/Txn", "everything again and again", txn(list(read(everything()))))
+            .refused("use a limit")
+            .within(WHOLE_RESPONSE),
         call("KV/Txn", "a put before large ranges", after_put(list(read(fruitless())))).refused("too large"),
         call("KV/Txn", "comparisons of large ranges", TxnRequest { compare: vec![compare; LIST_ITEMS_MAX], ..txn([]) })
             .refused("too large"),

@@ -264,6 +264,8 @@ fn writes() -> Vec<Input> {
 }
 
 fn batches() -> Vec<Input> {
+    let expire = |key| op::Op::Expire(ExpireOp { key, ttl_ms: Some(1 << 40) });
+    let append = op::Op::Append(AppendOp { key: "growing".into(), value: "x".into() });
     let range = |range| op::Op::DeleteRange(RangeOp { range: prefix(range), return_keys: true });
     let compare = |key| Compare { key, condition: Some(Condition::version_is(0)) };
     let txn = |target: &Target| TxnRequest { bucket: target.bucket.clone(), ..Default::default() };
@@ -271,11 +273,26 @@ fn batches() -> Vec<Input> {
     vec![
         call("Kv/Batch", "reads of large values", |target| batch(target, large_keys().map(op::Op::Get)))
             .refused("split it"),
+        call("Kv/Batch", "times to live of large values", move |target| batch(target, large_keys().map(expire)))
+            .refused("stores more than"),
+        call("Kv/Batch", "times to live of one large value", move |target| {
+            batch(target, repeat_n(expire("large/0".into()), BATCH_OPS_MAX))
+        })
+        .refused("stores more than"),
+        call("Kv/Batch", "appends to a large value", move |target| {
+            batch(target, repeat_n(append.clone(), BATCH_OPS_MAX))
+        })
+        .refused("stores more than"),
         call("Kv/Batch", "a put before too large a range", move |target| batch(target, after_put(range("large/"))))
             .refused("in steps"),
         call("Kv/Batch", "many ranges", move |target| batch(target, repeat_n(range("small/1"), BATCH_OPS_MAX)))
             .refused("ranges"),
         raw("drey.v1.Kv/Batch", "empty operations", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
+        call("Kv/Txn", "comparisons of large values", move |target| TxnRequest {
+            compare: large_keys().map(|key| Compare { key, condition: Some(Condition::exists(true)) }).collect(),
+            ..txn(target)
+        })
+        .refused("compared keys"),
         call("Kv/Txn", "a put before large reads", move |target| TxnRequest {
             compare: vec![compare("large/0".into())],
             failure: ops([put("new".to_owned(), filled(1))].into_iter().chain(large_keys().take(99).map(op::Op::Get))),

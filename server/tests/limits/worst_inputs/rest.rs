@@ -180,12 +180,17 @@ fn batches() -> Vec<Input> {
     let txn = || to("POST /v1/buckets/{bucket}/txn");
     let put = json!({"put": {"key": "new", "value": "x"}});
     let many_gets = format!("{{\"ops\":[{}", r#"{"get":"k"},"#.repeat(REQUEST_BYTES / 12));
+    let exists = of_large_keys(|key| json!({"key": key, "condition": {"exists": true}}));
     vec![
         batch(of_large_keys(|key| json!({ "get": key }))).input("reads of large values").refused("split it"),
+        batch(vec![json!({"append": {"key": "growing", "value": "x"}}); BATCH_OPS_MAX])
+            .input("appends to a large value")
+            .refused("stores more than"),
         batch(vec![put, json!({"delete_range": {"range": {"prefix": "small/"}}})])
             .input("a put before too large a range")
             .refused("in steps"),
         to("POST /v1/buckets/{bucket}/batch").body(many_gets).input("many operations").refused("too many elements"),
+        txn().body(json!({ "compare": exists })).input("comparisons of large values").refused("compared keys"),
         txn().body(json!({ endless(): 1 })).input("an endless field").refused("unknown field"),
     ]
 }
