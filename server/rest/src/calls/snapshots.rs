@@ -1,11 +1,13 @@
 //! The calls for the snapshots that a node keeps.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use drey_io::{RestoreOptions, Restored, Snapshot};
 use drey_service::Call;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::answer::Json;
 use crate::body::JsonBody;
@@ -80,12 +82,36 @@ pub(crate) struct SnapshotPath {
 pub(crate) struct RestoreBody {
     /// The buckets to restore, each with its new name. The default is all buckets under their own
     /// names.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "few_buckets")]
     buckets: BTreeMap<String, String>,
     /// Replaces buckets that exist. Without it, nothing is restored if one of them exists, except
     /// an empty bucket `default`.
     #[serde(default)]
     replace: bool,
+}
+
+/// The most buckets that a restore names. The shard waits while they are parsed.
+const NAMED_BUCKETS_MAX: usize = 16_384;
+
+fn few_buckets<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    struct Buckets;
+    impl<'de> Visitor<'de> for Buckets {
+        type Value = BTreeMap<String, String>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("buckets with their new names")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+            let mut buckets = BTreeMap::new();
+            for _ in 0..=NAMED_BUCKETS_MAX {
+                let Some((name, new_name)) = entries.next_entry()? else { return Ok(buckets) };
+                buckets.insert(name, new_name);
+            }
+            Err(A::Error::custom(format!("it names more than {NAMED_BUCKETS_MAX} buckets")))
+        }
+    }
+    deserializer.deserialize_map(Buckets)
 }
 
 /// The result of a restore.

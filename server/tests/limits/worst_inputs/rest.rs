@@ -238,7 +238,7 @@ fn cluster() -> Vec<Input> {
             .name("none")
             .body(json!({ "buckets": buckets }))
             .input("many buckets")
-            .refused("none"),
+            .refused("names more than"),
         named("DELETE /v1/snapshots/{id}", "name"),
         to("GET /v1/tokens").body(endless()).input("a needless body"),
         to("POST /v1/tokens")
