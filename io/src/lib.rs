@@ -116,6 +116,7 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::memory::MemoryPlan;
+    pub use crate::read_pool::client_of;
 
     /// Returns the maximum number of a node's client connections.
     pub fn client_connections_max(node: &crate::NodeHandle) -> usize {

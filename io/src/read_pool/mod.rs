@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, Scope, Thread};
 use std::time::{Duration, Instant};
 
+use drey_core::operation::Owner;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::threads;
@@ -23,18 +24,32 @@ const GIVE_WAY_FOR: Duration = Duration::from_millis(10);
 /// A thread ends after it was idle for this long, unless it is the last idle one.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The client of a request: a connection. Clients take turns at the disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClientId(u64);
+/// The client of a request: a connection. Identities take turns at the disk, and so do the clients of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientId {
+    number: u64,
+    owner: Owner,
+}
+
+impl Default for ClientId {
+    fn default() -> ClientId {
+        ClientId::new(0)
+    }
+}
+
+/// Returns the id of a client that has an identity.
+pub fn client_of(owner: Owner, number: u64) -> ClientId {
+    ClientId { number, owner }
+}
 
 impl ClientId {
     /// Returns the id with this number. 0 is the node itself, with the program around it.
     pub fn new(number: u64) -> ClientId {
-        ClientId(number)
+        client_of(Owner::ANONYMOUS, number)
     }
 
     pub(crate) fn number(self) -> u64 {
-        self.0
+        self.number
     }
 }
 
@@ -200,11 +215,11 @@ mod tests {
         let (pool, thread) = ReadPool::start(1).unwrap();
         let (release, held) = mpsc::channel::<()>();
         let (sender, done) = mpsc::channel();
-        pool.submit([(Lane::Ranges, ClientId(1), Box::new(move || held.recv().unwrap_or(())) as Job)]);
+        pool.submit([(Lane::Ranges, ClientId::new(1), Box::new(move || held.recv().unwrap_or(())) as Job)]);
         for number in 0..200 {
             let (sender, lane) = (sender.clone(), [Lane::Keys, Lane::Ranges, Lane::Background][number % 3]);
             pool.give_way();
-            pool.submit([(lane, ClientId(2), Box::new(move || sender.send(number).unwrap()) as Job)]);
+            pool.submit([(lane, ClientId::new(2), Box::new(move || sender.send(number).unwrap()) as Job)]);
             assert_eq!(done.recv_timeout(PATIENCE), Ok(number));
         }
         drop((pool, release));

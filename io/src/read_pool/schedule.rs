@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use drey_core::executor::Turns;
+
 use super::ClientId;
 
 /// The number of reads of keys that may wait for the disk at once.
@@ -49,7 +51,7 @@ pub(super) struct Schedule<J> {
 struct Queue<J> {
     jobs: BTreeMap<ClientId, VecDeque<J>>,
     /// The clients with jobs, in the order of their turns.
-    turns: VecDeque<ClientId>,
+    turns: Turns<ClientId>,
     running: usize,
     /// Moving averages of the time of a job, and of its CPU time.
     took: Duration,
@@ -80,7 +82,7 @@ impl<J> Schedule<J> {
     pub fn new(cores: usize, now: Instant) -> Schedule<J> {
         let queue = |_| Queue {
             jobs: BTreeMap::new(),
-            turns: VecDeque::new(),
+            turns: Turns::default(),
             running: 0,
             took: CACHED_READ_MAX,
             cpu: CACHED_READ_MAX,
@@ -92,7 +94,7 @@ impl<J> Schedule<J> {
         let queue = &mut self.queues[lane as usize];
         let jobs = queue.jobs.entry(client).or_default();
         if jobs.is_empty() {
-            queue.turns.push_back(client);
+            queue.turns.push(client.owner, client);
         }
         jobs.push_back(job);
     }
@@ -117,13 +119,13 @@ impl<J> Schedule<J> {
             self.last_lane = lane;
         }
         let queue = &mut self.queues[lane as usize];
-        let client = queue.turns.pop_front().expect("the lane has a job");
+        let client = queue.turns.pop().expect("the lane has a job");
         let jobs = queue.jobs.get_mut(&client).expect("a client with a turn has jobs");
         let job = jobs.pop_front().expect("a client with a turn has jobs");
         if jobs.is_empty() {
             queue.jobs.remove(&client);
         } else {
-            queue.turns.push_back(client);
+            queue.turns.push(client.owner, client);
         }
         queue.running += 1;
         Next::Run(job, Ticket { lane, pause })
@@ -176,7 +178,11 @@ fn is_of_client(lane: Lane) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use drey_core::operation::Owner;
+    use drey_core::system::Identity;
+
     use super::*;
+    use crate::read_pool::client_of;
 
     const CPU: Duration = Duration::from_micros(200);
 
@@ -192,18 +198,32 @@ mod tests {
         let now = Instant::now();
         let mut schedule = Schedule::new(2, now);
         for (client, job) in [(1, 10), (1, 11), (1, 12), (2, 20), (3, 30), (2, 21)] {
-            schedule.push(Lane::Keys, ClientId(client), job);
+            schedule.push(Lane::Keys, ClientId::new(client), job);
         }
         let jobs: Vec<u32> = std::iter::from_fn(|| start(&mut schedule, now, false)).map(|(job, _)| job).collect();
         assert_eq!(jobs, [10, 20, 30, 11, 21, 12]);
     }
 
     #[test]
+    fn many_clients_give_an_identity_no_more_turns() {
+        let owner = |name: &str| {
+            let name = name.to_owned();
+            Owner::of(&Identity { name, token: None, is_admin: false, grants: vec![], created_ms: 0, expires_ms: None })
+        };
+        let now = Instant::now();
+        let mut schedule = Schedule::new(2, now);
+        (1..=4).for_each(|client| schedule.push(Lane::Keys, client_of(owner("many"), client.into()), client));
+        (50..52).for_each(|job| schedule.push(Lane::Keys, client_of(owner("one"), 5), job));
+        let jobs: Vec<u32> = std::iter::from_fn(|| start(&mut schedule, now, false)).map(|(job, _)| job).collect();
+        assert_eq!(jobs, [1, 50, 2, 51, 3, 4]);
+    }
+
+    #[test]
     fn a_full_lane_holds_up_no_other() {
         let now = Instant::now();
         let mut schedule = Schedule::new(2, now);
-        (0..100).for_each(|job| schedule.push(Lane::Keys, ClientId(1), job));
-        (100..102).for_each(|job| schedule.push(Lane::Background, ClientId(0), job));
+        (0..100).for_each(|job| schedule.push(Lane::Keys, ClientId::new(1), job));
+        (100..102).for_each(|job| schedule.push(Lane::Background, ClientId::new(0), job));
         let running: Vec<_> = std::iter::from_fn(|| start(&mut schedule, now, false)).collect();
         assert_eq!(running.len(), DISK_READS_MAX + 1);
         let (job, ticket) = running.into_iter().next_back().unwrap();
@@ -216,8 +236,8 @@ mod tests {
     fn reads_that_give_way_get_their_share_of_the_cores_and_scans_get_turns() {
         let began = Instant::now();
         let mut schedule = Schedule::new(2, began);
-        (0..2_000).for_each(|job| schedule.push(Lane::Keys, ClientId(1), job));
-        schedule.push(Lane::Ranges, ClientId(2), 9_999);
+        (0..2_000).for_each(|job| schedule.push(Lane::Keys, ClientId::new(1), job));
+        schedule.push(Lane::Ranges, ClientId::new(2), 9_999);
         let mut jobs = Vec::new();
         while let Some(now) = schedule.due(began, true).filter(|due| *due < began + 1_000 * CPU) {
             let (job, ticket) = start(&mut schedule, now, true).unwrap();
@@ -226,7 +246,7 @@ mod tests {
         }
         assert_eq!(jobs.len(), 2 * 1_000 / PACED_ONE_IN as usize);
         assert_eq!(jobs[1], 9_999);
-        schedule.push(Lane::Prefetch, ClientId(0), 7_777);
+        schedule.push(Lane::Prefetch, ClientId::new(0), 7_777);
         assert_eq!(start(&mut schedule, began, true).unwrap().0, 7_777, "writes are not paced");
         assert!(start(&mut schedule, began, true).is_none());
         assert!(start(&mut schedule, began, false).is_some());

@@ -82,7 +82,10 @@ impl Client {
     }
 
     pub(crate) fn id(&self) -> ClientId {
-        ClientId::new(self.number)
+        match self.tenant() {
+            Tenant::Identity(owner) => drey_io::internal::client_of(owner, self.number),
+            Tenant::Everybody | Tenant::Strangers => ClientId::new(self.number),
+        }
     }
 
     /// Returns the limits for this client.
