@@ -87,6 +87,7 @@ fn every_kind_of_copy_has_all_collections() {
     lines.sort_unstable();
     std::fs::write(format!("{files}/recovered"), lines.concat()).unwrap();
     cluster.start_node(0);
+    cluster.wait_until_listening(0);
     let commands = format!(
         "create imported; export default {files}/rows; import imported {files}/rows; create copied; \
          import copied redis://{}; backup save {files}/backup; backup restore {files}/backup default=restored; \

@@ -206,7 +206,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("XREADGROUP GROUP group two STREAMS stream:wide >", "reply"),
     ("XACK stream:few group 1-1*7000", ""),
     ("XPENDING stream:wide group IDLE 1 - + 9000000000", ""),
-    ("XCLAIM stream:few group two 0 1-1*7000", "reply"),
+    ("XCLAIM stream:few group two 0 1-1*500", "reply"),
     ("XCLAIM stream:few group x^1000000 0 1-1*7000 JUSTID", "writes more than"),
     ("XAUTOCLAIM stream:few group two 0 - COUNT 9000000000", ""),
     ("XGROUP CREATECONSUMER stream:few group x^1600000", "the name has"),

@@ -96,6 +96,15 @@ impl Read<'_> {
         }
     }
 
+    /// Returns how many entries `XREAD` finds, without reading them.
+    fn count_entries(&self, view: &mut Overlay, starts: &[Option<Id>]) -> Result<u64, Stop> {
+        let count = |(name, after): (&Bytes, &Option<Id>)| {
+            let ranks = open(view, name, Kind::Stream)?.ranks_of_ids(ids_after(after.unwrap_or_default()))?;
+            Ok(self.count.min(ranks.end - ranks.start))
+        };
+        self.names.iter().zip(starts).map(count).sum()
+    }
+
     /// Returns how many entries of a stream a consumer gets at once.
     fn deliveries_max(&self, [group, consumer]: [&Bytes; 2]) -> u64 {
         let fitting = DELIVERED_BYTES_MAX / self.names.len() / (DELIVERY_BYTES + 2 * (group.len() + consumer.len()));
@@ -157,6 +166,9 @@ pub(super) fn read(arguments: &[Bytes], view: &mut Overlay, has_group: bool) -> 
     let read = parse(arguments, has_group)?;
     let starts =
         read.names.iter().zip(read.ids).map(|(name, id)| read.start(view, name, id)).collect::<Result<Vec<_>, _>>()?;
+    if read.member.is_none() && read.names.len() > 1 {
+        check_count(read.count_entries(view, &starts)?)?;
+    }
     let (mut found, mut count) = (Vec::new(), 0);
     for (name, &start) in read.names.iter().zip(&starts) {
         let mut stream = open(view, name, Kind::Stream)?;
