@@ -64,6 +64,7 @@ pub trait Pages {
     fn read(&self, id: u64) -> Result<Bytes>;
 
     /// Returns whether the changed pages of its collections are dropped, so that only their edits count.
+    /// It has no effect: drafts are edited like stored pages.
     fn are_drafts(&self) -> bool {
         false
     }

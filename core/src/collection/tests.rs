@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,17 +11,14 @@ struct Stored {
     pages: BTreeMap<u64, Bytes>,
     last_id: u64,
     reads: std::cell::Cell<usize>,
-    is_replica: std::cell::Cell<bool>,
+    read_ids: std::cell::RefCell<BTreeSet<u64>>,
 }
 
 impl Pages for &Stored {
     fn read(&self, id: u64) -> Result<Bytes> {
         self.reads.set(self.reads.get() + 1);
+        self.read_ids.borrow_mut().insert(id);
         Ok(self.pages[&id].clone())
-    }
-
-    fn are_drafts(&self) -> bool {
-        !self.is_replica.get()
     }
 }
 
@@ -30,11 +27,13 @@ impl Stored {
     fn change(&mut self, head: &mut Head, change: impl FnOnce(&mut Collection<&Stored>)) {
         let (mut collection, mut unused) = (Collection::open(head.clone(), &*self), Vec::new());
         collection.buffered_bytes_max = 16 << 10;
+        self.read_ids.take();
         change(&mut collection);
+        let read_by_task = self.read_ids.take();
         let drafted = (collection.head.summary(), collection.cells(0..u64::MAX).unwrap());
-        self.is_replica.set(true);
+        self.read_ids.take();
         head.repeat(&&*self, collection.edits.into(), &mut unused).unwrap();
-        self.is_replica.set(false);
+        assert!(self.read_ids.take().is_subset(&read_by_task), "no limit counts a page that only a replica reads");
         *head = self.store(head.clone(), unused);
         assert_eq!(drafted, (head.summary(), Collection::open(head.clone(), &*self).cells(0..u64::MAX).unwrap()));
         self.reads.set(0);
@@ -141,7 +140,6 @@ proptest! {
         changes in prop::collection::vec((0..40_u64, prop::option::of(0..3_usize), any::<bool>()), 1..80)
     ) {
         let (mut stored, mut head) = hash_of(500);
-        stored.is_replica.set(true);
         for (number, former, has_value) in changes {
             let (mut changed, mut unused) = (head.clone(), Vec::new());
             let edit = Edit::Change(Change { key: &field(number), former, value: has_value.then_some(b"w") });
@@ -215,7 +213,6 @@ fn a_high_tree_with_buffers_behaves_like_a_map_until_it_is_empty() {
 #[test]
 fn changes_at_random_places_share_their_pages() {
     let ((mut stored, mut head), mut reads) = (hash_of(3_000), 0);
-    stored.is_replica.set(true);
     for number in 0..3_000 {
         let change = Change { key: &field(number * 1_117 % 3_000), former: Some(1), value: Some(b"new") };
         head.apply(&&stored, ELEMENTS, Edit::Change(change), &mut Vec::new()).unwrap();

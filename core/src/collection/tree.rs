@@ -23,9 +23,9 @@ use crate::mutation::{Mutation, is_on};
 
 /// A change rewrites one page of each level, so pages are small. A larger cell gets its own.
 const PAGE_BYTES_MAX: usize = 1_024;
+/// A task has the same limit as the applier. So it reads each page that the applier will hold, and
+/// the limit of its reads bounds the memory of both.
 const BUFFER_BYTES_MAX: usize = 192;
-/// Most rounds end before a buffer has this size, and so read no page to change it.
-const DRAFT_BUFFER_BYTES_MAX: usize = 1_024;
 /// Visiting so many items counts as a step of work.
 const ITEMS_PER_STEP: u64 = 8;
 
@@ -50,8 +50,7 @@ pub(super) struct Editor<'a> {
 
 impl<'a> Editor<'a> {
     pub fn new(pages: &'a dyn Pages, unused: &'a mut Vec<Subtree>) -> Editor<'a> {
-        let buffer_bytes_max = if pages.are_drafts() { DRAFT_BUFFER_BYTES_MAX } else { BUFFER_BYTES_MAX };
-        Editor { pages, unused, buffer_bytes_max }
+        Editor { pages, unused, buffer_bytes_max: BUFFER_BYTES_MAX }
     }
 }
 

@@ -102,10 +102,6 @@ impl Pages for ViewPages {
         Ok(page)
     }
 
-    fn are_drafts(&self) -> bool {
-        true
-    }
-
     fn spend(&self, steps: u64) -> Result<(), Failure> {
         Ok(self.shared.meter.spend(steps)?)
     }
