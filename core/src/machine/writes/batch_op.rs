@@ -14,6 +14,8 @@
 //! 9  a range, which has no key: return keys u8 | range, as `delete_range` describes
 //! ```
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use std::num::{IntErrorKind, ParseIntError};
 
 use bytes::Bytes;
@@ -157,7 +159,12 @@ pub(in crate::machine) struct RunningBatch<'a> {
     pub(super) recorded_bytes: u64,
     /// The size of the values that it has stored so far.
     stored_bytes: usize,
+    /// The keys that it has appended to.
+    appended: BTreeSet<Key>,
 }
+
+/// A value that the next append of the same write replaces is only copied. So it counts for less.
+const COPIES_PER_STORE: usize = 8;
 
 impl RunningBatch<'_> {
     /// Counts bytes of a result. Returns an error if the reply becomes too large.
@@ -173,7 +180,14 @@ impl RunningBatch<'_> {
 impl Applier<'_> {
     pub(in crate::machine) fn start_batch<'a>(&self, target: &'a TargetBucket<'a>) -> RunningBatch<'a> {
         let version = self.version_of(target).next();
-        RunningBatch { target, version, reply_bytes: 0, recorded_bytes: self.recorder.bytes, stored_bytes: 0 }
+        RunningBatch {
+            target,
+            version,
+            reply_bytes: 0,
+            recorded_bytes: self.recorder.bytes,
+            stored_bytes: 0,
+            appended: BTreeSet::new(),
+        }
     }
 
     /// Counts a value that a batch is about to store. Fails if the batch must not store it.
@@ -187,15 +201,23 @@ impl Applier<'_> {
     /// later refusal would have to take all these writes back.
     pub(super) fn check_rewrites(&self, target: &TargetBucket, ops: &[BatchOp]) -> Result<(), Failure> {
         let rewritten = ops.iter().filter_map(|op| match op {
-            BatchOp::Append { key, .. } | BatchOp::Expire { key, .. } => Some(key),
+            BatchOp::Append { key, .. } => Some((key, COPIES_PER_STORE)),
+            BatchOp::Expire { key, .. } => Some((key, 1)),
             _ => None,
         });
         if !self.has_bounds() || rewritten.clone().count() <= WRITE_STORED_BYTES_MAX / VALUE_BYTES_MAX {
             return Ok(());
         }
-        let mut bytes = 0;
-        for key in rewritten {
-            bytes += self.existing(target, key)?.record.map_or(0, |record| record.value.len());
+        let (mut bytes, mut sizes) = (0, BTreeMap::new());
+        for (key, divisor_of_repeats) in rewritten {
+            bytes += match sizes.get(key) {
+                Some(size) => size / divisor_of_repeats,
+                None => {
+                    let size = self.existing(target, key)?.record.map_or(0, |record| record.value.len());
+                    sizes.insert(key, size);
+                    size
+                }
+            };
             self.check_stored(bytes)?;
         }
         Ok(())
@@ -283,6 +305,9 @@ impl Applier<'_> {
         let present = existing.record.as_ref().map(|record| &record.value[..]).unwrap_or_default();
         if present.len() + value.len() > FORMER_VALUE_BYTES_MAX {
             return Err(cannot("append to", key, "would exceed the maximum size of a value").into());
+        }
+        if !batch.appended.insert(key.clone()) {
+            batch.stored_bytes = batch.stored_bytes.saturating_sub(present.len() - present.len() / COPIES_PER_STORE);
         }
         let joined = Bytes::from([present, value].concat());
         let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
