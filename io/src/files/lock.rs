@@ -18,7 +18,7 @@ pub const LOCK_FILE: &str = "LOCK";
 /// A held lock. Dropping it releases the directory.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    _file: LockedFile,
 }
 
 /// Why a directory was not locked.
@@ -45,6 +45,17 @@ pub enum LockError {
     },
 }
 
+/// A file with a lock, which ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct LockedFile(pub File);
+
+impl Drop for LockedFile {
+    /// Closing is not enough while another thread starts a process, which has a copy of the file.
+    fn drop(&mut self) {
+        drop(self.0.unlock());
+    }
+}
+
 impl DirectoryLock {
     /// Locks an existing directory.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
@@ -65,7 +76,7 @@ impl DirectoryLock {
         file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
         // The lock also works on a full disk.
         let _ = writeln!(file, "{}", std::process::id());
-        Ok(DirectoryLock { _file: file })
+        Ok(DirectoryLock { _file: LockedFile(file) })
     }
 }
 

@@ -20,6 +20,7 @@ use super::throttle::Throttle;
 use super::tree::Tree;
 use super::verify::{self, Verify};
 use super::{LsmOptions, hidden_api, journal, manifest};
+use crate::files::lock::LockedFile;
 use crate::files::private_files;
 use crate::store::create::{is_absent_or_empty, make_if_absent};
 
@@ -84,7 +85,7 @@ pub(super) struct Opener {
     /// All entries below this sequence number are in the latest version.
     pub visible_seqno: SequenceNumberCounter,
     pub throttle: Arc<Throttle>,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl Opener {
@@ -134,12 +135,12 @@ fn create(directory: &Path) -> fjall::Result<()> {
 }
 
 /// Takes fjall's lock.
-fn lock(directory: &Path) -> Result<File, StoreError> {
+fn lock(directory: &Path) -> Result<LockedFile, StoreError> {
     let path = directory.join(LOCK);
     let file = private_files::options().write(true).create(true).truncate(false).open(&path);
     let file = file.map_err(failed_at(&path))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(LockedFile(file)),
         Err(TryLockError::WouldBlock) => Err(StoreError::Failed("it is in use".to_owned()).at(directory.display())),
         Err(TryLockError::Error(error)) => Err(failed_at(&path)(error)),
     }
