@@ -2,7 +2,7 @@
 //! serve an empty store, and the clients of the former server would take that for their data.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// How many levels of folders are searched. Packages of etcd have its log in `default/member/wal`.
@@ -25,7 +25,8 @@ pub(super) enum ForeignData {
     Redis(PathBuf),
 }
 
-/// Returns a file of another server in or below a directory. Skips what it cannot read.
+/// Returns a file of another server in or below a directory. Of a folder that it cannot read, only
+/// the name counts: etcd's belong to another user, who alone may read them.
 pub(super) fn find(directory: &Path) -> Option<ForeignData> {
     let mut level = vec![directory.to_owned()];
     let mut entries_left = ENTRIES_MAX;
@@ -45,6 +46,12 @@ fn recognize(path: &Path) -> Option<ForeignData> {
     let name = path.file_name()?.to_str()?;
     if path.ends_with("member/snap") || path.ends_with("member/wal") || path.ends_with("snap/db") || is_etcd_log(name) {
         return Some(ForeignData::Etcd(path.to_owned()));
+    }
+    let is_closed = || fs::read_dir(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+    match name {
+        "member" if is_closed() => return Some(ForeignData::Etcd(path.to_owned())),
+        "appendonlydir" if is_closed() => return Some(ForeignData::Redis(path.to_owned())),
+        _ => {}
     }
     let has_redis_name = [".rdb", ".aof", ".aof.manifest"].iter().any(|ending| name.ends_with(ending));
     let is_redis = path.is_file() && (has_redis_name || begins_like_rdb(path));

@@ -69,6 +69,21 @@ fn a_new_node_refuses_the_data_of_etcd_and_redis() {
     }
 }
 
+#[test]
+fn a_command_line_of_etcd_refuses_the_directory_that_etcd_would_take() {
+    for (folder, variable) in [("n1.etcd", None), ("elsewhere", Some(("ETCD_DATA_DIR", "elsewhere")))] {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir_all(directory.path().join(folder).join("member/wal")).unwrap();
+        let mut start = command(":");
+        start.args(["start", "--name", "n1", "--listen-client-urls", "http://127.0.0.1:2379"]).envs(variable);
+        let mut process = start.current_dir(directory.path()).stderr(Stdio::piped()).spawn().unwrap();
+        let status = wait(&mut process);
+        let printed = std::io::read_to_string(process.stderr.take().unwrap()).unwrap();
+        assert_eq!(status.code(), Some(5), "{printed}");
+        assert!(printed.contains(folder) && printed.contains("drey import etcd://"), "{printed}");
+    }
+}
+
 #[tokio::test]
 async fn an_existing_node_starts_next_to_the_data_of_another_server() {
     let mut cluster = Cluster::start_single();

@@ -4,11 +4,14 @@
 //! this: `--grpc-address` means `--listen` for `drey start` and `--server` for the other commands,
 //! and clap would suggest aliases to users who mistype an option.
 
+use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
 
 use Meaning::{Different, Implied, Same, Url};
 use clap::Command;
+use clap::parser::ValueSource;
 
 use super::etcd_flags;
 use crate::output::shell_line;
@@ -114,7 +117,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
     let table = if command == "start" { START } else { CLIENT };
     let known = drey.find_subcommand(command);
     let is_joining = words.iter().filter_map(|word| option(word)).any(|(name, _)| name.ends_with("join"));
-    let mut refused = None;
+    let (mut refused, mut is_for_etcd) = (None, false);
     let mut words = words.iter().enumerate().peekable();
     while let Some((index, word)) = words.next() {
         if index == at && index > 0 {
@@ -143,6 +146,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
             }
             None => ours.push(of_etcd().map_or(Ok(word.clone()), Err)?),
             Some(Url(own)) => {
+                is_for_etcd = true;
                 let urls = if value.is_empty() { words.next().map_or(value, |(_, next)| next) } else { value };
                 match urls.to_str().and_then(|urls| etcd_flags::address(urls.trim_start_matches('='))) {
                     Some(address) => ours.push(format!("--{own}={address}").into()),
@@ -163,6 +167,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
         }
     }
     match refused {
+        None if is_for_etcd => refuse_data_of_etcd(&ours).map(|()| ours),
         None => Ok(ours),
         Some((name, why, next)) if next.is_empty() || next.starts_with("--") => {
             let next = format!("{} {next}", shell_line(&ours));
@@ -170,6 +175,28 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
         }
         Some((name, why, next)) => Err(refusal(&format!("{command} --{name}"), why, next)),
     }
+}
+
+/// Fails if a command line of etcd names no directory, so that etcd would find its data, and drey none.
+fn refuse_data_of_etcd(words: &[OsString]) -> Result<(), Failure> {
+    let Ok(matches) = super::parse::definition().try_get_matches_from(words) else { return Ok(()) };
+    let Some(start) = matches.subcommand_matches("start") else { return Ok(()) };
+    let is_new = start.get_one::<PathBuf>("data_dir").is_some_and(|path| !path.exists());
+    if !is_new || start.value_source("data_dir") != Some(ValueSource::DefaultValue) || start.contains_id("config") {
+        return Ok(());
+    }
+    let name = start.get_one::<String>("name").cloned().or_else(|| env::var("ETCD_NAME").ok());
+    let by_default = || format!("{}.etcd", name.as_deref().unwrap_or("default")).into();
+    let directory = env::var_os("ETCD_DATA_DIR").map_or_else(by_default, PathBuf::from);
+    if !directory.exists() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Refused,
+        format!("etcd would serve {}, which drey cannot read", directory.display()),
+        "start etcd again, start drey with a new directory, and copy the keys with `drey import etcd://HOST:2379`",
+        "drey start --data-dir NEW, then drey import --help",
+    ))
 }
 
 fn refusal(what: &str, why: &str, next: &str) -> Failure {
