@@ -116,7 +116,8 @@ async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Valu
         }
     } else if let Some(planned) = plan(batch) {
         match write(call, batch, planned).await {
-            Err(error) if matches!(error.plain(), Error::InvalidArgument(_)) => {}
+            // Only the executor can tell whether the commands leave a full bucket no larger.
+            Err(error) if matches!(error.plain(), Error::InvalidArgument(_) | Error::QuotaExceeded(_)) => {}
             done => return done,
         }
     }

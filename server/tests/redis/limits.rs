@@ -74,6 +74,9 @@ fn a_script_cannot_catch_a_limit() {
         ("string.match(string.rep('a', 1e5), '[' .. string.rep('b', 1e5) .. ']')", "pattern is too long"),
         ("cjson.encode_max_depth(5)", "does not support"),
         ("struct.pack('b', 1)", "'struct'"),
+        ("return arg.n", "'arg'"),
+        ("math.random(1, 9999999999)", "32 bits"),
+        ("string.match(('a'):rep(300), ('a?'):rep(300))", "too complex"),
     ] {
         for catch in ["body()", "pcall(body)", "xpcall(body, function() return 'fine' end)"] {
             let script = format!("local function body() {body} end redis.call('SET', 'a', 1) {catch} return 1");
@@ -81,6 +84,31 @@ fn a_script_cannot_catch_a_limit() {
             assert!(reply.starts_with("-ERR") && reply.contains(expected), "{script}: {reply}");
             assert_eq!(client.request("EXISTS a"), ":0", "{script}");
         }
+    }
+}
+
+#[test]
+fn a_script_that_only_redis_can_run_has_no_effects() {
+    let (_cluster, mut client) = single();
+    for script in ["redis.call('SET', 'b', 1) redis.acl_check_cmd('GET', 'a')", r"return 'C:\users'"] {
+        assert_eq!([client.request("MULTI"), client.request("INCR a")], ["+OK", "+QUEUED"]);
+        assert_eq!(call(&mut client, &["EVAL", script, "0"]), "+QUEUED");
+        assert!(client.request("EXEC").starts_with('-'), "{script}");
+        assert_eq!(client.request("EXISTS a b"), ":0", "{script}");
+    }
+}
+
+#[test]
+fn a_script_decodes_the_json_that_redis_does() {
+    const DECODE: &str = "local ok, all = pcall(cjson.decode, ARGV[1]) return ok and table.concat(all, ' ') or 'no'";
+    let (_cluster, mut client) = single();
+    for (text, expected) in [
+        ("[\"a\tb \\\" 01\", \"é\\\\\", 01]", "a\tb \" 01 é\\ 1"),
+        ("[NaN, -Infinity, 1e999, +1, -0x1f, 2.5]", "nan -inf inf 1 -31 2.5"),
+        ("[info]", "no"),
+        ("[1 2]", "no"),
+    ] {
+        assert_eq!(call(&mut client, &["EVAL", DECODE, "0", text]), expected);
     }
 }
 
@@ -177,6 +205,12 @@ fn workers_empty_a_full_bucket_that_nothing_else_lets_grow() {
         assert_eq!(call(&mut client, &["ZREM", "running", &job]), ":1");
     }
     assert_eq!(client.request("EXISTS waiting running"), ":0");
+
+    assert_eq!(client.request(&format!("MSET a {0} b {0} c {0}", x(1_000))), "+OK");
+    fill(&mut client);
+    assert_eq!(client.request("SET a shorter"), "+OK");
+    let replies = ["MULTI", "DEL b", "SET done 1", "EXEC", "DEL waiting"].map(|line| client.request(line));
+    assert_eq!(replies[3..], [":1 +OK", ":1"]);
 
     // Each move makes the bucket larger by a long key.
     assert_eq!(client.request(&format!("RPUSH from {}", "1 ".repeat(2_000))), ":2000");

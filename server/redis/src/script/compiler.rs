@@ -29,7 +29,8 @@ pub(super) fn compile(lua: &Lua, source: &[u8]) -> Result<Function, Refusal> {
     chunk.set_compiler(Compiler::new().set_optimization_level(0)).into_function().map_err(|error| {
         let message = format!("Error compiling script: {error}");
         // Luau has no other sign of its own limits.
-        let is_limit = ["Exceeded ", "exceeded limit", "not enough memory"].iter().any(|part| message.contains(part));
+        const OF_LUAU: [&str; 4] = ["Exceeded ", "exceeded limit", "not enough memory", "malformed escape sequence"];
+        let is_limit = OF_LUAU.iter().any(|part| message.contains(part));
         if is_limit { Refusal::limit(message) } else { Refusal::error(message) }
     })
 }

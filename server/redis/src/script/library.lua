@@ -175,3 +175,13 @@ function table.move(source, first, last, ...)
   end
   return results(pcall(move, source, first, last, ...))
 end
+
+-- Lua 5.1 cuts a bound off after 32 bits. Luau takes it for the lowest number.
+local random = math.random
+function math.random(...)
+  local first, second = ...
+  if abs(tonumber(first or 0) or 0) >= 2 ^ 31 or abs(tonumber(second or 0) or 0) >= 2 ^ 31 then
+    refuse('a bound of math.random has more than 32 bits', 2)
+  end
+  return results(pcall(random, ...))
+end

@@ -23,9 +23,9 @@ use crate::value::{Protocol, Value};
 /// The number of compiled scripts with which an interpreter runs a further script.
 const COMPILED_MAX: usize = 2_000;
 
-/// The ends of the errors with which Luau reports that a script has no more memory.
-const OUT_OF_MEMORY: [&str; 5] =
-    ["not enough memory", "table overflow", "length overflow", "block too big", "string too large"];
+/// The ends of the errors with which Luau reports that a script has met one of its limits.
+const LIMITS_OF_LUAU: [&str; 6] =
+    ["not enough memory", "table overflow", "length overflow", "block too big", "string too large", "too complex"];
 /// The end of the error for too many calls. Redis has it too, so a script may catch it.
 const OUT_OF_STACK: &str = "stack overflow";
 
@@ -170,7 +170,7 @@ fn check_caught(execution: &mut Execution, error: mlua::Value) -> mlua::Result<(
         _ => String::new(),
     };
     let first_line = text.lines().next().unwrap_or_default();
-    if execution.has_met_limit || OUT_OF_MEMORY.iter().any(|end| first_line.ends_with(end)) {
+    if execution.has_met_limit || LIMITS_OF_LUAU.iter().any(|end| first_line.ends_with(end)) {
         execution.stop(Refusal::limit(first_line));
     }
     execution.check()

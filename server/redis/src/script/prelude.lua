@@ -88,8 +88,10 @@ collectgarbage, newproxy, string.dump = nil, nil, nil
 -- The global variables of the running script.
 local variables
 -- The variables that scripts find in Redis, and not here.
-local MISSING = { collectgarbage = true, coroutine = true, load = true, loadstring = true, os = true, struct = true }
-local clear, randomseed, rawget = table.clear, math.randomseed, rawget
+local MISSING = {
+  arg = true, collectgarbage = true, coroutine = true, load = true, loadstring = true, os = true, struct = true,
+}
+local clear, find, randomseed, rawget = table.clear, string.find, math.randomseed, rawget
 
 local function find_variable(_, name)
   local value = variables and rawget(variables, name)
@@ -112,6 +114,10 @@ local function execute(script, environment, keys, arguments, seed)
   variables, environment.KEYS, environment.ARGV = environment, keys, arguments
   local ok, result = pcall(script)
   if not ok then
+    -- Redis may have the function. A script that tests for it first still finds nil.
+    if type(result) == 'string' and find(result, 'attempt to call a nil value', 1, true) then
+      meet_limit()
+    end
     check(result)
   end
   if ok or type(result) == 'table' and result.err then

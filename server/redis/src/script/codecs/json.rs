@@ -12,8 +12,10 @@ use crate::script::numbers::lua_text;
 
 /// An array with a higher position must have at least half of its elements.
 const SPARSE_POSITION_MAX: usize = 10;
-/// While a text is parsed, its bytes that are no UTF-8 stand as the private characters from here.
+/// While a text that is no JSON is parsed, its raw bytes stand as the private characters from here.
 const RAW_BYTES: u32 = 0x10_FE00;
+/// In such a text, a string that begins with this private character stands for a number.
+const NUMBER_MARK: char = '\u{10FDFF}';
 
 pub(in crate::script) fn encode(value: &Value, depth: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
     match (value, number_of(value)) {
@@ -83,10 +85,48 @@ fn encode_string(text: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
 
 pub(in crate::script) fn decode(lua: &Lua, text: &[u8], check: Check<'_>) -> mlua::Result<Value> {
     check_size(text.len())?;
-    let as_private = |byte: &u8| char::from_u32(u32::from(*byte) + if byte.is_ascii() { 0 } else { RAW_BYTES });
-    let mapped: Option<String> = str::from_utf8(text).is_err().then(|| text.iter().filter_map(as_private).collect());
-    let mut parser = serde_json::Deserializer::from_slice(mapped.as_ref().map_or(text, String::as_bytes));
-    let builder = Builder { lua, check, has_raw_bytes: mapped.is_some(), error: Cell::new(None) };
+    match parse(lua, text, false, check) {
+        Err(mlua::Error::RuntimeError(_)) => parse(lua, to_strict(text).as_bytes(), true, check),
+        done => done,
+    }
+}
+
+/// Rewrites what cjson accepts and JSON does not: any bytes in strings, and the numbers of C.
+fn to_strict(mut text: &[u8]) -> String {
+    let (mut out, mut is_in_string, mut is_escaped) = (String::with_capacity(text.len()), false, false);
+    let is_of_word = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+    while let [byte, ..] = *text {
+        let len = if is_in_string { 0 } else { text.iter().take_while(is_of_word).count() };
+        if len > 0 {
+            let word = str::from_utf8(&text[..len]).unwrap_or_default();
+            match number_of_c(word).filter(|_| serde_json::from_str::<f64>(word).is_err()) {
+                Some(_) => out.extend(['"', NUMBER_MARK].into_iter().chain(word.chars()).chain(['"'])),
+                None => out.push_str(word),
+            }
+        } else {
+            let is_raw = !byte.is_ascii() || (is_in_string && (1..0x20).contains(&byte));
+            out.extend(char::from_u32(u32::from(byte) + if is_raw { RAW_BYTES } else { 0 }));
+            is_in_string ^= byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+        }
+        text = &text[len.max(1)..];
+    }
+    out
+}
+
+/// Reads `NaN`, `inf`, `1e999`, `+1`, `01` and `0x1f`, as well as the numbers of JSON.
+fn number_of_c(word: &str) -> Option<f64> {
+    let digits = word.strip_prefix(['+', '-']).unwrap_or(word);
+    let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) else {
+        return word.parse().ok().filter(|_| !word.starts_with('.'));
+    };
+    let number = u64::from_str_radix(hex, 16).ok()? as f64;
+    Some(if word.starts_with('-') { -number } else { number })
+}
+
+fn parse(lua: &Lua, text: &[u8], has_raw_bytes: bool, check: Check<'_>) -> mlua::Result<Value> {
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    let builder = Builder { lua, check, has_raw_bytes, error: Cell::new(None) };
     let value = builder.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
     value.map_err(|error| {
         let why = format!("invalid JSON: {error}");
@@ -151,6 +191,9 @@ impl<'de> Visitor<'de> for &Builder<'_> {
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
         if !self.has_raw_bytes {
             return self.made(self.lua.create_string(text).map(Value::String));
+        }
+        if let Some(number) = text.strip_prefix(NUMBER_MARK).and_then(number_of_c) {
+            return Ok(Value::Number(number));
         }
         let mut bytes = Vec::new();
         for character in text.chars() {
