@@ -123,8 +123,6 @@ impl Body for ResponseBody {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use drey_service::{Budgets, Settings};
 
@@ -132,13 +130,12 @@ mod tests {
     fn a_refusal_counts_until_its_headers_are_dropped() {
         let budgets = Budgets::new(&Settings::default());
         let (client, _closed) = budgets.connect();
-        // Each refusal that counts holds a reference to the budgets.
-        let holders = || Arc::strong_count(&budgets);
-        let before = holders();
+        let free_calls = || Vec::from_iter(std::iter::from_fn(|| client.begin().ok())).len();
+        let before = free_calls();
         let headers = Refusal::invalid("no").into_response(&client).into_parts().0.headers;
         assert_eq!(headers[ERROR_METADATA_KEY], "invalid_argument");
-        assert_eq!(holders(), before + 1);
+        assert_eq!(free_calls(), before - 1);
         drop(headers);
-        assert_eq!(holders(), before);
+        assert_eq!(free_calls(), before);
     }
 }

@@ -106,6 +106,6 @@ fn only_the_keys_that_writes_read_are_fetched() {
         entry(2, &[put("default", "y", "v"), put_for("default", "t", 9), put_for("none", "z", 9), write(txn)]).commands;
     // This view has nothing in memory.
     let keys = worker.own_view().keys_to_fetch(GROUP, commands.clone());
-    assert_eq!(keys.iter().filter_map(|key| key.last().copied()).collect::<Vec<_>>(), b"tcn");
+    assert_eq!(keys.iter().filter_map(|key| key.last().copied()).collect::<Vec<_>>(), b"cnt");
     assert_eq!(view_of(&worker).keys_to_fetch(GROUP, commands), [""; 0]);
 }

@@ -24,7 +24,7 @@ pub(super) const REFUSED: u8 = 3;
 /// The beginning of the reply to a task that has found a difference.
 pub(super) const DIFFERS: &[u8] = b"differs: ";
 /// Only the refused parts of tasks write this key.
-const REFUSED_KEY: &str = "refused";
+const REFUSED_KEY: &[u8] = b"refused";
 const NAMES: u64 = 200;
 
 enum Stop {
