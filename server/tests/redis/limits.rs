@@ -206,9 +206,8 @@ fn workers_empty_a_full_bucket_that_nothing_else_lets_grow() {
     }
     assert_eq!(client.request("EXISTS waiting running"), ":0");
 
-    assert_eq!(client.request(&format!("MSET a {0} b {0} c {0}", x(1_000))), "+OK");
+    assert_eq!(client.request(&format!("SET b {}", x(1_000))), "+OK");
     fill(&mut client);
-    assert_eq!(client.request("SET a shorter"), "+OK");
     let replies = ["MULTI", "DEL b", "SET done 1", "EXEC", "DEL waiting"].map(|line| client.request(line));
     assert_eq!(replies[3..], [":1 +OK", ":1"]);
 
