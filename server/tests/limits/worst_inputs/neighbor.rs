@@ -38,8 +38,11 @@ async fn a_tenant_is_served_while_another_sends_all_worst_inputs() {
     cluster.command(0, &["create", "quiet"]);
     let token_of = |words: &[&str]| cluster.command(0, words)["token"].as_str().unwrap().to_owned();
     let root = token_of(&["token", "create", "root", "--admin"]);
-    let hostile = token_of(&["--token", &root, "token", "create", "hostile", "--grant", "worst*:admin"]);
-    let quiet = token_of(&["--token", &root, "token", "create", "quiet", "--grant", "quiet:write"]);
+    let root_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&root_file, root).unwrap();
+    let root = root_file.path().to_str().unwrap();
+    let hostile = token_of(&["--token-file", root, "token", "create", "hostile", "--grant", "worst*:admin"]);
+    let quiet = token_of(&["--token-file", root, "token", "create", "quiet", "--grant", "quiet:write"]);
     let addresses = cluster.addresses();
     let target = |node: usize, token: &str, bucket: &str| Target {
         address: addresses[node % 3].clone(),
