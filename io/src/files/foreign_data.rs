@@ -72,3 +72,40 @@ fn begins_like_rdb(path: &Path) -> bool {
     let version = start.strip_prefix(b"REDIS").or_else(|| start.strip_prefix(b"VALKEY"));
     is_read && version.is_some_and(|digits| digits.iter().all(u8::is_ascii_digit))
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use rustix::process::{Uid, geteuid};
+
+    use super::*;
+
+    /// Searches a directory that has only a folder of this name, which the user cannot read.
+    fn find_beside_closed(name: &str) -> Option<ForeignData> {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = directory.path().join(name);
+        fs::create_dir(&folder).unwrap();
+        let set_mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        set_mode(directory.path(), 0o755);
+        set_mode(&folder, 0);
+        let search = || {
+            // Root reads any folder. This changes the user of one thread.
+            if geteuid().is_root() {
+                rustix::thread::set_thread_uid(Uid::from_raw(65_534)).unwrap();
+            }
+            find(directory.path())
+        };
+        let found = std::thread::scope(|scope| scope.spawn(search).join().unwrap());
+        set_mode(&folder, 0o755);
+        found
+    }
+
+    #[test]
+    fn the_name_of_a_closed_folder_decides() {
+        assert!(matches!(find_beside_closed("member"), Some(ForeignData::Etcd(_))));
+        assert!(matches!(find_beside_closed("appendonlydir"), Some(ForeignData::Redis(_))));
+        assert!(find_beside_closed("lost+found").is_none());
+    }
+}
