@@ -1,5 +1,6 @@
 //! One tenant sends all worst inputs to three small nodes, while another makes small writes.
 
+use std::collections::BTreeMap;
 use std::io::BufReader;
 use std::net::TcpStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,8 +62,8 @@ async fn a_tenant_is_served_while_another_sends_all_worst_inputs() {
         };
         let attacks = PROTOCOLS.map(attack).map(|attack| attack.join());
         is_over.store(true, Ordering::Relaxed);
-        attacks.into_iter().for_each(Result::unwrap);
-        writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+        let of_writers = writers.into_iter().flat_map(|writer| writer.join().unwrap());
+        attacks.into_iter().flat_map(Result::unwrap).chain(of_writers).collect()
     });
     for node in 0..3 {
         assert!(cluster.is_running(node), "node {node} has ended");
@@ -71,9 +72,11 @@ async fn a_tenant_is_served_while_another_sends_all_worst_inputs() {
     assert!(errors.is_empty(), "{} errors, at first: {:#?}", errors.len(), &errors[..errors.len().min(20)]);
 }
 
-/// Stores the data and sends all inputs, again and again, and at least once. Any outcome is right.
-fn send_until(end: Instant, (name, store, inputs): Protocol, targets: Vec<Target>) {
-    let (mut passes, mut counts) = (0, [0; 3]);
+/// Stores the data and sends all inputs, again and again, and at least once. Each must be served or
+/// refused as a whole. Returns the other outcomes.
+fn send_until(end: Instant, (name, store, inputs): Protocol, targets: Vec<Target>) -> Vec<String> {
+    let (mut passes, mut served, mut refused) = (0, 0, 0);
+    let mut broken = BTreeMap::<String, u32>::new();
     while passes == 0 || Instant::now() < end {
         // The node may refuse a part of the data, as this tenant has used up its share.
         (0..3).any(|_| catch_unwind(|| store(&targets[0])).is_ok());
@@ -87,18 +90,20 @@ fn send_until(end: Instant, (name, store, inputs): Protocol, targets: Vec<Target
         thread::scope(|scope| {
             let senders: Vec<_> = targets.iter().map(|target| scope.spawn(move || send_all(target))).collect();
             for outcome in senders.into_iter().flat_map(|sender| sender.join().unwrap()) {
-                counts[match outcome {
-                    Outcome::Served => 0,
-                    Outcome::Refused(_) => 1,
-                    Outcome::Broken(_) => 2,
-                }] += 1;
+                match outcome {
+                    Outcome::Served => served += 1,
+                    Outcome::Refused(_) => refused += 1,
+                    // Another sender has deleted the stream. Redis, too, then runs the rest of a transaction.
+                    Outcome::Broken(why) if why.contains("a part of the reply is an error: NOGROUP") => served += 1,
+                    Outcome::Broken(why) => *broken.entry(why).or_default() += 1,
+                }
             }
         });
         passes += 1;
     }
-    let [served, refused, unanswered] = counts;
-    println!("{name}: {passes} passes, {served} served, {refused} refused, {unanswered} without an answer");
+    println!("{name}: {passes} passes, {served} served, {refused} refused");
     assert!(served > 0, "no input of {name} has reached the data");
+    broken.into_iter().map(|(why, count)| format!("{count} inputs of {name}: {why}")).collect()
 }
 
 /// Makes a plain write, a task and a call of REST in turns. Returns the errors.
