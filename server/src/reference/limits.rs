@@ -60,7 +60,7 @@ pub(super) fn page() -> String {
         (
             "values that a batch or a transaction stores",
             Bytes(limits::WRITE_STORED_BYTES_MAX),
-            "An append or a new time to live stores the whole value again",
+            "An append or a new time to live stores the whole value again. Further appends to a key count an eighth",
         ),
         ("data that a write replaces in a bucket with history", Bytes(limits::HISTORY_WRITE_BYTES_MAX as usize), ""),
         (

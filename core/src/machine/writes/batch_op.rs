@@ -15,7 +15,6 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::num::{IntErrorKind, ParseIntError};
 
 use bytes::Bytes;
