@@ -73,6 +73,14 @@ pub trait Pages {
     fn spend(&self, _steps: u64) -> Result<()> {
         Ok(())
     }
+
+    /// Notes that an edit keeps a page that it has read, so that no cache needs to.
+    fn hand_over(&self, _id: u64) {}
+
+    /// Counts the copy of an edited page before it is made. Fails if the command must stop instead.
+    fn count_copy(&self, _bytes: usize) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// A collection, with the changes since it was opened. After an error, they must be dropped.

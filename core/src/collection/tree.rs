@@ -216,7 +216,10 @@ impl Page {
         let (former, buffer) = (link.totals, link.value.to_vec());
         if found.is_err() {
             let page = Arc::new(self.load_below(editor.pages, &link)?);
+            editor.pages.hand_over(page.id);
             self.edited.insert(at, (place.position, page));
+        } else if Arc::strong_count(&self.edited[at].1) > 1 {
+            editor.pages.count_copy(self.edited[at].1.record.len())?;
         }
         let (mut changes, below) = (self.changes(&buffer), Arc::make_mut(&mut self.edited[at].1));
         editor.pages.spend(steps_for(below.record.len()))?;

@@ -31,6 +31,7 @@ pub use turns::Turns;
 pub use waiters::Waiter;
 
 use crate::error::Error;
+use crate::limits::TASK_PAGE_BYTES_MAX;
 use crate::name::BucketName;
 use crate::operation::{Entry, Owner, Reply};
 use crate::types::Version;
@@ -63,6 +64,11 @@ pub trait Interpreter {
 
     /// Returns whether the round has time for another task.
     fn has_time(&mut self) -> bool;
+
+    /// Returns the memory for the pages, keys and values of a task. More than the default has no effect.
+    fn task_memory_bytes(&self) -> usize {
+        TASK_PAGE_BYTES_MAX
+    }
 }
 
 /// The result of running a task. Its writes count only with [`Outcome::Replied`].

@@ -161,7 +161,8 @@ impl Round {
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
         let Round { executor, group, moment, tasks, size, format, waiters } = self;
-        let mut overlay = Overlay::on(Source::new(view, group, executor.bucket.clone(), moment), waiters, format);
+        let source = Source::new(view, group, executor.bucket.clone(), moment, interpreter.task_memory_bytes());
+        let mut overlay = Overlay::on(source, waiters, format);
         let (ran, write, failure, waiters, woken) = Default::default();
         let mut round = FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken };
         round.failure = round.run_tasks(size, &mut overlay, interpreter).err();

@@ -6,7 +6,7 @@ use std::{fmt, mem};
 
 use bytes::Bytes;
 
-use super::meter::Meter;
+use super::meter::{Meter, TimeCheck};
 use super::overlay::Unread;
 use super::overlay::bound::FullBucket;
 use crate::collection::Pages;
@@ -68,22 +68,34 @@ pub struct ViewPages {
     shared: Arc<Shared>,
 }
 
-/// The pages that a round has read. Each counts once.
+/// The pages that a round has read, and the memory of its current task.
 #[derive(Default)]
 struct ReadPages {
+    /// Those that no edit holds.
     by_id: BTreeMap<u64, Bytes>,
     bytes_of_task: usize,
-    /// The size of the current task's keys and values, which leave less memory for pages.
+    /// The size of the task's keys and values, which leave less memory for pages.
     other_bytes_of_task: usize,
+    /// A command copies the edited pages that it changes again. The former ones go when it ends.
+    copied_bytes_of_command: usize,
+    bytes_max: usize,
+}
+
+impl ReadPages {
+    fn check_memory(&self) -> Result<(), Error> {
+        if self.bytes_of_task + self.other_bytes_of_task + self.copied_bytes_of_command <= self.bytes_max {
+            return Ok(());
+        }
+        let max = self.bytes_max >> 20;
+        let advice = if self.bytes_max < TASK_PAGE_BYTES_MAX { ", or give the node more --memory" } else { "" };
+        Err(Error::invalid(format!(
+            "more than {max} MiB of elements and values were read: use HSCAN or a smaller range{advice}"
+        )))
+    }
 }
 
 fn locked(pages: &Mutex<ReadPages>) -> MutexGuard<'_, ReadPages> {
     pages.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn too_much_read() -> Error {
-    let max = TASK_PAGE_BYTES_MAX >> 20;
-    Error::invalid(format!("more than {max} MiB of elements and values were read: use HSCAN or a smaller range"))
 }
 
 impl Pages for ViewPages {
@@ -92,9 +104,7 @@ impl Pages for ViewPages {
         if let Some(page) = read.by_id.get(&id) {
             return Ok(page.clone());
         }
-        if read.bytes_of_task + read.other_bytes_of_task > TASK_PAGE_BYTES_MAX {
-            return Err(too_much_read().into());
-        }
+        read.check_memory()?;
         let page = StoredPages { reader: &*self.view.store, heap: self.heap }.read(id)?;
         self.spend(steps_for(page.len()))?;
         read.bytes_of_task += page.len() + ENTRY_OVERHEAD_BYTES;
@@ -104,6 +114,16 @@ impl Pages for ViewPages {
 
     fn spend(&self, steps: u64) -> Result<(), Failure> {
         Ok(self.shared.meter.spend(steps)?)
+    }
+
+    fn hand_over(&self, id: u64) {
+        locked(&self.shared.pages).by_id.remove(&id);
+    }
+
+    fn count_copy(&self, bytes: usize) -> Result<(), Failure> {
+        let mut read = locked(&self.shared.pages);
+        read.copied_bytes_of_command += bytes + ENTRY_OVERHEAD_BYTES;
+        Ok(read.check_memory()?)
     }
 }
 
@@ -119,8 +139,21 @@ pub(super) struct Reads {
 }
 
 impl Source {
-    pub fn new(view: Arc<StateView>, group: GroupId, bucket: BucketName, moment: Moment) -> Source {
-        Source { view, group, bucket, moment, reads: Reads::default(), shared: Arc::default() }
+    pub fn new(
+        view: Arc<StateView>,
+        group: GroupId,
+        bucket: BucketName,
+        moment: Moment,
+        memory_bytes: usize,
+    ) -> Source {
+        let pages = ReadPages { bytes_max: memory_bytes.min(TASK_PAGE_BYTES_MAX), ..ReadPages::default() };
+        let shared = Arc::new(Shared { pages: Mutex::new(pages), meter: Meter::default() });
+        Source { view, group, bucket, moment, reads: Reads::default(), shared }
+    }
+
+    pub fn begin_command(&self, time_check: TimeCheck) {
+        locked(&self.shared.pages).copied_bytes_of_command = 0;
+        self.shared.meter.begin_command(time_check);
     }
 
     pub fn meter(&self) -> &Meter {
@@ -139,6 +172,7 @@ impl Source {
         let mut pages = locked(&self.shared.pages);
         self.reads.bytes += mem::take(&mut pages.bytes_of_task);
         pages.other_bytes_of_task = 0;
+        pages.copied_bytes_of_command = 0;
         self.shared.meter.restart();
         mem::take(&mut self.reads)
     }
@@ -196,8 +230,7 @@ impl Source {
     fn share_memory_with_pages(&mut self) -> Result<(), Unread> {
         let mut pages = locked(&self.shared.pages);
         pages.other_bytes_of_task = self.reads.bytes;
-        let fits = pages.bytes_of_task + self.reads.bytes <= TASK_PAGE_BYTES_MAX;
-        self.reads.check(Ok(if fits { Ok(()) } else { Err(too_much_read()) }))
+        self.reads.check(Ok(pages.check_memory()))
     }
 
     /// Returns the first `limit` entries of a range. 0 means all.

@@ -118,8 +118,10 @@ impl ShardHandle {
         let (extension, mailbox) =
             (shared.extension.get().copied(), self.node.mailboxes[self.shard.0 as usize].clone());
         let questions = self.node.mailboxes[0].clone();
+        let task_memory_bytes = shared.task_pool.task_memory_bytes;
         let job = move || {
-            let finished = round.run(latest.view(), &mut TimedInterpreter { extension, began: Instant::now() });
+            let mut interpreter = TimedInterpreter { extension, began: Instant::now(), task_memory_bytes };
+            let finished = round.run(latest.view(), &mut interpreter);
             if !finished.woken().is_empty()
                 && let Some(question) = extension.and_then(|extension| extension.wake(finished.woken()))
             {
@@ -136,6 +138,7 @@ impl ShardHandle {
 struct TimedInterpreter {
     extension: Option<&'static dyn Extension>,
     began: Instant,
+    task_memory_bytes: usize,
 }
 
 impl Interpreter for TimedInterpreter {
@@ -145,5 +148,9 @@ impl Interpreter for TimedInterpreter {
 
     fn has_time(&mut self) -> bool {
         self.began.elapsed() < ROUND_MAX
+    }
+
+    fn task_memory_bytes(&self) -> usize {
+        self.task_memory_bytes
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct TaskPool {
     state: Mutex<State>,
     has_job: Condvar,
     needs_thread: Condvar,
+    /// The memory of each task that runs.
+    pub task_memory_bytes: usize,
 }
 
 #[derive(Default)]
@@ -151,7 +153,8 @@ impl State {
 
 impl Default for TaskPool {
     fn default() -> TaskPool {
-        TaskPool::new(MemoryPlan::current().running_tasks())
+        let plan = MemoryPlan::current();
+        TaskPool { task_memory_bytes: plan.running_task_bytes(), ..TaskPool::new(plan.running_tasks()) }
     }
 }
 
@@ -160,7 +163,7 @@ impl TaskPool {
     fn new(threads_max: usize) -> TaskPool {
         assert!(threads_max >= 2, "each owner needs a thread, and leaves one");
         let state = Mutex::new(State { threads_max, ..State::default() });
-        TaskPool { state, has_job: Condvar::new(), needs_thread: Condvar::new() }
+        TaskPool { state, has_job: Condvar::new(), needs_thread: Condvar::new(), task_memory_bytes: usize::MAX }
     }
 
     /// Starts the thread that starts all others, and ends after them. A thread of a shard would

@@ -134,6 +134,11 @@ impl MemoryPlan {
         (self.budget / 3 / RUNNING_TASK_BYTES).clamp(2, 8) as usize
     }
 
+    /// Returns the memory of each of them, which is less than usual in a small budget.
+    pub(crate) fn running_task_bytes(self) -> usize {
+        to_usize(RUNNING_TASK_BYTES.min(self.budget / 3 / self.running_tasks() as u64))
+    }
+
     /// Returns the most shards that a node runs unless it is told to.
     pub(crate) fn shards(self) -> u32 {
         u32::try_from(self.budget / SHARD_BYTES).unwrap_or(u32::MAX)
@@ -173,9 +178,9 @@ mod tests {
 
     #[test]
     fn the_parts_fit_into_the_budget() {
-        for budget in [768 << 20, 1 << 30, 3 << 30, 64 << 30] {
+        for budget in [128 << 20, 320 << 20, 768 << 20, 1 << 30, 3 << 30, 64 << 30] {
             let plan = MemoryPlan::new(budget);
-            let shards = plan.shards().min(8);
+            let shards = plan.shards().clamp(1, 8);
             let store = plan.store_options(shards);
             let parts = [
                 plan.request_bytes(),
@@ -188,7 +193,7 @@ mod tests {
                 2 * plan.protocol_cache_bytes() as u64,
                 plan.change_bytes(),
                 plan.catch_up_bytes(),
-                plan.running_tasks() as u64 * RUNNING_TASK_BYTES,
+                (plan.running_tasks() * plan.running_task_bytes()) as u64,
                 store.cache_bytes,
                 u64::from(shards) * (2 * store.buffer_bytes + store.value_cache_bytes) as u64,
             ];

@@ -4,6 +4,7 @@
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use drey_client::Client;
@@ -306,4 +307,29 @@ fn an_identity_leaves_connections_to_the_others() {
     held.pop();
     node.wait_for_use("identity_connections", |used| used == 27);
     assert_eq!(node.redis(&node.greedy).request("GET k"), "v");
+}
+
+#[test]
+fn a_small_write_beside_large_elements_stays_within_a_small_budget() {
+    let node = Node::start(&[]);
+    let (mut redis, value) = (node.redis(&node.greedy), "x".repeat(1 << 20));
+    for field in 10..40 {
+        let command = format!("*4\r\n$4\r\nHSET\r\n$1\r\nh\r\n$2\r\n{field}\r\n${}\r\n{value}", value.len());
+        assert_eq!(redis.request(&command), ":1");
+    }
+    // Each field goes to the page of a large element, and is too long to wait in a buffer.
+    let beside = |fields: Range<u32>, suffix: &str| {
+        fields.fold("HSET h".to_owned(), |line, field| format!("{line} {field}{suffix} {}", "y".repeat(200)))
+    };
+    let refusal = redis.request(&beside(10..40, "z"));
+    assert!(refusal.contains("more than 21 MiB") && refusal.contains("--memory"), "{refusal}");
+    assert_eq!(redis.request("HLEN h"), ":30");
+
+    // The second command copies the pages of the first.
+    for line in ["MULTI".to_owned(), beside(10..25, "z"), beside(10..25, "a")] {
+        redis.request(&line);
+    }
+    let refusal = redis.request("EXEC");
+    assert!(refusal.contains("more than 21 MiB"), "{refusal}");
+    assert_eq!(redis.request(&beside(10..25, "z")), ":15");
 }

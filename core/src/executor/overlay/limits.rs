@@ -60,7 +60,7 @@ pub trait TaskView {
 
 impl TaskView for Overlay {
     fn begin_command(&self, time_check: TimeCheck) {
-        self.source.iter().for_each(|source| source.meter().begin_command(time_check));
+        self.source.iter().for_each(|source| source.begin_command(time_check));
     }
 
     fn spend(&self, steps: u64) -> Result<(), Error> {
