@@ -17,6 +17,8 @@ const MEMORY_BYTES: u64 = 768 * MIB;
 /// So many connections send the same inputs at about the same time.
 const SENDERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(10);
+/// The errors of a command whose key another sender has changed. Redis, too, runs the rest of its transaction.
+const ERRORS_OF_REDIS: [&str; 4] = ["NOGROUP", "requires the key to exist", "ERR no such key", "is not a float"];
 
 /// A name, how to store the data, and the inputs.
 type Protocol = (&'static str, fn(&Target), fn() -> Vec<Input>);
@@ -93,8 +95,7 @@ fn send_until(end: Instant, (name, store, inputs): Protocol, targets: Vec<Target
                 match outcome {
                     Outcome::Served => served += 1,
                     Outcome::Refused(_) => refused += 1,
-                    // Another sender has deleted the stream. Redis, too, then runs the rest of a transaction.
-                    Outcome::Broken(why) if why.contains("a part of the reply is an error: NOGROUP") => served += 1,
+                    Outcome::Broken(why) if ERRORS_OF_REDIS.iter().any(|error| why.contains(error)) => served += 1,
                     Outcome::Broken(why) => *broken.entry(why).or_default() += 1,
                 }
             }
