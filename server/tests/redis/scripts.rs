@@ -324,6 +324,7 @@ fn scripts_find_the_libraries_and_replies_of_redis() {
         ("return {{double = 0.5}, {map = {a = 1}}, {set = {b = true}}}", "*3 $3 0.5 *2 $1 a :1 *1 $1 b"),
         ("redis.call('MSET', 'k1', 1, 'k3', 3, 'l', 4)", "$-1"),
         ("redis.call('RENAME', 'k1', 'k2') return redis.call('KEYS', 'k*')", "*2 $2 k2 $2 k3"),
+        ("local t = {} t[1] = {t} return pcall(cjson.encode, t) and 1 or 2", ":2"),
         (
             "#!lua flags=no-writes\\nredis.call('DEL', 'l')",
             "-ERR~Write~commands~are~not~allowed~from~read-only~scripts.",
@@ -335,6 +336,7 @@ fn scripts_find_the_libraries_and_replies_of_redis() {
     for (script, expected) in [
         ("cjson.decode(string.rep('[', 1e5))", "recursion limit"),
         ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+        ("local t = {} for _ = 1, 200 do t = {t} end pcall(cjson.encode, t)", "excessive nesting"),
         ("cjson.encode(string.rep('x', 9e6))", "too large"),
         ("cmsgpack.unpack(string.rep(string.char(145), 1e5))", "excessive nesting"),
         ("cmsgpack.unpack(string.char(221, 255, 255, 255, 255))", "Missing bytes"),

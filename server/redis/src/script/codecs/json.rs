@@ -17,23 +17,34 @@ const RAW_BYTES: u32 = 0x10_FE00;
 /// In such a text, a string that begins with this private character stands for a number.
 const NUMBER_MARK: char = '\u{10FDFF}';
 
-pub(in crate::script) fn encode(value: &Value, depth: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
+pub(in crate::script) fn encode(value: &Value, _: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
+    encode_within(value, &mut Vec::new(), check, out)
+}
+
+/// Encodes a value that is inside these tables.
+fn encode_within(value: &Value, outer: &mut Vec<Table>, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
     match (value, number_of(value)) {
         (_, Some(number)) if number.is_finite() => out.extend(lua_text(number).bytes()),
         (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
         (Value::String(text), _) => encode_string(&text.as_bytes(), out)?,
         (Value::Boolean(truth), _) => out.extend(truth.to_string().bytes()),
-        (Value::Table(_), _) if depth == DEPTH_MAX => {
-            return Err(limit(format_args!("Cannot serialise, excessive nesting ({})", depth + 1)));
+        (Value::Table(table), _) if outer.len() == DEPTH_MAX => {
+            let why = format_args!("Cannot serialise, excessive nesting ({})", DEPTH_MAX + 1);
+            // Redis allows more levels, but it also refuses a table that contains itself.
+            return if outer.contains(table) { fail(why) } else { Err(limit(why)) };
         }
-        (Value::Table(table), _) => encode_table(table, depth + 1, check, out)?,
+        (Value::Table(table), _) => {
+            outer.push(table.clone());
+            encode_table(table, outer, check, out)?;
+            outer.pop();
+        }
         _ if value.is_nil() || value.is_null() => out.extend(b"null"),
         _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
     }
     check_size(out.len())
 }
 
-fn encode_table(table: &Table, depth: usize, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
+fn encode_table(table: &Table, outer: &mut Vec<Table>, check: Check<'_>, out: &mut Vec<u8>) -> mlua::Result<()> {
     check()?;
     if let (count, Some(last @ 1..)) = shape_of(table)? {
         if last > SPARSE_POSITION_MAX.max(2 * count) {
@@ -41,7 +52,7 @@ fn encode_table(table: &Table, depth: usize, check: Check<'_>, out: &mut Vec<u8>
         }
         for position in 1..=last {
             out.push(if position == 1 { b'[' } else { b',' });
-            encode(&table.raw_get(position)?, depth, check, out)?;
+            encode_within(&table.raw_get(position)?, outer, check, out)?;
         }
         out.push(b']');
         return Ok(());
@@ -59,7 +70,7 @@ fn encode_table(table: &Table, depth: usize, check: Check<'_>, out: &mut Vec<u8>
             }
         }
         out.push(b':');
-        encode(&value, depth, check, out).map(|()| out.push(b','))
+        encode_within(&value, outer, check, out).map(|()| out.push(b','))
     })?;
     out.pop_if(|last| *last == b',');
     out.push(b'}');
