@@ -155,6 +155,9 @@ class Pair:
         """Locks or campaigns without waiting: the name is free, or the lease holds it already."""
         name = self.random.choice(LOCK_NAMES)
         holder = self.call("Leader", {"name": name})
+        if holder and holder.kv.version == 1 and holder.kv.create_revision < self.random.compacted:
+            # drey cannot tell any more whether the holder had to wait. See docs/etcd.md.
+            return
         lease = int(holder.kv.key.rpartition(b"/")[2], 16) if holder else self.random.choice(LEASES)
         fields = {"name": name, "lease": lease}
         if self.random.chance(0.5):
