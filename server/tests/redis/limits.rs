@@ -70,6 +70,7 @@ fn a_script_cannot_catch_a_limit() {
     for (body, expected) in [
         ("string.rep('x', 1e9)", "not enough memory"),
         ("cjson.encode(string.rep('x', 9e6))", "too large"),
+        ("local t = {} for _ = 1, 200 do t = {t} end cjson.encode(t)", "excessive nesting"),
         ("cjson.decode(string.rep('[', 200) .. string.rep(']', 200))", "recursion limit"),
         ("string.match(string.rep('a', 1e5), '[' .. string.rep('b', 1e5) .. ']')", "pattern is too long"),
         ("cjson.encode_max_depth(5)", "does not support"),
@@ -85,6 +86,21 @@ fn a_script_cannot_catch_a_limit() {
             assert_eq!(client.request("EXISTS a"), ":0", "{script}");
         }
     }
+}
+
+/// Dramatiq does this when it starts.
+#[test]
+fn a_script_can_search_for_the_limit_of_unpack() {
+    let (_cluster, mut client) = single();
+    for unpack in ["unpack", "table.unpack"] {
+        let script = format!(
+            "local size = 1000 while pcall(function() {unpack}(table.create(size * 2, 0)) end) do size = size * 2 end \
+             return size"
+        );
+        assert_eq!(call(&mut client, &["EVAL", &script, "0"]), ":128000");
+    }
+    assert_eq!(call(&mut client, &["EVAL", "return select('#', unpack({}, '1', 250000))", "0"]), ":250000");
+    assert!(call(&mut client, &["EVAL", "unpack(1)", "0"]).starts_with("-ERR user_script:1: invalid argument #1"));
 }
 
 #[test]

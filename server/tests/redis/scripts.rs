@@ -336,7 +336,6 @@ fn scripts_find_the_libraries_and_replies_of_redis() {
     for (script, expected) in [
         ("cjson.decode(string.rep('[', 1e5))", "recursion limit"),
         ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
-        ("local t = {} for _ = 1, 200 do t = {t} end pcall(cjson.encode, t)", "excessive nesting"),
         ("cjson.encode(string.rep('x', 9e6))", "too large"),
         ("cmsgpack.unpack(string.rep(string.char(145), 1e5))", "excessive nesting"),
         ("cmsgpack.unpack(string.char(221, 255, 255, 255, 255))", "Missing bytes"),

@@ -5,7 +5,7 @@
 -- A script can replace the environment of any function, so these use only local names.
 local find_text, meet_limit = ...
 local error, getmetatable, pcall, rawget, select = error, getmetatable, pcall, rawget, select
-local tonumber, tostring, type, unpack = tonumber, tostring, type, unpack
+local rawlen, tonumber, tostring, type, unpack = rawlen, tonumber, tostring, type, unpack
 local find, split = string.find, string.split
 local abs, index_of, move, sort = math.abs, table.find, table.move, table.sort
 
@@ -14,6 +14,9 @@ local COMPARED_MAX = 2 ^ 28
 local MOVED_MAX = 2 ^ 22
 -- As much as a script's memory holds, unless it passes a string several times.
 local ARGUMENT_BYTES_MAX = 2 ^ 25
+-- Redis refuses 8,000 results, and Dramatiq searches for that limit with `pcall`. Luau's own limit is
+-- beyond a script's memory, whose end no script may catch.
+local UNPACKED_MAX = 250000
 -- Luau's own search is faster up to this many comparisons.
 local SMALL_SEARCH_MAX = 2 ^ 16
 local SPECIALS = split('^ $ * + ? . ( [ % -', ' ')
@@ -175,6 +178,17 @@ function table.move(source, first, last, ...)
   end
   return results(pcall(move, source, first, last, ...))
 end
+
+function table.unpack(values, first, last)
+  local from, to = tonumber(first or 1), type(values) == 'table' and tonumber(last or rawlen(values))
+  if not (from and to) then
+    return results(pcall(unpack, values, first, last))
+  elseif to - from >= UNPACKED_MAX then
+    error('too many results to unpack', 2)
+  end
+  return unpack(values, first, last)
+end
+_G.unpack = table.unpack
 
 -- Lua 5.1 cuts a bound off after 32 bits. Luau takes it for the lowest number.
 local random = math.random
