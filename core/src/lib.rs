@@ -55,6 +55,7 @@ mod disk_space;
 pub mod error;
 pub mod executor;
 mod input;
+mod knobs;
 pub mod limits;
 pub mod log;
 pub mod machine;
@@ -95,6 +96,9 @@ pub mod internal {
     pub use crate::copies::{
         CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone, SpoolJob,
     };
+    pub use crate::knobs::Knob;
+    pub use crate::operation::codec::Variants;
+    pub use crate::storage_jobs::inspection::AtRest;
 }
 
 // Former paths, which programs may still use.

@@ -19,6 +19,7 @@ use super::internal::steps_for;
 use super::page::{Cell, Finger, Growth, Item, Page, Place, Subtree, Totals};
 use super::{Pages, Result};
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::mutation::{Mutation, is_on};
 
 /// A change rewrites one page of each level, so pages are small. A larger cell gets its own.
@@ -50,7 +51,7 @@ pub(super) struct Editor<'a> {
 
 impl<'a> Editor<'a> {
     pub fn new(pages: &'a dyn Pages, unused: &'a mut Vec<Subtree>) -> Editor<'a> {
-        Editor { pages, unused, buffer_bytes_max: BUFFER_BYTES_MAX }
+        Editor { pages, unused, buffer_bytes_max: Knob::TreeBufferBytes.or(BUFFER_BYTES_MAX) }
     }
 }
 
@@ -174,7 +175,7 @@ impl Page {
     pub(super) fn grow(&mut self) -> Result<()> {
         // The head stays small, also with one large cell or separator.
         while let Some(growth) = self.growth.take()
-            && self.size()? > PAGE_BYTES_MAX
+            && self.size()? > page_bytes_max()
         {
             let mut former = mem::replace(self, Page::new(self.height + 1));
             (self.totals, self.growth) = (former.totals, Some(Growth::Other));
@@ -189,10 +190,10 @@ impl Page {
     /// Replaces a root that has one link with the page of that link.
     pub(super) fn shrink(&mut self, editor: &mut Editor) -> Result<()> {
         while self.len == 1
-            && (self.height > 1 || (self.height == 1 && self.totals.bytes <= PAGE_BYTES_MAX as u64))
+            && (self.height > 1 || (self.height == 1 && self.totals.bytes <= page_bytes_max() as u64))
             && let link @ Item { value: [], .. } = self.item(Finger::FIRST, |_| true)?
             && let mut below = self.below(editor.pages, &link)?.into_owned()
-            && below.size()? <= PAGE_BYTES_MAX
+            && below.size()? <= page_bytes_max()
         {
             let id = mem::take(&mut below.id);
             editor.unused.extend((id != 0).then_some(Subtree { id, has_links: false }));
@@ -260,13 +261,13 @@ impl Page {
     /// stays full at the other, so that a queue leaves full pages behind.
     fn split(&mut self, growth: Growth) -> Result<Siblings> {
         let is_leaf = self.height == 0;
-        if self.len < (if is_leaf { 2 } else { 4 }) || self.size()? <= PAGE_BYTES_MAX {
+        if self.len < (if is_leaf { 2 } else { 4 }) || self.size()? <= page_bytes_max() {
             return Ok(Vec::new());
         }
         let (items, mut bytes) = (self.items(&(0..u64::MAX))?, 0);
         let fits = |item: &&Item| {
             bytes += item.totals.bytes;
-            bytes <= PAGE_BYTES_MAX as u64
+            bytes <= page_bytes_max() as u64
         };
         let at = match growth {
             Growth::FirstCell => self.len - items.iter().rev().take_while(fits).count(),
@@ -347,6 +348,10 @@ impl Page {
         self.changes(link.value).try_for_each(|change| below.to_mut().change(editor, change?))?;
         Ok(below)
     }
+}
+
+fn page_bytes_max() -> usize {
+    Knob::TreePageBytes.or(PAGE_BYTES_MAX)
 }
 
 /// Returns an item without its strings, so that its page can change.

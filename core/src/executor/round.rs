@@ -10,6 +10,7 @@ use super::{Interpreter, Outcome, Overlay, Task, Turns};
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_OPS_MAX, FORMER_VALUE_BYTES_MAX, TASK_READ_BYTES_MAX, TASK_REPLY_BYTES_MAX,
 };
@@ -34,13 +35,13 @@ pub(crate) struct RoundSize(usize);
 
 impl Default for RoundSize {
     fn default() -> RoundSize {
-        RoundSize(TASKS_MAX)
+        RoundSize(Knob::RoundTasks.or(TASKS_MAX))
     }
 }
 
 impl RoundSize {
     pub fn won(&mut self) {
-        self.0 = (self.0 + self.0.div_ceil(4)).min(TASKS_MAX);
+        self.0 = (self.0 + self.0.div_ceil(4)).min(Knob::RoundTasks.or(TASKS_MAX));
     }
 
     /// Returns the size that makes the next round as large as the one after it.
@@ -48,7 +49,7 @@ impl RoundSize {
     /// Clients that wait for their replies form two groups: one has its round while the other is on the
     /// network. With unequal groups, little of this work overlaps, and nothing else evens them out.
     pub fn balanced(self, answered: usize, waiting: usize) -> RoundSize {
-        let mean = (answered + waiting).div_ceil(2).max(BALANCED_TASKS_MIN);
+        let mean = (answered + waiting).div_ceil(2).max(Knob::BalancedTasks.or(BALANCED_TASKS_MIN));
         if waiting > mean + mean / 8 { RoundSize(self.0.min(mean)) } else { self }
     }
 
@@ -210,7 +211,7 @@ impl FinishedRound {
                 compared_bytes + steps.iter().map(Step::size).sum::<usize>() + RECEIPT_HEADER_BYTES + reply.len();
             let write = &mut self.write;
             let count = write.edits.compare.len() + write.edits.steps.len() + compare.len() + steps.len();
-            let fits = count <= BATCH_OPS_MAX && write.bytes + bytes <= BATCH_BYTES_MAX;
+            let fits = count <= Knob::RoundOperations.or(BATCH_OPS_MAX) && write.bytes + bytes <= BATCH_BYTES_MAX;
             if !fits && !is_first {
                 self.rest.put_back(queued.task.owner, queued);
                 break;

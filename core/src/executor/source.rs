@@ -13,6 +13,7 @@ use crate::collection::Pages;
 use crate::collection::head::Head;
 use crate::collection::internal::steps_for;
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_BYTES_MAX, TASK_READ_BYTES_MAX};
 use crate::machine::keys::DataPrefix;
 use crate::machine::{Failure, ScanEnd, StoredPages, ValueRecord};
@@ -240,10 +241,10 @@ impl Source {
         let scan = view.catalog(self.group).map(|catalog| catalog.scan(bucket, range, limit as u64, false, keys_only));
         let (mut scan, mut entries) = (reads.check(scan)?, Vec::new());
         loop {
-            let (page, end) = reads.check(scan.page(&*view.store, self.moment.clock_ms()).map(Ok))?;
+            let (page, end) = reads.check(scan.inner_page(&*view.store, self.moment.clock_ms()).map(Ok))?;
             page.iter().try_for_each(|entry| reads.count(entry.key.len() + entry.value.len()))?;
             self.shared.meter.count(page.len() as u64);
-            if end == ScanEnd::More && page.len() < SCAN_PAGE_ENTRIES_MAX {
+            if end == ScanEnd::More && page.len() < Knob::InnerScanKeys.or(SCAN_PAGE_ENTRIES_MAX) {
                 // The page has walked over large values or expired keys, which takes time.
                 reads.count(SCAN_PAGE_READ_BYTES_MAX / 4)?;
             }

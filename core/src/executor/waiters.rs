@@ -54,7 +54,9 @@ struct Waiting {
 
 impl Waiters {
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        let Waiters { queues, all, count, touched: _, now_ms: _, sweep_ms: _ } = self;
+        // The others follow from `all`. If they did not, the executor would stay, and the simulator would notice.
+        all.is_empty() && queues.is_empty() && *count == 0
     }
 
     /// Forgets the waiters that have not returned in time.

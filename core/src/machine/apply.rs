@@ -2,6 +2,7 @@
 //! store and the replies.
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP};
 use crate::machine::applier::{Applier, Failure};
 use crate::machine::cursor::DecodeError;
@@ -179,6 +180,7 @@ impl Applier<'_> {
             0 => (EXPIRED_PER_STAMP, COMPACTED_PER_STAMP),
             _ => (EXPIRED_PER_ENTRY, COMPACTED_PER_ENTRY),
         };
+        let (expired, compacted) = (Knob::ExpiredPerEntry.or(expired), Knob::CompactedPerEntry.or(compacted));
         if commands.ends_outage {
             self.restart_leases();
         }

@@ -19,6 +19,7 @@
 //! - `history` keeps and reads the past of buckets.
 //! - `read` and `scan` answer reads.
 //! - `recent_changes` keeps the latest changes for watchers.
+//! - `audit` finds records that nothing refers to, for the simulator.
 //!
 //! Invariants:
 //! - Nothing here reads a clock or depends on the replica that runs it.
@@ -29,6 +30,7 @@
 
 mod applier;
 mod apply;
+mod audit;
 mod blind_writes;
 mod collections;
 mod cursor;

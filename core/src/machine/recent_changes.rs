@@ -10,6 +10,7 @@ use std::mem::size_of;
 
 use bytes::Bytes;
 
+use crate::knobs::Knob;
 use crate::limits::{BUCKETS_PER_GROUP_MAX, CHANGES_EXAMINED_MAX};
 use crate::machine::record::{Lineage, ValueRecord};
 use crate::mutation::{Mutation, is_on};
@@ -198,7 +199,9 @@ impl RecentChanges {
         for (examined, change) in self.starting_at(from).enumerate() {
             // A watcher must get all changes of a version at once.
             let is_next_version = change.version != previous || is_on(Mutation::WatchSplitsVersion);
-            if is_next_version && (bytes >= read.bytes_max || examined >= CHANGES_EXAMINED_MAX) {
+            if is_next_version
+                && (bytes >= read.bytes_max || examined >= Knob::ExaminedChanges.or(CHANGES_EXAMINED_MAX))
+            {
                 return Changes { changes: found, next: change.version };
             }
             previous = change.version;

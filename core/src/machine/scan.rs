@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use crate::machine::read::Catalog;
 use crate::machine::record::{ValueHeader, damaged};
@@ -140,10 +141,24 @@ impl Scan {
     /// page may read have expired, the page is empty and another one follows. `clock_ms` is an
     /// estimate of the group's clock, used to compute the remaining times to live.
     pub fn page(&mut self, reader: &dyn Read, clock_ms: u64) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
+        self.page_of(reader, clock_ms, SCAN_PAGE_ENTRIES_MAX)
+    }
+
+    /// Like [`Scan::page`], for a page that no client sees.
+    pub(crate) fn inner_page(&mut self, reader: &dyn Read, clock_ms: u64) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
+        self.page_of(reader, clock_ms, Knob::InnerScanKeys.or(SCAN_PAGE_ENTRIES_MAX))
+    }
+
+    fn page_of(
+        &mut self,
+        reader: &dyn Read,
+        clock_ms: u64,
+        entries_max: usize,
+    ) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
         if self.start >= self.end {
             return Ok((Vec::new(), ScanEnd::Exhausted));
         }
-        let entries_max = self.wanted.unwrap_or(u64::MAX).min(SCAN_PAGE_ENTRIES_MAX as u64) as usize;
+        let entries_max = self.wanted.unwrap_or(u64::MAX).min(entries_max as u64) as usize;
         let (mut page, mut cut, mut failed) = (Page::default(), false, None);
         reader.scan_borrowed(&self.start, &self.end, self.reverse, &mut |store_key, record| {
             let (header, value) = match ValueHeader::decode(record) {

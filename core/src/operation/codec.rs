@@ -43,7 +43,16 @@ pub(crate) trait Codec: Sized {
     }
 }
 
-/// Implements [`Codec`] for a struct or an enum. The list is a part of the data format.
+/// The variants of an enum that can grow, so that the simulator can report those that it never saw.
+pub trait Variants {
+    /// Their names.
+    const NAMES: &'static [&'static str];
+
+    /// Returns the name of this one.
+    fn variant_name(&self) -> &'static str;
+}
+
+/// Implements [`Codec`] for a struct or an enum, and [`Variants`] for an enum. The list is a part of the data format.
 macro_rules! codec {
     (struct $name:ident { $($field:ident),* $(,)? }) => {
         impl $crate::operation::codec::Codec for $name {
@@ -60,6 +69,14 @@ macro_rules! codec {
         }
     };
     (enum $name:ident { $($tag:tt: $variant:ident $({ $($field:ident),* })? $(($inner:ident))?),* $(,)? }) => {
+        impl $crate::operation::codec::Variants for $name {
+            const NAMES: &'static [&'static str] = &[$(stringify!($variant)),*];
+
+            fn variant_name(&self) -> &'static str {
+                match self { $($name::$variant { .. } => stringify!($variant),)* }
+            }
+        }
+
         impl $crate::operation::codec::Codec for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {

@@ -151,9 +151,33 @@ impl Replica {
 
     /// Lists the kinds of work that this replica has not finished.
     pub fn unfinished(&self) -> Vec<&'static str> {
-        let parts = [("writes", self.proposals.is_idle()), ("reads", self.reads.is_idle())];
-        let progress = [("unapplied entries", self.store.is_idle()), ("unsynced records", self.log.is_synced())];
-        let parts = parts.into_iter().chain(self.snapshots.idle_parts()).chain(progress);
+        // The pattern names every field, so that a new table cannot escape this check.
+        let Replica {
+            proposals,
+            reads,
+            store,
+            log,
+            snapshots,
+            // The simulator checks the length of the log, the end of purges, and that no retry is endless.
+            raft: _,
+            purge: _,
+            scrub: _,
+            // These have a fixed size, or an entry for each member or bucket at most.
+            group: _,
+            node: _,
+            seed: _,
+            role: _,
+            leader_loss: _,
+            reachability: _,
+            membership: _,
+            admission: _,
+            clock: _,
+            stamps: _,
+            health: _,
+        } = self;
+        let parts = [("writes", proposals.is_idle()), ("reads", reads.is_idle())];
+        let progress = [("unapplied entries", store.is_idle()), ("unsynced records", log.is_synced())];
+        let parts = parts.into_iter().chain(snapshots.idle_parts()).chain(progress);
         parts.filter(|(_, is_idle)| !is_idle).map(|(what, _)| what).collect()
     }
 }

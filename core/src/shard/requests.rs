@@ -91,6 +91,12 @@ impl Requests {
         self.pending.len() - self.watching
     }
 
+    /// Returns whether nothing is left of any request.
+    pub fn is_idle(&self) -> bool {
+        let Requests { pending, forwards, leaderless, refused, watching, next_forward: _, own_ids: _ } = self;
+        pending.is_empty() && forwards.is_empty() && leaderless.is_empty() && refused.is_empty() && *watching == 0
+    }
+
     /// Returns how many requests wait for a change.
     pub fn watching(&self) -> usize {
         self.watching

@@ -24,6 +24,11 @@ pub(super) struct EventWatches {
 }
 
 impl EventWatches {
+    pub fn is_idle(&self) -> bool {
+        let EventWatches { ranges, reads, by_watcher } = self;
+        ranges.is_idle() && reads.is_empty() && by_watcher.is_empty()
+    }
+
     /// Does a [`KeyspaceRead::Events`] or a [`KeyspaceRead::Wake`].
     pub fn read(&mut self, machine: &mut Machine, ticket: Ticket, op: &ReadOp, answers: &mut Answers) {
         let answer = match op.carried().zip(op.extended()) {

@@ -21,6 +21,7 @@ mod divergent_data;
 mod event_watches;
 mod history_watches;
 mod inline;
+pub(crate) mod inspection;
 mod preparation;
 mod reader;
 mod scans;

@@ -57,6 +57,11 @@ impl Watches {
         self.waiting.insert(ticket, (group, read));
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        let Watches { waiting, ranges } = self;
+        waiting.is_empty() && ranges.is_empty()
+    }
+
     /// Returns the number of waiting reads.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()

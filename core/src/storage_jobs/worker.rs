@@ -40,20 +40,20 @@ pub struct StorageWorker<S: Store> {
     pub(super) watches: Watches,
     pub(super) event_watches: EventWatches,
     /// The memory for recent changes of all groups.
-    changes_bytes_max: usize,
+    pub(super) changes_bytes_max: usize,
     pub(super) memory: MemoryBounds,
     /// For a caller that has no reader of its own.
-    reader: Reader,
-    epoch: u32,
+    pub(super) reader: Reader,
+    pub(super) epoch: u32,
     /// The snapshots that are being sent.
     pub(super) snapshots: BTreeMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
     /// The snapshots that are being received.
     pub(super) staging: BTreeMap<GroupId, Staging>,
     pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
-    bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
+    pub(super) bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
     /// The applied indexes at the beginning of the persist in progress.
-    persisting: Option<Vec<(GroupId, LogIndex)>>,
+    pub(super) persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
     /// store an applied index without the data before it.
     pub(super) is_broken: bool,

@@ -12,6 +12,7 @@ use crate::collection::write::Step;
 use crate::collection::{Collection, Kind};
 use crate::error::Error;
 use crate::executor::{Task, ViewPages, Waiter};
+use crate::knobs::Knob;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key};
 use crate::operation::{Entry, Owner};
@@ -31,7 +32,8 @@ impl Overlay {
         if let Some(found) = &mut found {
             found.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
             if self.format >= FORMAT_WITH_BUFFERS {
-                found.buffered_bytes_max = BUFFERED_BYTES_MAX.saturating_sub(self.pending.bytes);
+                found.buffered_bytes_max =
+                    Knob::BufferedEditBytes.or(BUFFERED_BYTES_MAX).saturating_sub(self.pending.bytes);
             }
         }
         Ok(found)

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::{GARBAGE, Heap, StoredPages};
 use crate::collection::page::{Page, Subtree};
+use crate::knobs::Knob;
 use crate::machine::applier::{Applier, Failure, TargetBucket};
 use crate::machine::record::damaged;
 use crate::mutation::{Mutation, is_on};
@@ -27,7 +28,7 @@ impl Applier<'_> {
     /// Stores a heap, with more garbage.
     pub(super) fn put_heap(&mut self, data_version: Version, mut heap: Heap, unused: &[Subtree]) {
         let prefix = self.machine.generation().heap(data_version);
-        for list in unused.chunks(LIST_MAX) {
+        for list in unused.chunks(Knob::GarbageListPages.or(LIST_MAX)) {
             heap.garbage += 1;
             self.put_record(prefix.numbered(GARBAGE, heap.garbage), Some(list.to_vec().to_bytes()));
         }

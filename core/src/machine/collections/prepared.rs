@@ -16,6 +16,7 @@ use crate::collection::head::Head;
 use crate::collection::page::Subtree;
 use crate::collection::write::{Expected, Step};
 use crate::collection::{Edits, Summary};
+use crate::knobs::Knob;
 use crate::machine::entry::EntryCommands;
 use crate::machine::record::ValueRecord;
 use crate::machine::state::Machine;
@@ -47,7 +48,7 @@ pub(super) struct Edited {
 impl Machine {
     /// Prepares the rounds of an entry, in place of those of any other. It leaves all errors to the applier.
     pub(crate) fn prepare(&mut self, reader: &dyn Read, commands: Bytes) {
-        let reader = &LimitedReader { reader, left_bytes: Cell::new(READ_BYTES_MAX) };
+        let reader = &LimitedReader { reader, left_bytes: Cell::new(Knob::PreparedReadBytes.or(READ_BYTES_MAX)) };
         let commands = EntryCommands::new(commands).into_iter().flatten().flatten();
         self.prepared = commands.filter_map(|command| self.prepare_round(reader, &command)).collect();
     }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::StoredPages;
 use crate::collection::{Collection, Pages, Part};
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::SCAN_PAGE_BYTES_MAX;
 use crate::machine::applier::Failure;
 use crate::machine::record::ValueRecord;
@@ -51,12 +52,12 @@ impl ElementScan {
         clock_ms: u64,
     ) -> Result<(Vec<Entry>, ScanEnd), Failure> {
         if self.waiting.is_empty() {
-            let (entries, end) = self.keys.page(reader, clock_ms)?;
+            let (entries, end) = self.keys.inner_page(reader, clock_ms)?;
             (self.waiting, self.end, self.read_ms) = (entries.into(), end, clock_ms);
         }
         let pages = StoredPages { reader, heap: catalog.heap_of(&self.bucket)? };
         let (mut entries, mut room, waited_ms) =
-            (Vec::new(), SCAN_PAGE_BYTES_MAX, clock_ms.saturating_sub(self.read_ms));
+            (Vec::new(), Knob::ElementPageBytes.or(SCAN_PAGE_BYTES_MAX), clock_ms.saturating_sub(self.read_ms));
         while room > 0
             && let Some(entry) = self.waiting.pop_front()
         {

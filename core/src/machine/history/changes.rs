@@ -8,6 +8,7 @@ use super::reads::Past;
 use super::records::{HistoryKeys, Kind, Listed, decode_changes};
 use super::state::{State, visit_records};
 use super::{Mark, Position};
+use crate::knobs::Knob;
 use crate::limits::CHANGES_EXAMINED_MAX;
 use crate::machine::DecodeError;
 use crate::machine::record::{StoredRecord, damaged};
@@ -49,7 +50,11 @@ impl Past<'_> {
         let mut fetched = Vec::new();
         visit_changes(self.reader, self.keys(), from, &mut |_, changes| {
             fetched.extend(changes.into_iter().filter(|change| change.mark.position >= from));
-            if fetched.len() < FETCHED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if fetched.len() < Knob::FetchedChanges.or(FETCHED_MAX) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         Ok(fetched)
     }
@@ -96,9 +101,11 @@ impl Past<'_> {
         let mut fetched = self.fetch_changes(Position::first_of(from))?;
         'fetch: while let Some(last) = fetched.last() {
             for listed in &fetched {
-                let is_full = bytes >= read.bytes_max.max(1) || changes.len() >= FETCHED_MAX;
+                let is_full = bytes >= read.bytes_max.max(1) || changes.len() >= Knob::FetchedChanges.or(FETCHED_MAX);
                 // A watcher must get all changes of a version at once.
-                if listed.mark.position.ordinal == 0 && (is_full || examined >= CHANGES_EXAMINED_MAX) {
+                if listed.mark.position.ordinal == 0
+                    && (is_full || examined >= Knob::ExaminedChanges.or(CHANGES_EXAMINED_MAX))
+                {
                     rest = Some(listed.mark.position.version);
                     break 'fetch;
                 }

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use super::changes::visit_changes;
 use super::records::HistoryKeys;
 use super::{History, Mark};
+use crate::knobs::Knob;
 use crate::machine::applier::Applier;
 use crate::name::BucketName;
 use crate::store::StoreError;
@@ -44,7 +45,7 @@ impl Applier<'_> {
                     oldest = Some(last);
                     return ControlFlow::Break(());
                 }
-                if garbage.len() >= KEYS_PER_SCAN {
+                if garbage.len() >= Knob::CompactionScanKeys.or(KEYS_PER_SCAN) {
                     next = Some(last);
                     return ControlFlow::Break(());
                 }

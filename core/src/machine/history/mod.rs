@@ -8,6 +8,7 @@
 //! - `state` reads the keys at a version, `changes` the changes from a version on, and `reads`
 //!   answers the reads of clients with both. `scan` reads a state page by page.
 //! - `export` reads a whole history for a backup.
+//! - `audit` checks that the records fit each other.
 //!
 //! Invariants:
 //! - A bucket counts its own versions. Each also takes one of the group, so the group's version is
@@ -16,6 +17,7 @@
 //! - The state at a version never changes. So the clock hides no key: an entry must remove it.
 //! - Each change from [`History::first_change`] on has its records.
 
+mod audit;
 mod changes;
 mod compaction;
 mod export;

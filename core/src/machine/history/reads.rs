@@ -6,6 +6,7 @@ use super::records::{HistoryKeys, Kind};
 use super::state::{State, visit_records};
 use super::{History, Position};
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{BUCKETS_PER_GROUP_MAX, KEY_VERSIONS_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::machine::Catalog;
 use crate::machine::applier::{Failure, Outcome};
@@ -162,7 +163,8 @@ impl<'a> Past<'a> {
     }
 
     fn key_history(&self, key: &Key, before: Option<Version>, limit: u64) -> Result<KeyHistory, StoreError> {
-        let limit = if limit == 0 { KEY_VERSIONS_MAX } else { limit.min(KEY_VERSIONS_MAX) };
+        let limit_max = Knob::KeyVersions.or(KEY_VERSIONS_MAX as usize) as u64;
+        let limit = if limit == 0 { limit_max } else { limit.min(limit_max) };
         let mut before = before.unwrap_or(Version(u64::MAX)).min(self.history.version().next());
         let (mut page, mut bytes) = (KeyHistory::default(), 0);
         while before > self.history.first

@@ -14,6 +14,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::{Mark, Position};
+use crate::knobs::Knob;
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::keys::{DataPrefix, Generation, StoreRange, put_number, take_number};
 use crate::machine::{Cursor, DecodeError, ValueRecord, known_flags};
@@ -155,7 +156,7 @@ fn lists(changes: &[Listed]) -> impl Iterator<Item = &[Listed]> {
     let continues = |one: &Listed, next: &Listed| {
         one.mark.clock_ms == next.mark.clock_ms && next.mark.position.version <= one.mark.position.version.next()
     };
-    changes.chunk_by(continues).flat_map(|run| run.chunks(CHANGES_MAX))
+    changes.chunk_by(continues).flat_map(|run| run.chunks(Knob::ChangesPerRecord.or(CHANGES_MAX)))
 }
 
 /// Returns where the changes of the last `c` record begin. Later changes affect no record before it.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::Position;
 use super::records::{HistoryKeys, unescape};
+use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use crate::machine::DecodeError;
 use crate::machine::keys::{DataPrefix, StoreRange};
@@ -158,6 +159,7 @@ impl<'a> State<'a> {
 
     /// Reads at most `wanted` keys of a range, within the limits of a page.
     pub fn span(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
+        let wanted = wanted.min(Knob::PastPageKeys.or(usize::MAX));
         let Pass { mut records, mut cost, mut stop, .. } = self.unchanged_in(range, order, wanted)?;
         let examined = |stop: &Option<Bytes>| stop.as_ref().map_or(range.clone(), |stop| order.split(range, stop).0);
         if let Some(keys) = self.history {

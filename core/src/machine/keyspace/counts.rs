@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use imbl::OrdMap;
 
+use crate::knobs::Knob;
 use crate::machine::history::{Kind, Order, Past, Position, visit_changes};
 use crate::name::KeyRange;
 use crate::operation::keyspace::Found;
@@ -151,7 +152,11 @@ impl Blocks {
             let (is_new, border) = (inside.is_none(), border.filter(|border| is_within(border)));
             let joins_blocks = border.is_some() && found.count > 0;
             let part = KeyRange { start: Some(start.clone()), end: border.or(range.end.as_ref()).cloned() };
-            let span = past.state(self.version).span(&part, Order { reverse: false, keys_only: true }, BLOCK_KEYS)?;
+            let span = past.state(self.version).span(
+                &part,
+                Order { reverse: false, keys_only: true },
+                Knob::CountBlockKeys.or(BLOCK_KEYS),
+            )?;
             let (keys, is_full) = (span.records.len() as u64, span.rest.is_some());
             (found.count, cost) = (found.count + keys, cost + span.cost);
             let Some(end) = span.rest.map_or(part.end, |rest| rest.start) else { return Ok((found, cost)) };

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{CHANGES_EXAMINED_MAX, EVENT_BYTES_PER_VERSION_MAX, EVENTS_PER_VERSION_MAX, SCAN_PAGE_ENTRIES_MAX};
 use crate::machine::history::{History, Kind, Order, Past, Position};
 use crate::machine::recent_changes::RecentKind;
@@ -55,7 +56,9 @@ impl<'a> Collector<'a> {
         if self.fits() {
             (self.version, self.complete) = (version, self.count);
         }
-        self.fits() && self.count < EVENTS_MAX && self.examined < CHANGES_EXAMINED_MAX
+        self.fits()
+            && self.count < Knob::EventsPerReply.or(EVENTS_MAX)
+            && self.examined < Knob::ExaminedChanges.or(CHANGES_EXAMINED_MAX)
     }
 
     fn add(&mut self, event: Event) {

@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::knobs::Knob;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use crate::machine::DecodeError;
 use crate::machine::history::{Past, visit_records};
@@ -102,7 +103,7 @@ impl Past<'_> {
         let (keys, mut leases, mut next) = (self.lease_keys(), Vec::new(), None);
         visit_records(self.reader, keys.from(BY_ID, from), false, |key, record| {
             let (id, _) = take_number(&key[keys.0.len() + 1..]).ok_or(BAD_KEY)?;
-            if leases.len() == SCAN_PAGE_ENTRIES_MAX {
+            if leases.len() == Knob::LeasePageItems.or(SCAN_PAGE_ENTRIES_MAX) {
                 next = Some(id);
                 return Ok(ControlFlow::Break(()));
             }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::lease_records::{LeaseKeys, LeaseRecord};
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{LEASE_GRACE_MS, LEASES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::History;
@@ -92,8 +93,9 @@ impl Applier<'_> {
         let record = past.lease_record(id)?.ok_or_else(|| Refusal::LeaseNotFound.error())?;
         let (keys, version) = (past.lease_keys(), past.history.version().next());
         let bytes_max = self.recorder.bytes + REMOVED_BYTES_MAX as u64;
-        for (place, key) in past.members(id, &[], REMOVED_KEYS_MAX + 1)?.into_iter().enumerate() {
-            if place == REMOVED_KEYS_MAX || self.recorder.bytes > bytes_max {
+        let keys_max = Knob::RemovedKeys.or(REMOVED_KEYS_MAX);
+        for (place, key) in past.members(id, &[], keys_max + 1)?.into_iter().enumerate() {
+            if place == keys_max || self.recorder.bytes > bytes_max {
                 return self.set_lease(name, Lease { id, ..Lease::default() }).map(|()| false);
             }
             let header = self.current(&target).get(&key)?.map(|record| record.header);
@@ -155,7 +157,8 @@ impl Applier<'_> {
         let from_ms = self.keyspace_mut(name).first_expiry_ms.take().unwrap_or_default();
         let mut done = 0;
         for (expiry_ms, id) in self.past(name)?.expiries(from_ms, limit + 1)? {
-            let has_room = self.recorder.count < REMOVED_KEYS_MAX && self.recorder.bytes < REMOVED_BYTES_MAX as u64;
+            let has_room = self.recorder.count < Knob::RemovedKeys.or(REMOVED_KEYS_MAX)
+                && self.recorder.bytes < REMOVED_BYTES_MAX as u64;
             let is_due = expiry_ms <= self.machine.clock_ms();
             if !(is_due && has_room && done < limit && self.end_or_prolong(name, id)?) {
                 // The leases that were just prolonged may end before this one.

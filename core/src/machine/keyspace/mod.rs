@@ -6,7 +6,9 @@
 //! - `events` reads changes for watchers.
 //! - `import` copies another store.
 //! - `former_names` keeps versions from repeating under one name.
+//! - `audit` checks that the records of leases fit each other.
 
+mod audit;
 mod counts;
 mod events;
 mod former_names;

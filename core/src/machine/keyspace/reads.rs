@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Allowance;
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::machine::applier::Failure;
 use crate::machine::history::{History, Past};
 use crate::machine::writes::decision::{Decisions, Grounds};
@@ -52,7 +53,7 @@ impl Past<'_> {
         if !matches!(read, KeyspaceRead::Describe | KeyspaceRead::Leases { .. }) {
             self.history.check_complete()?;
         }
-        let mut left = PAGE;
+        let mut left = Allowance { cost: Knob::QueryCost.or(PAGE.cost), ..PAGE };
         Ok(match read {
             KeyspaceRead::Describe => Outcome::Described { first: self.history.first, import: self.history.import() },
             KeyspaceRead::Query(query) => Outcome::Found(self.query(&query, Some(counts), &mut left)?),
@@ -93,9 +94,10 @@ impl Past<'_> {
 
     fn lease_with_keys(&self, id: u64, from: Option<Bytes>) -> Result<Outcome, StoreError> {
         let (lease, state) = (self.lease(id)?, self.state(self.history.version()));
-        let members = from.filter(|_| lease.exists()).map(|from| self.members(id, &from, LEASE_KEYS_MAX + 1));
+        let keys_max = Knob::LeasePageItems.or(LEASE_KEYS_MAX);
+        let members = from.filter(|_| lease.exists()).map(|from| self.members(id, &from, keys_max + 1));
         let (mut members, mut keys) = (members.transpose()?.unwrap_or_default().into_iter(), Vec::new());
-        for key in members.by_ref().take(LEASE_KEYS_MAX) {
+        for key in members.by_ref().take(keys_max) {
             if state.get(&key)?.is_some_and(|record| record.header.lineage.lease == id) {
                 keys.push(key);
             }

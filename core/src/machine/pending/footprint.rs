@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::knobs::Knob;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
 
 /// The bounds of the memory for applying entries. They change no result.
@@ -24,7 +25,7 @@ pub(crate) struct MemoryBounds {
 impl Default for MemoryBounds {
     fn default() -> MemoryBounds {
         MemoryBounds {
-            pending_bytes_max: 8 << 20,
+            pending_bytes_max: Knob::PendingBytes.or(8 << 20),
             changes_bytes_max: CHANGES_APPLIED_BYTES_MAX,
             large_entries: Arc::default(),
         }

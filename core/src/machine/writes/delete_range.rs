@@ -16,6 +16,7 @@ use std::ops::ControlFlow;
 use bytes::{BufMut, Bytes};
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EMPTYINGS_KEPT_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
 use crate::machine::cursor::{Cursor, DecodeError, known_flags};
@@ -122,7 +123,8 @@ impl Applier<'_> {
     ) -> Outcome {
         let target = self.target(name)?;
         let emptyings = self.machine.histories.get(name).map_or(0, |history| history.emptyings.len());
-        if range.is_everything() && !return_keys && !in_steps && emptyings < EMPTYINGS_KEPT_MAX {
+        if range.is_everything() && !return_keys && !in_steps && emptyings < Knob::EmptyingsKept.or(EMPTYINGS_KEPT_MAX)
+        {
             return self.empty_bucket(&target);
         }
         let found = self.find_range(&target, range, return_keys)?;

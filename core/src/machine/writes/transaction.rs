@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{
     BATCH_OPS_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX, REPLY_BYTES_MAX, TRANSACTION_DEPTH_MAX,
     TRANSACTION_READ_BYTES_MAX,
@@ -189,7 +190,9 @@ impl Applier<'_> {
         visit_keys(self.current(target), range, Order::default(), &mut running.read_bytes, &mut |key, record| {
             running.removed_keys += 1;
             running.removed_bytes += key.len() + record.value.len();
-            if running.removed_keys > REMOVED_KEYS_MAX || running.removed_bytes > REMOVED_BYTES_MAX {
+            if running.removed_keys > Knob::RemovedKeys.or(REMOVED_KEYS_MAX)
+                || running.removed_bytes > REMOVED_BYTES_MAX
+            {
                 return Err(Refusal::TooManyKeys.error());
             }
             keys.push((target.data.key(&key), record.header.expiry_ms));

@@ -12,7 +12,7 @@ pub use events::{Event, Events, EventsEnd, EventsRead};
 pub use import::{ImportState, ImportStep, ImportedChange};
 pub use query::{Found, Query, SortField};
 
-use super::codec::codec;
+use super::codec::{Variants, codec};
 use super::{Branch, ExtendedRead, ExtendedReply, ExtendedWrite, ReadOp, Reply, Transaction, Write};
 use crate::error::Error;
 use crate::name::BucketName;
@@ -188,6 +188,14 @@ impl Lease {
     /// Returns whether it exists.
     pub fn exists(self) -> bool {
         self.ttl_ms > 0
+    }
+}
+
+impl Variants for Refusal {
+    const NAMES: &'static [&'static str] = &["KeyNotFound", "LeaseNotFound", "LeaseExists", "TooManyKeys"];
+
+    fn variant_name(&self) -> &'static str {
+        Refusal::NAMES[*self as usize]
     }
 }
 

@@ -107,6 +107,11 @@ impl Calls {
         self.unsent.len() + self.paused.len() + self.sent.len()
     }
 
+    pub fn is_idle(&self) -> bool {
+        let Calls { unsent, paused, sent, bytes } = self;
+        unsent.is_empty() && paused.is_empty() && sent.is_empty() && *bytes == 0
+    }
+
     pub fn push(&mut self, requester: Requester, group: GroupId, deadline_ms: u64, work: Work) {
         let bytes = work.bytes();
         self.bytes += bytes;

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::executor::round::{ExecutorName, Moment, Queued, RoundSize, RoundWrite};
 use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
+use crate::knobs::Knob;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
@@ -32,13 +33,13 @@ const FENCE_MS_MAX: u64 = 3_000;
 /// How far ahead a round may run. Its fence lasts a little longer.
 const LEAD_MS_MAX: u64 = FENCE_MS_MAX - PRECAUTION_MS_MAX;
 /// The number of rounds that have a fence after one has needed it. All but the first have a short one.
-const FENCED_ROUNDS: u32 = 16;
+const FENCED_ROUNDS: usize = 16;
 const PRECAUTION_MS_MAX: u64 = 50;
 /// After so many rounds with effects, the next one runs without a read index: its commit proves that
 /// its view was current. If it has no effects, it runs again.
-const WRITING_ROUNDS_MIN: u32 = 4;
+const WRITING_ROUNDS_MIN: usize = 4;
 /// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
-const ROUNDS_BEFORE_REST: u32 = 64;
+const ROUNDS_BEFORE_REST: usize = 64;
 const REST_MS: u64 = 20;
 /// The longest time for which a round waits for woken clients. Most return during the commit.
 const WOKEN_MS_MAX: u64 = 10;
@@ -62,9 +63,9 @@ pub(super) struct Executor {
     /// The end of the round's fence, if it has one.
     fence_until_ms: Option<u64>,
     /// The number of further rounds that get a fence.
-    fenced_rounds: u32,
+    fenced_rounds: usize,
     /// The number of rounds in a row that had effects.
-    writing_rounds: u32,
+    writing_rounds: usize,
     rests_until_ms: u64,
     has_run_since_tick: bool,
     /// The running round has them.
@@ -111,7 +112,7 @@ impl Executor {
 
     fn run_again_behind_fence(&mut self, ran: Ran) {
         self.fence_until_ms = None;
-        self.fenced_rounds = FENCED_ROUNDS;
+        self.fenced_rounds = Knob::FencedRounds.or(FENCED_ROUNDS);
         self.run_again(ran, false);
     }
 
@@ -176,11 +177,12 @@ impl Shard {
         }
         (executor.is_confirmed, executor.has_run_since_tick) = (false, true);
         if name.term.is_some() && executor.fenced_rounds > 0 {
-            let is_needed = executor.fenced_rounds == FENCED_ROUNDS;
+            let is_needed = executor.fenced_rounds == Knob::FencedRounds.or(FENCED_ROUNDS);
             executor.fenced_rounds -= 1;
             executor.fence_until_ms = Some(now.mono_ms + if is_needed { FENCE_MS_MAX } else { PRECAUTION_MS_MAX });
         }
-        if name.term.is_some() && executor.writing_rounds >= WRITING_ROUNDS_MIN && !executor.look_ahead.is_planned() {
+        let keeps_writing = executor.writing_rounds >= Knob::WritingRounds.or(WRITING_ROUNDS_MIN);
+        if name.term.is_some() && keeps_writing && !executor.look_ahead.is_planned() {
             return executor.step = Step::Ready(tasks, None);
         }
         executor.step = Step::Confirming(tasks);
@@ -361,7 +363,9 @@ impl Shard {
                 executor.size.won();
                 executor.look_ahead.won();
                 executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
-                if name.term.is_none() && executor.writing_rounds.is_multiple_of(ROUNDS_BEFORE_REST) {
+                if name.term.is_none()
+                    && executor.writing_rounds.is_multiple_of(Knob::RoundsBeforeRest.or(ROUNDS_BEFORE_REST))
+                {
                     executor.rests_until_ms = now.mono_ms + REST_MS;
                 }
                 self.end_tasks(now, ran, out);

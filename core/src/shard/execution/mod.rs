@@ -61,6 +61,18 @@ impl Execution {
         self.calls.len() == 0 && self.executors.values().all(executors::Executor::is_idle)
     }
 
+    /// Returns its parts, and whether each holds nothing for any task.
+    pub fn idle_parts(&self) -> [(&'static str, bool); 5] {
+        let Execution { calls, sessions, executors, purposes, answers, finished, messages, rounds } = self;
+        [
+            ("calls", calls.is_idle()),
+            ("ids of calls", sessions.are_idle()),
+            ("executors", executors.is_empty()),
+            ("requests of executors", purposes.is_empty() && answers.is_empty()),
+            ("rounds", finished.is_empty() && messages.is_empty() && rounds.is_empty()),
+        ]
+    }
+
     /// Ends all work. Returns the requests that have no answer.
     pub fn abandon(&mut self) -> Vec<RequestId> {
         mem::take(self).calls.into_requests()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
 use crate::name::BucketName;
 use crate::operation::{Reply, WriteId};
@@ -52,11 +53,16 @@ pub(super) enum NoId {
 }
 
 impl Sessions {
+    /// Returns whether no id is in use, and no session is being opened.
+    pub fn are_idle(&self) -> bool {
+        self.0.values().all(|session| matches!(session, Session::Open { in_progress, .. } if in_progress.is_empty()))
+    }
+
     pub fn take_id(&mut self, scope: &Scope) -> Result<WriteId, NoId> {
         match self.0.get_mut(scope) {
             Some(Session::Open { id, next, in_progress, window }) => {
                 let (sequence, first_unacked) = (*next, in_progress.first().copied().unwrap_or(*next));
-                if sequence - first_unacked < *window {
+                if sequence - first_unacked < Knob::CallWindow.or(*window as usize) as u64 {
                     in_progress.insert(sequence);
                     *next += 1;
                     return Ok(WriteId { session: *id, sequence, first_unacked });
@@ -115,7 +121,7 @@ impl Sessions {
     }
 
     pub fn tick(&mut self) {
-        let has_room = self.0.len() <= IDLE_MAX;
+        let has_room = self.0.len() <= Knob::IdleSessions.or(IDLE_MAX);
         self.0.retain(|_, session| match session {
             Session::Opening => true,
             Session::NotOpened(_) => false,
