@@ -211,13 +211,18 @@ impl<S: Store> StorageWorker<S> {
             false => self.watches.answer_histories(machine, &histories, version),
         };
         let recent = machine.recent_changes();
-        if machine.epoch() != epoch || recent.has_forgotten_since(version) {
+        let has_no_history = |name: &BucketName| !machine.histories().contains_key(name);
+        if machine.epoch() != epoch {
             let forgotten = |ticket| (ticket, Reply::ChangesForgotten { first: Version(machine.version().0 + 1) });
-            let tickets = self.watches.remove_all(group, &|name| !machine.histories().contains_key(name));
-            watched.extend(tickets.into_iter().map(forgotten));
+            watched.extend(self.watches.remove_all(group, &has_no_history).into_iter().map(forgotten));
             return watched;
         }
-        let tickets = self.watches.that_want(group, recent.since(version));
+        let tickets = if recent.has_forgotten_since(version) {
+            let buckets = self.watches.buckets(group).into_iter().filter(has_no_history);
+            buckets.flat_map(|bucket| self.watches.of_bucket(group, &bucket)).collect()
+        } else {
+            self.watches.that_want(group, recent.since(version))
+        };
         for ticket in tickets {
             let Some(read) = self.watches.remove(ticket) else { continue };
             // Earlier changes would have ended the wait.

@@ -10,6 +10,7 @@ mod scans;
 mod scrubs;
 mod snapshots;
 mod views;
+mod watches;
 
 use bytes::Bytes;
 

@@ -1,0 +1,26 @@
+//! Watches of buckets without history.
+
+use super::*;
+use crate::name::KeyRange;
+use crate::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply};
+use crate::types::Version;
+
+/// A watcher that comes from another replica can be ahead of this one.
+#[test]
+fn changes_that_are_too_large_to_keep_end_only_the_watches_that_want_them() {
+    let mut worker = worker(MemoryStore::new());
+    worker.apply_next(&[create("b"), put("b", "large", vec![0; 1 << 20])]);
+    let watch = |from| {
+        let (bucket, range, from_version) = (name("b"), KeyRange::default(), Some(Version(from)));
+        let read = ChangesRead { bucket, range, from: from_version, waits: true, with_previous: false, bytes_max: 100 };
+        (Ticket(from), ReadOp::Changes(read.into()))
+    };
+    worker.run(StorageJob::Read { group: GROUP, reads: vec![watch(3), watch(9)], now_ms: 0, clock_ms: 0 });
+
+    let ops = vec![BatchOp::Append { key: key("large"), value: Bytes::new() }; 100];
+    let done = worker.run(apply_job(2, &[Command { bucket: name("b"), id: None, write: Write::Batch { ops } }]));
+    let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
+    let forgotten = Reply::ChangesForgotten { first: Version(4) };
+    let nothing = Reply::Changes(Changes { changes: Vec::new(), next: Version(9) });
+    assert_eq!(watched, [(Ticket(3), forgotten), (Ticket(9), nothing)]);
+}
