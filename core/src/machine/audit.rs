@@ -111,6 +111,7 @@ impl Machine {
         let Some(history) = history else { return Ok(()) };
         let past = Past { reader, history, generation, data_version, clock_ms: self.clock_ms(), walls_ahead_ms: 0 };
         past.audit_changes(audit)?;
-        past.audit_leases(&headers, bucket.emptied_version.is_some(), audit)
+        // A restore forgets `emptied_version`.
+        past.audit_leases(&headers, data_version > history.id, audit)
     }
 }

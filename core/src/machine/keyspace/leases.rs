@@ -87,6 +87,20 @@ impl Applier<'_> {
         }
     }
 
+    /// Takes a replayed key off the list of its lease, if that has ended since. If the bucket was then
+    /// emptied at once, nothing else would remove it.
+    pub(in crate::machine) fn leave_ended_lease(
+        &mut self,
+        name: &BucketName,
+        key: &[u8],
+        id: u64,
+    ) -> Result<(), Failure> {
+        if id != 0 && self.has_bounds() && self.past(name)?.lease_record(id)?.is_none() {
+            self.move_between_leases(name, key, id, 0);
+        }
+        Ok(())
+    }
+
     /// Ends a lease, and removes as many of its keys as one version may. Returns whether that was all.
     pub(super) fn end_lease(&mut self, name: &BucketName, id: u64, how: NewValue) -> Result<bool, Failure> {
         let (target, past) = (self.target(name)?, self.past(name)?);

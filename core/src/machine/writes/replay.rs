@@ -79,14 +79,16 @@ impl Applier<'_> {
                 };
                 self.put_record(target.store_key(&Key::new(key.clone())?), Some(header.encode(&value)));
                 self.move_between_leases(name, &key, 0, lineage.lease);
+                self.leave_ended_lease(name, &key, lineage.lease)?;
             }
             Step::Change { key, value, expiry_ms, version, time_ms, kind } => {
                 ensure(last < Position::end_of(version) && version < id, "a change is out of order")?;
                 check_value(&value)?;
                 self.recorder.replayed_ms = Some(self.clock_of_wall(time_ms).min(self.machine.clock_ms()));
                 let record = ValueRecord::plain(version, expiry_ms.map(|ms| self.clock_of_wall(ms)), value);
+                let lease = if kind == Kind::Put { std::mem::take(lease) } else { 0 };
                 let new = match kind {
-                    Kind::Put => NewValue::Leased(&record, std::mem::take(lease)),
+                    Kind::Put => NewValue::Leased(&record, lease),
                     Kind::Delete => NewValue::Delete,
                     Kind::Expire => NewValue::Expire,
                     Kind::Clear => {
@@ -94,7 +96,8 @@ impl Applier<'_> {
                         return Ok(self.empty_at_once(&target, version)?);
                     }
                 };
-                self.change(&target, target.store_key(&Key::new(key)?), None, new, version)?;
+                self.change(&target, target.store_key(&Key::new(key.clone())?), None, new, version)?;
+                self.leave_ended_lease(name, &key, lease)?;
             }
             Step::End(version) => {
                 ensure(last.version.max(history.first) <= version && version < id, "its end is out of order")?;

@@ -9,6 +9,7 @@ use crate::operation::keyspace::{
     Refusal,
 };
 use crate::operation::{Transaction, TransactionOp};
+use crate::storage_jobs::inspection::AtRest;
 use crate::wire::format::FORMAT_WITH_KEYSPACES;
 
 fn numbered(number: usize) -> Bytes {
@@ -125,6 +126,20 @@ fn a_restored_lease_still_ends_its_keys() {
     assert_eq!(replica.count(), 3);
     replica.wait(1);
     assert_eq!(replica.count(), 0);
+}
+
+#[test]
+fn a_restore_leaves_no_record_of_a_lease_that_ended_after_an_emptying() {
+    let mut replica = Replica::keyspace();
+    replica.change(KeyspaceWrite::Grant { id: 7, ttl_ms: 5_000 }).unwrap();
+    (0..3).for_each(|number| replica.fill(number..number + 1, 7));
+    replica.change(KeyspaceWrite::Compact { to: Version(3) }).unwrap();
+    replica.write(EMPTY).unwrap();
+    replica.change(KeyspaceWrite::Revoke { id: 7 }).unwrap();
+    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    replica.restore(&exported);
+    replica.wait(DAY_MS);
+    assert_eq!(replica.worker.audit(GROUP), Ok(None));
 }
 
 #[test]
