@@ -36,6 +36,8 @@ knobs! {
     ExpiredPerEntry: "The keys, and the leases, that one entry lets expire.";
     CompactedPerEntry: "The changes, and the unused pages, that one entry removes.";
     PendingBytes: "The size of an applier's changes above which they are spilled.";
+    AppliedChangesBytes: "The size of an applier's changes above which it keeps none for watchers.";
+    CountedBytes: "How much of a bucket one job counts.";
     ChangesPerRecord: "The changes in one record of a history.";
     FetchedChanges: "The changes that are read from a history at once.";
     ExaminedChanges: "The changes that one read of a watcher examines.";

@@ -12,7 +12,7 @@
 //!    ([`workloads::keyspace`]) and keys with a TTL ([`workloads::ttl_keys`]), and in some seeds
 //!    run further [`workloads`]. Some seeds wait for rare moments with [`faults::targeted`].
 //! 2. All faults end, except that in some seeds a minority of the nodes stays down. Within a time
-//!    limit, every group must answer through every node.
+//!    limit, every group must answer through every node, and every waiting client must be served.
 //! 3. Some seeds run one more scenario ([`scenarios`]), such as a quorum that loses its disks.
 //! 4. All replicas must become equal, and every key is read a last time.
 //! 5. Some seeds run one of the [`drills`]. Then the cluster must fall silent

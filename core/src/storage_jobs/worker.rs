@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
+use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
@@ -31,7 +32,7 @@ use crate::types::{GroupId, LogIndex, Ticket};
 const CHANGES_BYTES_DEFAULT: usize = 16 << 20;
 
 /// The approximate number of bytes that one job counts. Other jobs wait meanwhile.
-const COUNTED_BYTES_PER_JOB: u64 = 256 << 10;
+const COUNTED_BYTES_PER_JOB: usize = 256 << 10;
 
 /// The storage side of a shard.
 pub struct StorageWorker<S: Store> {
@@ -352,7 +353,7 @@ impl<S: Store> StorageWorker<S> {
         let Some(machine) = self.machines.get_mut(&group) else {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));
         };
-        machine.count_some(&self.store, COUNTED_BYTES_PER_JOB)?;
+        machine.count_some(&self.store, Knob::CountedBytes.or(COUNTED_BYTES_PER_JOB) as u64)?;
         let writes = machine.purge(&self.store, limit, staging)?;
         let more = machine.needs_purge() || machine.needs_count();
         let bounds = changed_bounds(machine, &mut self.bounds);

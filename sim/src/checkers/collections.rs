@@ -1,96 +1,169 @@
 //! The model of collections: a plain key beside each one lists its elements. Tasks and batches change
 //! both together, and other checkers cover plain keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drey_core::collection::{Element, Kind};
-use drey_core::executor::Waiter;
 use drey_core::name::Key;
 
-use super::Violation;
-
 pub const MODEL: &str = "a collection has the elements of its model";
-pub const IN_TURN: &str = "blocked clients are served in their order";
-pub const WOKEN: &str = "a push wakes the first blocked client";
 
-/// An executor knows a waiter for at least this time, and for at most the longer one, on any clock.
-const KNOWN_MS: u64 = Waiter::POLL_MS / 5;
-const FORGOTTEN_MS: u64 = 10 * Waiter::POLL_MS;
+pub const KINDS: [Kind; 6] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Bitmap];
+pub const SCORES: [f64; 8] = [f64::NEG_INFINITY, -2.5, -1.0, 0.0, 0.5, 1.0, 3e20, f64::INFINITY];
+/// The names of a stream's groups and consumers. One is a prefix of another.
+pub const PARTIES: [&[u8]; 3] = [b"a", b"ab", b"b"];
 
-/// The numbers that stand for an element: its name, and its value or score.
+/// The numbers that stand for an element: its name, id or offset, and its value, score or byte.
 pub type Item = [u32; 2];
+
+/// What a key must have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Model {
+    /// None: a plain value, which is the string of its only item. Without one, the key does not exist.
+    pub kind: Option<Kind>,
+    /// Whether the key has a time to live of its own. Otherwise, it has that of its model.
+    pub expires_alone: bool,
+    /// In the order of the collection.
+    pub items: Vec<Item>,
+    pub stream: Stream,
+}
+
+/// What a stream has besides its entries. Groups and consumers are places in [`PARTIES`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stream {
+    /// The highest id, and the number of entries that were ever added.
+    pub last: u32,
+    pub added: u32,
+    /// The last delivered id of each.
+    pub groups: BTreeMap<u32, u32>,
+    pub consumers: BTreeSet<[u32; 2]>,
+    /// The consumer of each group's pending ids.
+    pub pending: BTreeMap<[u32; 2], u32>,
+}
 
 pub fn model_key(key: &Key) -> Key {
     Key::new([b"model-of-", &key.as_bytes()[..]].concat()).expect("it is short")
 }
 
-pub fn encode(items: &[Item]) -> Bytes {
-    items.as_flattened().iter().flat_map(|number| number.to_le_bytes()).collect()
-}
-
-pub fn decode(bytes: &[u8]) -> Vec<Item> {
-    let numbers: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-    numbers.as_chunks().0.to_vec()
-}
-
-/// Returns a string that sorts as its number does. A few of them fill a page.
+/// Returns a string that sorts as its number does. Most fit into the buffer of a link, and a few fill a page.
 pub fn string(number: u32) -> Bytes {
-    [&number.to_be_bytes()[..], &vec![b'.'; [0, 0, 0, 0, 40, 40, 200, 600][number as usize % 8]]].concat().into()
+    let padding = if number % 64 == 63 { 600 } else { [0, 0, 0, 0, 0, 3, 20, 90][number as usize % 8] };
+    number.to_be_bytes().into_iter().chain(std::iter::repeat_n(b'.', padding)).collect()
+}
+
+pub fn party(number: u32) -> Bytes {
+    Bytes::from_static(PARTIES[number as usize])
+}
+
+fn text(value: impl ToString) -> Bytes {
+    value.to_string().into()
 }
 
 pub fn element(kind: Kind, [name, value]: Item) -> Element {
     match kind {
         Kind::Hash => vec![string(name), string(value)],
-        Kind::SortedSet => vec![string(name), value.to_string().into()],
-        Kind::Stream => vec![format!("{name}-1").into(), string(name), string(value)],
+        Kind::SortedSet => vec![string(name), text(format!("{:?}", SCORES[value as usize]).trim_end_matches(".0"))],
+        Kind::Stream => vec![text(format_args!("{name}-1")), string(name), string(value)],
         _ => vec![string(name)],
     }
 }
 
-/// Returns whether these are the elements of a model. Those about a stream's groups do not count.
-pub fn agrees(kind: Kind, elements: &[Element], model: &[Item]) -> bool {
-    let is_entry = |strings: &&Element| kind != Kind::Stream || strings[0][0].is_ascii_digit();
-    elements.iter().filter(is_entry).cloned().eq(model.iter().map(|item| element(kind, *item)))
-}
-
-/// The clients that one executor has told to wait for the queue.
-#[derive(Default)]
-pub struct Blocked {
-    /// Each with the time of its last task, and whether it was woken since.
-    waiters: BTreeMap<Waiter, (u64, bool)>,
-    pub now_ms: u64,
-    /// Whether the running round has left a pushed element in the queue.
-    pub has_pushed: bool,
-    pub violation: Option<Violation>,
-}
-
-impl Blocked {
-    pub fn waits(&mut self, waiter: Waiter) {
-        self.waiters.insert(waiter, (self.now_ms, false));
+impl Model {
+    pub fn plain(number: u32) -> Model {
+        Model { items: vec![[number, 0]], ..Model::default() }
     }
 
-    /// A waiter takes one of `len` elements.
-    pub fn takes(&mut self, waiter: Waiter, len: u64) {
-        self.waiters.remove(&waiter);
-        self.has_pushed &= len > 1;
-        let earlier = self.waiters.range(..waiter).filter(|(_, (seen_ms, _))| self.now_ms < seen_ms + KNOWN_MS);
-        if earlier.count() as u64 >= len {
-            self.violation =
-                Some(Violation::new(IN_TURN, format!("{waiter:?} takes one of {len} before {:?}", self.waiters)));
+    pub fn exists(&self) -> bool {
+        !self.items.is_empty() || self.kind == Some(Kind::Stream)
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let Stream { last, added, groups, consumers, pending } = &self.stream;
+        let kind = KINDS.iter().position(|kind| Some(*kind) == self.kind).unwrap_or(KINDS.len());
+        let mut numbers = vec![kind as u32, self.expires_alone.into(), *last, *added];
+        numbers.extend([self.items.len(), groups.len(), consumers.len()].map(|len| len as u32));
+        numbers.extend(self.items.as_flattened());
+        numbers.extend(groups.iter().flat_map(|(group, id)| [group, id]));
+        numbers.extend(consumers.iter().flatten());
+        numbers.extend(pending.iter().flat_map(|([group, id], consumer)| [group, id, consumer]));
+        numbers.into_iter().flat_map(|number| (number as u16).to_le_bytes()).collect()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Model {
+        let numbers: Vec<u32> = bytes.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair).into()).collect();
+        let (&[kind, expires_alone, last, added, items, groups, consumers], mut rest) =
+            numbers.split_first_chunk().expect("only `encode` writes models");
+        let mut pairs = |count: u32| rest.split_off(..2 * count as usize).expect("it is whole").as_chunks().0.to_vec();
+        let items = pairs(items);
+        let groups = pairs(groups).into_iter().map(|[group, id]| (group, id)).collect();
+        let consumers = pairs(consumers).into_iter().collect();
+        let pending = rest.as_chunks().0.iter().map(|&[group, id, consumer]| ([group, id], consumer)).collect();
+        let stream = Stream { last, added, groups, consumers, pending };
+        Model { kind: KINDS.get(kind as usize).copied(), expires_alone: expires_alone == 1, items, stream }
+    }
+
+    /// Returns the bytes of a bitmap.
+    pub fn bytes(&self) -> Vec<u8> {
+        let mut bytes = vec![0; self.items.last().map_or(0, |[offset, _]| *offset as usize + 1)];
+        self.items.iter().for_each(|&[offset, byte]| bytes[offset as usize] = byte as u8);
+        bytes
+    }
+
+    /// Returns whether these are all its elements, as an export has them.
+    pub fn agrees(&self, kind: Kind, elements: &[Element]) -> bool {
+        if kind == Kind::Bitmap {
+            return self.kind == Some(kind) && join_chunks(elements) == Some(self.bytes());
         }
+        let Some((entries, records)) = elements.split_at_checked(self.items.len()) else { return false };
+        let (mut records, mut expected) = (records.to_vec(), self.stream.records());
+        records.sort();
+        expected.sort();
+        self.kind == Some(kind)
+            && records == expected
+            && entries.iter().zip(&self.items).all(|(found, item)| *found == element(kind, *item))
     }
+}
 
-    pub fn end_round(&mut self, woken: &[Waiter]) -> Result<(), Violation> {
-        self.waiters.retain(|waiter, (seen_ms, is_woken)| {
-            *is_woken |= woken.contains(waiter);
-            self.now_ms < *seen_ms + FORGOTTEN_MS
+impl Stream {
+    fn records(&self) -> Vec<Element> {
+        let id = |number: &u32| text(format_args!("{number}-1"));
+        let state = (self.added > 0).then(|| vec![text("state"), id(&self.last), text(self.added), text("0-0")]);
+        let groups = self.groups.iter().map(|(group, last)| vec![text("group"), party(*group), id(last), text(-1)]);
+        let consumer = |[group, name]: &[u32; 2]| vec![text("consumer"), party(*group), party(*name), text(1), text(2)];
+        let pending = self.pending.iter().map(|([group, entry], consumer)| {
+            vec![text("pending"), party(*group), id(entry), party(*consumer), text(3), text(4)]
         });
-        match (std::mem::take(&mut self.has_pushed), self.waiters.first_key_value()) {
-            (true, Some((first, (seen_ms, false)))) if self.now_ms < seen_ms + KNOWN_MS => {
-                Err(Violation::new(WOKEN, format!("{first:?} sleeps")))
-            }
-            _ => self.violation.take().map_or(Ok(()), Err),
+        state.into_iter().chain(groups).chain(self.consumers.iter().map(consumer)).chain(pending).collect()
+    }
+}
+
+/// Returns the bytes of a bitmap's chunks, unless those overlap.
+pub fn join_chunks(elements: &[Element]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for element in elements {
+        let [offset, chunk] = &element[..] else { return None };
+        let offset: usize = str::from_utf8(offset).ok()?.parse().ok().filter(|offset| *offset >= bytes.len())?;
+        bytes.resize(offset, 0);
+        bytes.extend_from_slice(chunk);
+    }
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_survives_its_bytes_and_notices_a_missing_element() {
+        let pending = [([0, 7], 2)].into();
+        let stream = Stream { last: 7, added: 2, groups: [(0, 7)].into(), consumers: [[0, 2]].into(), pending };
+        let model = Model { kind: Some(Kind::Stream), expires_alone: true, items: vec![[7, 1]], stream };
+        assert_eq!(Model::decode(&model.encode()), model);
+        let elements = [vec![element(Kind::Stream, [7, 1])], model.stream.records()].concat();
+        assert!(model.agrees(Kind::Stream, &elements));
+        for missing in 0..elements.len() {
+            assert!(!model.agrees(Kind::Stream, &[&elements[..missing], &elements[missing + 1..]].concat()));
         }
     }
 }

@@ -25,6 +25,7 @@ pub mod quiescence;
 pub mod scans;
 pub mod states;
 pub mod versions;
+pub(crate) mod waiters;
 
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,7 @@ pub struct Violation {
     pub group: Option<GroupId>,
 }
 
-fn ensure(holds: bool, invariant: &'static str, seen: impl FnOnce() -> String) -> Result<(), Violation> {
+pub(crate) fn ensure(holds: bool, invariant: &'static str, seen: impl FnOnce() -> String) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation::new(invariant, seen())) }
 }
 

@@ -168,6 +168,8 @@ pub struct Clients {
     library: Option<LibraryClient>,
     /// Whether clients start new operations by themselves.
     pub is_drawing: bool,
+    /// Whether the faults have ended, and the workloads wind down.
+    is_winding_down: bool,
     /// Tasks, each with the time from which it may start.
     tasks: VecDeque<(u64, Task)>,
     /// The hosts of the members.
@@ -228,6 +230,7 @@ impl Clients {
             sessions: (0..clients).map(|_| Sessions::default()).collect(),
             library: LibraryClient::draw(plan),
             is_drawing: true,
+            is_winding_down: false,
             hosts: (1..=plan.nodes).collect(),
             incarnations: BTreeMap::new(),
             members: None,

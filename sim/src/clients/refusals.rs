@@ -3,6 +3,8 @@
 use drey_core::Error;
 use drey_core::operation::{BatchOp, Operation, Reply, Write};
 
+use crate::workloads::programs::{Verb, task_of};
+
 /// Returns the invariant that a refusal breaks, if it breaks one.
 pub(super) fn wrong_refusal(
     operation: &Operation,
@@ -24,6 +26,7 @@ pub(super) fn wrong_refusal(
 fn only_removes(operation: &Operation) -> bool {
     let removes = |op: &BatchOp| matches!(op, BatchOp::Delete { .. } | BatchOp::DeleteRange { .. });
     match operation {
+        _ if task_of(operation).is_some_and(|(program, _)| program.verb == Verb::Pop) => true,
         Operation::Write(command) => match &command.write {
             Write::Delete { .. } | Write::DeleteRange { .. } => true,
             Write::Batch { ops } => ops.iter().all(removes),

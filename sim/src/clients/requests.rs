@@ -35,6 +35,10 @@ impl Clients {
         if let Some((_, task)) = due.and_then(|at| self.tasks.remove(at)) {
             return Some(self.start_task(client, task, shared));
         }
+        if let Some(workload_client) = self.workload_client(client).filter(|_| self.is_winding_down) {
+            self.workloads[workload_client.workload_index].unserved()?;
+            return self.next_workload_request(client, workload_client, shared);
+        }
         if !self.is_drawing || now_ms < self.plan.clients.begin_ms || self.drawn >= self.plan.clients.operations_max {
             return None;
         }
@@ -84,7 +88,7 @@ impl Clients {
 
     /// Returns the nodes for a request that a check waits for. After the faults, these are the
     /// running ones, if there are any, because a client tries the other ones at once.
-    fn serving_nodes(&self, shared: &Shared) -> Vec<usize> {
+    pub(super) fn serving_nodes(&self, shared: &Shared) -> Vec<usize> {
         let is_running = |host: &usize| self.is_drawing || shared.exchange.running.contains(host);
         let running: Vec<usize> = self.hosts.iter().copied().filter(is_running).collect();
         if running.is_empty() { self.hosts.clone() } else { running }

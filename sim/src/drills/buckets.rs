@@ -63,7 +63,8 @@ pub(super) fn restores(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let group = group_of(&BucketName::DEFAULT, client.plan.groups);
     let names: Vec<BucketName> = client.names_in(group).take(3).collect();
     let [emptied, filled, free] = [0, 1, 2].map(|number| names[number].clone());
-    let foreign = client.names_in(GroupId(group.0 % client.plan.groups + 1)).take(1);
+    let other = GroupId(group.0 % client.plan.groups + 1);
+    let foreign = client.names_in(other).take(usize::from(other != group));
     let rename =
         |to: &BucketName, created_version, replace| Write::RenameBucket { to: to.clone(), created_version, replace };
     let clear = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use drey_core::limits::IDEMPOTENCY_KEY_MS_MAX;
-use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome};
-use drey_core::operation::{BatchOp, Command, ExtendedReply, Operation, ReadOp, Reply};
+use drey_core::operation::keyspace::KeyspaceWrite;
+use drey_core::operation::{BatchOp, Operation, ReadOp, Reply};
 
 use super::cached_replies::keyed;
 use super::client::{DrillClient, Stop, broken, key, violated};
+use super::leases;
 use crate::checkers::expiry::{EARLY, LATE, WALL_CLOCK_SKEW_MS_MAX};
 use crate::scenarios::Scenario;
 use crate::workloads::ttl_keys::LATE_MS_MAX;
-use crate::world::TICK_MS;
 
 const HOUR_MS: u64 = 3_600_000;
 /// Longer than anything that the drill does to the clocks.
@@ -64,10 +64,10 @@ pub(super) fn corrected_clocks(client: &mut DrillClient<'_>) -> Result<(), Stop>
     }
     client.world.advance_wall_clocks(down_ms);
     let started_ms = client.world.now_ms();
-    start(client, &hosts)?;
+    client.start(&hosts)?;
 
     if down_ms > 0 {
-        client.succeeds(keyspace_write(client, KeyspaceWrite::Renew { ids: Vec::new() }))?;
+        client.succeeds(leases::write(client, KeyspaceWrite::Renew { ids: Vec::new() }))?;
         let restarted = WrittenKey { sent_ms: started_ms, answered_ms: client.world.now_ms(), ..lease };
         let used_ms = lease_used_ms(client)?;
         check_age(client, &restarted, (restarted.answered_ms, used_ms), 0)?;
@@ -107,20 +107,13 @@ fn set_clocks(client: &mut DrillClient<'_>, by_ms: i64) -> Result<(), Stop> {
         }
         client.world.set_wall_clock(host, by_ms);
         if order == Timing::WhileDown {
-            start(client, &[host])?;
+            client.start(&[host])?;
             client.succeeds(get(client, "before"))?;
         }
         if order != Timing::Together {
             client.world.run_for(client.plan.timing.election_ms() / 2)?;
         }
     }
-    Ok(())
-}
-
-fn start(client: &mut DrillClient<'_>, hosts: &[usize]) -> Result<(), Stop> {
-    client.world.start(hosts);
-    client.world.run_for(TICK_MS)?;
-    client.world.stop_disturbances();
     Ok(())
 }
 
@@ -143,25 +136,16 @@ fn check_time_left(client: &mut DrillClient<'_>, written: &WrittenKey, down_ms: 
     check_age(client, written, (asked_ms, TTL_MS - left_ms), down_ms)
 }
 
-fn keyspace_write(client: &DrillClient<'_>, write: KeyspaceWrite) -> Operation {
-    let write = write.into_write().expect("a valid write");
-    Operation::Write(Command { bucket: client.name_in(client.group(), 1), id: None, write })
-}
-
 /// Creates a keyspace with one lease.
 fn grant(client: &mut DrillClient<'_>) -> Result<WrittenKey, Stop> {
-    client.succeeds(keyspace_write(client, KeyspaceWrite::Create { created_ms: 1 }))?;
+    client.succeeds(leases::write(client, KeyspaceWrite::Create { created_ms: 1 }))?;
     let sent_ms = client.world.now_ms();
-    client.succeeds(keyspace_write(client, KeyspaceWrite::Grant { id: LEASE, ttl_ms: TTL_MS }))?;
+    client.succeeds(leases::write(client, KeyspaceWrite::Grant { id: LEASE, ttl_ms: TTL_MS }))?;
     Ok(WrittenKey { name: "the lease", sent_ms, answered_ms: client.world.now_ms() })
 }
 
 fn lease_used_ms(client: &mut DrillClient<'_>) -> Result<u64, Stop> {
-    let read = KeyspaceRead::Lease { id: LEASE, keys_from: None }.of(client.name_in(client.group(), 1));
-    match client.succeeds(client.read(read))?.extended() {
-        Some(ExtendedReply::Keyspace { outcome: Outcome::Lease { lease, .. }, .. }) => Ok(TTL_MS - lease.left_ms),
-        reply => Err(broken("a lease is read", reply)),
-    }
+    Ok(TTL_MS - leases::read(client, LEASE)?.left_ms)
 }
 
 /// Checks how much of its time a key or a lease had used, by a read that has just returned.

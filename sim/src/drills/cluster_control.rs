@@ -5,7 +5,7 @@ use drey_core::operation::Operation;
 use drey_core::placement::all_groups;
 
 use super::client::{ATTEMPTS_MAX, DrillClient, Stop, ensure};
-use crate::world::World;
+use crate::world::{TICK_MS, World};
 
 /// How long a drill waits for anything.
 pub(super) const WAITS_MS_MAX: u64 = 30_000;
@@ -43,6 +43,14 @@ impl DrillClient<'_> {
     pub fn stop_until_missed(&mut self, host: usize) -> Result<(), Stop> {
         self.world.stop(&[host]);
         Ok(self.world.run_for(3 * self.plan.timing.election_ms())?)
+    }
+
+    /// Starts hosts, without the disturbances that new processes have.
+    pub fn start(&mut self, hosts: &[usize]) -> Result<(), Stop> {
+        self.world.start(hosts);
+        self.world.run_for(TICK_MS)?;
+        self.world.stop_disturbances();
+        Ok(())
     }
 
     /// Makes a host the leader of the group, and the receiver of later requests. Returns it.

@@ -42,11 +42,7 @@ pub(super) fn lagging_follower(client: &mut DrillClient<'_>) -> Result<(), Stop>
         let written = client.succeeds(increment(client));
         match lag {
             LostAppend => client.world.block_messages(leader, follower, false),
-            Restart => {
-                client.world.start(&[follower]);
-                client.world.run_for(TICK_MS)?;
-                client.world.stop_disturbances();
-            }
+            Restart => client.start(&[follower])?,
             _ => {}
         }
         written?;

@@ -20,6 +20,7 @@ mod invalid_requests;
 mod keys;
 mod lagging_follower;
 mod large_copy;
+mod leases;
 mod members;
 mod overload;
 mod recovery;
@@ -235,7 +236,7 @@ impl Drill {
             Drill::LostHistories => divergence::lost_histories(client),
             Drill::Contradiction => divergence::contradiction(client),
             Drill::TwoLosses => recovery::two_losses(client),
-            Drill::CorrectedClocks => clocks::corrected_clocks(client),
+            Drill::CorrectedClocks => clocks::corrected_clocks(client).and_then(|()| leases::unrenewed_leases(client)),
             Drill::SteadyUse => steady_use::steady_use(client),
             Drill::SlowSnapshot => steady_use::slow_snapshot(client).and_then(|()| large_copy::large_copy(client)),
             Drill::LaggingFollower => lagging_follower::lagging_follower(client),

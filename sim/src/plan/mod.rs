@@ -1,6 +1,7 @@
 //! The parameters of a run, which a seed decides before anything runs: the size of the cluster, the
 //! speed of its parts, and which faults happen how often.
 
+mod mix;
 pub mod overrides;
 mod parts;
 mod workloads;

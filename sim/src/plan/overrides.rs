@@ -36,7 +36,7 @@ pub enum Feature {
     Stalls,
     /// Times in which all messages between some hosts are delayed.
     Clogs,
-    /// Targeted faults, which wait for a certain moment.
+    /// Targeted faults, which wait for a certain moment or round.
     Hunts,
     /// Times of heavy loss.
     Storms,
@@ -86,7 +86,7 @@ pub enum Feature {
     TimedKeys,
     /// Writes with an id, which clients repeat.
     Ids,
-    /// Transactions.
+    /// Transactions, and buckets with history.
     Txns,
     /// Buckets that are created and dropped.
     Drops,
@@ -94,13 +94,13 @@ pub enum Feature {
     Clears,
     /// Reads of a node's own copy.
     LocalReads,
-    /// Clients that increment shared counters.
+    /// Clients that increment shared counters, and witnesses.
     Counters,
-    /// Clients that take locks.
+    /// Clients that take locks, and keyspaces.
     Locks,
     /// Tables of several pages.
     Tables,
-    /// Clients that append to a shared journal.
+    /// Clients that append to a shared journal, and queues.
     Journals,
     /// Clients that transfer leadership.
     Movers,
@@ -110,7 +110,7 @@ pub enum Feature {
     Hoards,
     /// Clients that fill buckets and drop them.
     DroppedBuckets,
-    /// Clients that each have a bucket to themselves.
+    /// Clients that each have a bucket to themselves, and collections.
     Owners,
     /// Clients that write batches of the largest size.
     Giants,

@@ -47,13 +47,12 @@ pub struct WorkloadPlan {
 }
 
 impl WorkloadPlan {
-    /// Returns whether further clients use buckets with history. They join the seeds with most watchers.
+    /// Returns whether the watchers need a bucket with history. Other seeds may have one, too.
     pub fn has_history(&self) -> bool {
         self.watches >= 4
     }
 
-    /// Returns whether further clients use a keyspace with leases, and others use collections. They join
-    /// other seeds with watchers.
+    /// Returns whether a keyspace with leases joins the watchers. Other seeds may have one, too.
     pub fn has_leases(&self) -> bool {
         self.watches == 2
     }

@@ -5,12 +5,14 @@ pub mod report;
 
 use drey_core::operation::Operation;
 use drey_core::placement::all_groups;
+use drey_core::system::SystemWrite;
 use drey_core::wire::format::FORMAT;
 
 use crate::checkers::history::ObjectId;
 use crate::checkers::quiescence;
 use crate::checkers::{Violation, check_history, expiry};
 use crate::clients::Task;
+use crate::clients::operator::address_of;
 use crate::driver::DriverKind;
 use crate::faults::Faults;
 use crate::plan::Plan;
@@ -35,6 +37,10 @@ const RECOVERY_MS_MAX: u64 = 20_000;
 /// freed only after one leader has waited for it for up to eight seconds, and leaders may change
 /// meanwhile.
 const MEMBERS_MS_MAX: u64 = 40_000;
+/// How long it may take after that until all waiting clients are served. Keys and leases must expire
+/// meanwhile, which a wrong clock can delay.
+const SERVICE_MS_MAX: u64 = 20_000 + expiry::LATE_AFTER_FAULTS_MS_MAX;
+const SERVED: &str = "after the faults, whoever waits is served";
 /// How long a node refuses writes.
 const PAUSE_MS: u64 = 300;
 /// How long there are only reads, and how late their replies may be.
@@ -110,6 +116,7 @@ pub fn run_plan(plan: &Plan, driver: DriverKind, text: Text) -> Report {
     drey_core::mutation::take_reached();
     #[cfg(feature = "mutations")]
     let _mutated = plan.overrides.mutate();
+    let _knobs = plan.turn_knobs();
     let mut world = World::new(plan.clone(), driver, text);
     let mut recovery_ms = 0;
     let verdict = run_phases(&mut world, plan, &mut recovery_ms);
@@ -185,6 +192,7 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     let serving: Vec<usize> = world.member_hosts().into_iter().filter(|host| !stay_down.contains(host)).collect();
     world.clients.borrow_mut().add_reachability_reads(&serving);
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
+    serve_waiting_clients(world)?;
     if let Some(scenario) = Scenario::draw(plan) {
         scenario.run(world, plan)?;
     }
@@ -246,6 +254,39 @@ fn add_probes(world: &mut World, stay_down: &[usize]) {
             let object = clients.keyspace.add_object(bucket.clone(), &[format!("probe-{node}")]);
             clients.add_task(Task::Put(object, node));
             clients.add_task(Task::Read(object, Some(node)));
+        }
+    }
+}
+
+/// Runs until each client of a workload has what it waits for, and no node has a call left.
+fn serve_waiting_clients(world: &mut World) -> Result<(), Violation> {
+    if !world.shared.borrow().format_is_raised {
+        // An older member makes the cluster refuse most of these clients.
+        return Ok(());
+    }
+    let until_ms = world.now_ms() + SERVICE_MS_MAX;
+    let mut unserved = None;
+    add_moves(world);
+    world.clients.borrow_mut().wind_down(true);
+    world.run_until(|world| {
+        let of_node = |host: usize| world.nodes[host - 1].borrow().process.as_ref()?.unanswered_call();
+        unserved = world.clients.borrow().unserved().or_else(|| world.member_hosts().into_iter().find_map(of_node));
+        unserved.is_none() || world.now_ms() >= until_ms
+    })?;
+    world.clients.borrow_mut().wind_down(false);
+    match unserved {
+        Some(unserved) => Err(Violation::new(SERVED, format!("not within {SERVICE_MS_MAX} ms: {unserved}"))),
+        None => finish_tasks(world, "progress after healing", RECOVERY_MS_MAX),
+    }
+}
+
+/// Writes the new address of each member that has moved, as its peers would.
+fn add_moves(world: &mut World) {
+    for host in world.member_hosts() {
+        let address = world.shared.borrow().exchange.addresses.get(&host).cloned();
+        if let Some(address) = address.filter(|address| *address != address_of(host)) {
+            let member = world.id_of(host);
+            world.clients.borrow_mut().add_task(Task::System(SystemWrite::Move { member, address }));
         }
     }
 }
@@ -370,7 +411,12 @@ fn check_idle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     world.run_until(|world| {
         unfinished = world.nodes.iter().find_map(|node| {
             let node = node.borrow();
-            Some(format!("node {}: {}", node.id(), node.process.as_ref()?.unfinished()?))
+            // A node that has left repeats its patient calls until their deadlines.
+            let process = node
+                .process
+                .as_ref()
+                .filter(|process| node.member().is_some() || process.unanswered_call().is_none())?;
+            Some(format!("node {}: {}", node.id(), process.unfinished()?))
         });
         unfinished.is_none() || world.now_ms() >= until_ms
     })?;
@@ -386,6 +432,7 @@ fn check_stores(world: &World, plan: &Plan) -> Result<(), Violation> {
         for group in all_groups(plan.groups) {
             process.check_memory(group)?;
             process.check_stray_keys(group)?;
+            process.audit(group)?;
         }
     }
     Ok(())

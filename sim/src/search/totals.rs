@@ -13,27 +13,24 @@ use crate::trace::coverage::Coverage;
 /// From this number of seeds on, everything should have happened that can.
 pub const SEEDS_TO_REPORT_MISSING: u64 = 200;
 /// From this number of seeds on, it must have happened.
-pub const SEEDS_TO_FAIL_ON_MISSING: u64 = 500;
+pub const SEEDS_TO_FAIL_ON_MISSING: u64 = 1_000;
 
 /// What happened in no more seeds than this is rare, and one of them is printed.
 const RARE_SEEDS_MAX: u64 = 5;
 
-/// What may be missing, and why.
+/// What a simulated node cannot have, or should not, and why.
 const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("raft message", "Foreign", "no peer sends it, and the guard that rejects it is fuzzed"),
     ("error", "ConditionFailed", NOT_OF_CORE),
-    ("error", "Overloaded", "rare: only some drills fill a queue"),
     ("error", "DataLoss", NOT_OF_CORE),
     ("error", "Unauthenticated", NOT_OF_CORE),
     ("error", "PermissionDenied", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
-    ("error", "NotFound", OF_ONE_DRILL),
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),
     ("request", "ChangesEnd", "only the shard itself sends it to its store"),
-    ("event", "Damaged", "rare: a part of the errors of stores"),
-    ("event", "ClockJumped", "rare: only two of the drills have it"),
+    ("extended read", "Changes", "only the shard itself sends it to its store"),
+    ("answer", "ChangesAwaited", "it never leaves the shard"),
 ];
-const OF_ONE_DRILL: &str = "rare: only one of the drills has it";
 const NOT_OF_CORE: &str = "only the parts around core return it";
 
 /// Totals of many runs.

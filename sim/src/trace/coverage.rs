@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 
 #[cfg(feature = "mutations")]
 use drey_core::mutation::{Mutation, Reached};
-use drey_core::operation::{Command, Operation, ReadOp, Request, Write};
+use drey_core::operation::{Command, Operation, ReadOp, Reply, Request, Write};
 use drey_core::raft::MessageKind;
 use drey_core::storage_jobs::StorageJob;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, Event, Input, Output};
+
+use super::operations::Operations;
 
 /// Defines the kinds of one category, numbered in order. The matches name every kind, so that none
 /// can be forgotten.
@@ -226,6 +228,7 @@ pub struct Coverage {
     raft_messages: [u64; RaftMessages::NAMES.len()],
     requests: [u64; Requests::NAMES.len()],
     errors: [u64; Errors::NAMES.len()],
+    operations: Operations,
     /// How often the site of each mutation was reached, by the mutation's number, file and line.
     #[cfg(feature = "mutations")]
     sites: BTreeMap<(u8, &'static str, u32), u64>,
@@ -258,11 +261,25 @@ impl Coverage {
     pub fn request(&mut self, request: &Request) {
         self.inputs[Inputs::Request as usize] += 1;
         self.requests[Requests::of(&request.operation) as usize] += 1;
+        if let Operation::Read(_, _, read) = &request.operation {
+            self.operations.read(read);
+        }
+    }
+
+    /// Counts the answer to a request.
+    pub(crate) fn answer(&mut self, answer: &Result<Reply, Error>) {
+        self.operations.answer(answer);
+        if let Err(error) = answer {
+            self.error(error);
+        }
     }
 
     /// Counts an output of a shard.
     pub fn output(&mut self, output: &Output) {
         self.outputs[Outputs::of(output) as usize] += 1;
+        if let Output::Storage(StorageJob::Apply { entries, .. }) = output {
+            entries.iter().for_each(|entry| self.operations.entry(entry));
+        }
         match output {
             Output::Storage(job) => self.jobs[Jobs::of(job) as usize] += 1,
             Output::Report(event) => self.events[Events::of(event) as usize] += 1,
@@ -295,6 +312,7 @@ impl Coverage {
         sum(&mut self.raft_messages, &other.raft_messages);
         sum(&mut self.requests, &other.requests);
         sum(&mut self.errors, &other.errors);
+        self.operations.add(&other.operations);
         #[cfg(feature = "mutations")]
         other.sites.iter().for_each(|(site, times)| *self.sites.entry(*site).or_default() += times);
     }
@@ -322,7 +340,7 @@ impl Coverage {
         let named = |names: &'static [&'static str], counts: &[u64]| {
             names.iter().copied().zip(counts.iter().copied()).collect::<Vec<_>>()
         };
-        vec![
+        let own = [
             ("message", named(Bodies::NAMES, &self.bodies)),
             ("raft message", named(RaftMessages::NAMES, &self.raft_messages)),
             ("request", named(Requests::NAMES, &self.requests)),
@@ -331,6 +349,7 @@ impl Coverage {
             ("output", named(Outputs::NAMES, &self.outputs)),
             ("storage job", named(Jobs::NAMES, &self.jobs)),
             ("event", named(Events::NAMES, &self.events)),
-        ]
+        ];
+        own.into_iter().chain(self.operations.categories()).collect()
     }
 }

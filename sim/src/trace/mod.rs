@@ -6,6 +6,7 @@
 
 pub mod coverage;
 pub mod fingerprint;
+mod operations;
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};

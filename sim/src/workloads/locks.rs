@@ -95,6 +95,8 @@ pub struct Locks {
     states: Vec<State>,
     tokens: u64,
     given_up: BTreeSet<u64>,
+    /// After the faults: the clients that have not held a lock since.
+    unserved: Option<BTreeSet<usize>>,
     /// Who held which lock, and when.
     pub holds: Vec<Hold>,
     /// The final token of each lock, or none, once it is known.
@@ -112,6 +114,7 @@ impl Locks {
             states: vec![State::Idle; plan.workloads.locks],
             tokens: 0,
             given_up: BTreeSet::new(),
+            unserved: None,
             holds: Vec::new(),
             last: vec![None; LOCKS],
             rng,
@@ -144,7 +147,8 @@ impl Locks {
     /// Records that a client holds a lock.
     fn taken(&mut self, client: usize, (lock, token): (usize, u64), version: u64, context: &Context<'_>) -> State {
         self.holds.push(Hold { lock, client, token, from: context.event, until: u64::MAX });
-        let until_ms = context.ms + self.rng.below(HELD_MS_MAX);
+        let is_wanted = self.unserved.as_mut().is_some_and(|unserved| unserved.remove(&client));
+        let until_ms = context.ms + if is_wanted { 0 } else { self.rng.below(HELD_MS_MAX) };
         State::Holding { lock, version, hold: self.holds.len() - 1, until_ms }
     }
 
@@ -241,6 +245,7 @@ impl Workload for Locks {
             State::Keeping { lock, version, hold } => {
                 (State::Returning { lock, version, hold }, self.release(lock, version))
             }
+            _ if self.unserved.as_ref().is_some_and(|unserved| !unserved.contains(&client)) => return None,
             _ => {
                 let lock = self.rng.below(LOCKS as u64) as usize;
                 self.tokens += 1;
@@ -264,6 +269,14 @@ impl Workload for Locks {
         self.states[client] =
             self.next_state(client, answer, context).ok_or_else(|| unexpected_reply(state, answer))?;
         Ok(())
+    }
+
+    fn wind_down(&mut self) {
+        self.unserved = Some((0..self.states.len()).collect());
+    }
+
+    fn unserved(&self) -> Option<String> {
+        self.unserved.as_ref().filter(|unserved| !unserved.is_empty()).map(|_| format!("locks: {:?}", self.states))
     }
 
     fn final_reads(&self) -> usize {

@@ -18,9 +18,15 @@ mod leases;
 pub mod limited_bucket;
 pub mod locks;
 pub mod owned_buckets;
+mod pages;
+pub(crate) mod programs;
+pub(crate) mod queues;
+mod restores;
+mod subset;
 pub mod table;
 pub mod ttl_keys;
 pub mod watches;
+pub(crate) mod witnesses;
 
 use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, NodeId};
@@ -113,6 +119,11 @@ pub trait Workload {
     /// Returns the next request of a client, if there is one now.
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request>;
 
+    /// Returns whether a client sends its next request at once, such as that for another page.
+    fn is_hurried(&self, _client: usize) -> bool {
+        false
+    }
+
     /// Takes the result of a client's request. Returns an error if it breaks an invariant.
     fn answered(
         &mut self,
@@ -121,6 +132,14 @@ pub trait Workload {
         place: ReplyOrigin,
         context: &Context<'_>,
     ) -> Result<(), Violation>;
+
+    /// Says that the faults have ended. Its clients go on only as long as [`Workload::unserved`] has any.
+    fn wind_down(&mut self) {}
+
+    /// Describes the clients that still wait for something after the faults. All must be served soon.
+    fn unserved(&self) -> Option<String> {
+        None
+    }
 
     /// Returns the number of reads to make at the end of the run.
     fn final_reads(&self) -> usize {
@@ -146,7 +165,7 @@ pub trait Workload {
 /// Returns the workloads of a plan, each with its number of clients.
 pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     let mut workloads: Vec<(usize, Box<dyn Workload>)> = Vec::new();
-    let counts = plan.workloads;
+    let (counts, mix) = (plan.workloads, plan.mix());
     if counts.counters > 0 {
         workloads.push((counts.counters, Box::new(counters::Counters::new(plan, &keyspace.buckets))));
     }
@@ -183,11 +202,19 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     if counts.watches > 0 {
         workloads.push((counts.watches, Box::new(watches::Watches::new(plan, keyspace))));
     }
-    if counts.has_history() {
+    if mix.history {
         workloads.push((history::CLIENTS, Box::new(history::History::new(plan))));
     }
-    if counts.has_leases() {
+    if mix.keyspace {
         workloads.push((leases::CLIENTS, Box::new(leases::Leases::new(plan))));
+    }
+    if mix.queues {
+        workloads.push((queues::CLIENTS, Box::new(queues::Queues::new(plan))));
+    }
+    if mix.witnesses {
+        workloads.push((witnesses::CLIENTS, Box::new(witnesses::Witnesses::new(plan))));
+    }
+    if mix.collections {
         workloads.push((collections::CLIENTS, Box::new(collections::Collections::new(plan))));
     }
     if counts.invalid_requests > 0 {

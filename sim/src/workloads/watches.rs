@@ -8,12 +8,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use drey_core::collection::Summary;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::{Answer, Context, ReplyOrigin, Request, Workload, backups, history, owned_buckets, unexpected_reply};
+use super::{
+    Answer, Context, ReplyOrigin, Request, Workload, backups, collections, history, owned_buckets, unexpected_reply,
+};
 use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -66,7 +69,8 @@ impl Watches {
             others: (0..plan.workloads.owned_buckets)
                 .map(|client| owned_buckets::bucket(client, 0))
                 .chain((1..plan.workloads.backups).map(|client| backups::restored(client - 1)))
-                .chain(plan.workloads.has_history().then(history::changing_bucket))
+                .chain(plan.mix().history.then(history::changing_bucket))
+                .chain(plan.mix().collections.then(collections::bucket))
                 .collect(),
             watchers: Vec::new(),
             reported: BTreeMap::new(),
@@ -159,7 +163,11 @@ impl Watcher {
     /// version that the copy lacks.
     fn compare_if_due(&mut self, next: Version) -> Result<(), Violation> {
         let Some(page) = self.scanned.take_if(|page| page.version < next) else { return Ok(()) };
-        let known = |entry: &Entry| (entry.key.clone(), entry.version, entry.value.clone());
+        let known = |entry: &Entry| {
+            // Only a watcher learns the event of a collection.
+            let summary = entry.collection().map(|summary| Summary::new(summary.kind, summary.len, summary.bytes));
+            (entry.key.clone(), entry.version, summary.map_or(entry.value.clone(), |summary| summary.to_value()))
+        };
         let scanned: Vec<_> = page.entries.iter().map(known).collect();
         // A scan omits expired keys, which are removed a little later.
         let is_listed = |entry: &&Entry| {

@@ -3,6 +3,7 @@
 mod inspection;
 mod membership;
 mod quorum_loss;
+mod round_faults;
 mod scenario_faults;
 pub mod shared;
 
@@ -57,6 +58,7 @@ pub struct World {
     power: Vec<Power>,
     fault_schedule: FaultSchedule,
     targeted_faults: TargetedFaults,
+    round_faults: round_faults::RoundFaults,
     operator: Operator,
     /// For each path from one host to another: the number of faults that cut it now.
     cuts: BTreeMap<(usize, usize), u32>,
@@ -90,6 +92,7 @@ impl World {
             operator: Operator::new(&plan),
             fault_schedule: FaultSchedule::new(plan.clone()),
             targeted_faults: TargetedFaults::new(&plan),
+            round_faults: round_faults::RoundFaults::new(&plan),
             cuts: BTreeMap::new(),
             has_faults: Rc::new(Cell::new(true)),
             epoch: 0,
@@ -136,6 +139,7 @@ impl World {
             self.apply(action);
         }
         self.inject_targeted_faults(now_ms);
+        self.inject_round_faults(now_ms);
         self.operate(now_ms);
         self.start_due(now_ms);
         // The panic hook has already printed the panic.

@@ -64,6 +64,8 @@ pub struct Shared {
     pub format_is_raised: bool,
     /// Replicas whose history may differ because a disk was rolled back.
     pub divergence: Divergence,
+    /// A leader's host that has run a round in this tick.
+    pub(crate) host_of_round: Option<usize>,
     violation: Option<Violation>,
 }
 
@@ -90,6 +92,7 @@ impl Shared {
             formats: BTreeMap::new(),
             format_is_raised: false,
             divergence: Divergence::default(),
+            host_of_round: None,
             violation: None,
         }
     }

@@ -26,7 +26,7 @@ impl Default for MemoryBounds {
     fn default() -> MemoryBounds {
         MemoryBounds {
             pending_bytes_max: Knob::PendingBytes.or(8 << 20),
-            changes_bytes_max: CHANGES_APPLIED_BYTES_MAX,
+            changes_bytes_max: Knob::AppliedChangesBytes.or(CHANGES_APPLIED_BYTES_MAX),
             large_entries: Arc::default(),
         }
     }

@@ -1,73 +1,103 @@
 //! Keyspaces: the events that watchers get must explain each transaction, and each end of a lease.
 //!
-//! The events give the state at each version. A model runs each transaction on the state before it.
+//! The events give the state at each version. The [`model`] runs each transaction on the state before
+//! it. [`leases`] checks their times.
+
+mod leases;
+mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::name::KeyRange;
-use drey_core::operation::keyspace::{Event, Events, FIRST_VERSION, Query};
-use drey_core::operation::{
-    Branch, Comparison, Entry, KeyValue, Operand, Relation, Transaction, TransactionOp, TransactionResult,
+use drey_core::internal::Knob;
+use drey_core::name::{Key, KeyRange};
+use drey_core::operation::keyspace::{
+    Event, EventsRead, FIRST_VERSION, Found, ImportStep, ImportedChange, Lease, Query,
 };
+use drey_core::operation::{Branch, KeyValue, Transaction, TransactionOp};
 
-use super::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use super::{Violation, ensure};
+use crate::plan::Plan;
+use crate::rng::Rng;
+use leases::Lifetimes;
+use model::{Run, State, Step, apply, removal};
 
 const EVENTS: &str = "all watchers of a keyspace get the same events";
 const TRANSACTIONS: &str = "a keyspace runs its transactions one after the other";
 const WHOLE: &str = "a lease ends with all its keys, in one version";
-const LASTS: &str = "a lease lasts as long as its last renewal says";
-
-type State = BTreeMap<Bytes, KeyValue>;
 
 /// What clients have learned about one keyspace.
 #[derive(Default)]
 pub(crate) struct Observations {
-    events: BTreeMap<Version, Vec<Event>>,
+    /// The events of each version, from 0, and when a watcher first had them.
+    events: Vec<(Vec<Event>, u64)>,
+    states: Vec<State>,
+    /// What the other watchers have got of some versions.
+    watches: Vec<(EventsRead, Range<u64>, Vec<Event>)>,
     answered: Vec<(Transaction, Version, Vec<Step>)>,
     /// The transactions whose outcome is unknown.
     pub doubtful: Vec<Transaction>,
-    /// The time before which each lease must not expire.
-    promised_ms: BTreeMap<u64, u64>,
-    pub revoked: BTreeSet<u64>,
-    /// The time and the version at which a lease was first seen to be gone.
-    gone: BTreeMap<u64, (u64, Version)>,
-}
-
-/// A part of the results of a transaction, in the order in which it runs.
-#[derive(Debug, PartialEq, Eq)]
-enum Step {
-    Decided(bool),
-    Read { entries: Vec<KeyValue>, count: u64, more: bool },
-    Replaced(Vec<KeyValue>),
-}
-
-/// A transaction in the model.
-struct Run<'a> {
-    /// The states up to the one before it, by version.
-    states: &'a [State],
-    state: State,
-    steps: Vec<Step>,
-    changes: Vec<KeyValue>,
+    pub leases: Lifetimes,
+    /// The keys that a lease had in a range, at a version.
+    listed: Vec<(u64, Version, KeyRange, Vec<Bytes>)>,
+    was_emptied: bool,
+    /// The most keys of a lease that one version removes, if its keys can be more.
+    removed_keys_max: Option<usize>,
 }
 
 impl Observations {
-    /// Returns the first version whose events are not known.
-    pub fn first_unknown(&self) -> Version {
-        self.events.keys().next_back().unwrap_or(&FIRST_VERSION).next()
+    pub fn new(plan: &Plan) -> Observations {
+        let versions = FIRST_VERSION.next().0 as usize;
+        Observations {
+            events: vec![Default::default(); versions],
+            states: vec![State::new(); versions],
+            removed_keys_max: plan.knob(Knob::RemovedKeys),
+            ..Observations::default()
+        }
     }
 
-    /// A watcher of all keys has asked for the events from a version on.
-    pub fn watched(&mut self, from: Version, found: &Events) -> Result<(), Violation> {
-        let versions = || found.events.chunk_by(|one, other| one.new.entry.version == other.new.entry.version);
-        let is_whole = versions().map(|events| events[0].new.entry.version.0).eq(from.0..found.next.0);
-        ensure(is_whole, EVENTS, || format!("from {from} on: {found:?}"))?;
-        versions().try_for_each(|events| {
-            let known = self.events.entry(events[0].new.entry.version).or_insert_with(|| events.to_vec());
-            ensure(known == events, EVENTS, || format!("{known:?} and {events:?}"))
-        })
+    /// Returns the first version whose events are not known.
+    pub fn first_unknown(&self) -> Version {
+        Version(self.states.len() as u64)
+    }
+
+    /// A client asks to delete all keys at once. That makes a version even if there are none.
+    pub fn may_be_emptied(&mut self) {
+        if !std::mem::replace(&mut self.was_emptied, true) {
+            let all = TransactionOp::Remove { range: KeyRange::default(), with_previous: false };
+            self.doubtful.push(Transaction::new(Vec::new(), vec![all], Vec::new()));
+        }
+    }
+
+    /// A watcher has got the events before `next`. One that `leads` watches all keys with their previous values, and skips no version.
+    pub fn watched(
+        &mut self,
+        read: &EventsRead,
+        found: Vec<Event>,
+        next: Version,
+        leads: bool,
+        now_ms: u64,
+    ) -> Result<(), Violation> {
+        let versions = read.from.0..next.0;
+        let are_inside = found.iter().all(|event| versions.contains(&event.new.entry.version.0));
+        ensure(are_inside && read.from <= next, EVENTS, || format!("{read:?} got {found:?} before {next}"))?;
+        for version in (self.first_unknown().0..versions.end).filter(|_| leads) {
+            let events = found.iter().filter(|event| event.new.entry.version.0 == version);
+            let (events, mut state): (Vec<_>, _) =
+                (events.cloned().collect(), self.states[version as usize - 1].clone());
+            let is_idle = self.was_emptied && state.is_empty();
+            ensure(!events.is_empty() || is_idle, EVENTS, || format!("{read:?} lacks version {version}: {found:?}"))?;
+            for event in &events {
+                let old = apply(&mut state, &event.new);
+                ensure(old == event.previous, EVENTS, || format!("{event:?} has replaced {old:?}"))?;
+            }
+            self.events.push((events, now_ms));
+            self.states.push(state);
+        }
+        self.watches.push((read.clone(), versions, found));
+        Ok(())
     }
 
     /// A transaction was answered at a version. `known` was acknowledged before it began.
@@ -78,172 +108,136 @@ impl Observations {
         at: Version,
         branch: Branch,
     ) -> Result<(), Violation> {
+        self.gave(transaction, known, at, Step::of_branch(branch))
+    }
+
+    /// The same for all pages of a query.
+    pub fn queried(&mut self, query: Query, known: Version, at: Version, found: Found) -> Result<(), Violation> {
+        let transaction = Transaction::new(Vec::new(), vec![TransactionOp::Query(query)], Vec::new());
+        self.gave(transaction, known, at, vec![Step::Decided(true), Step::of_query(found)])
+    }
+
+    fn gave(
+        &mut self,
+        transaction: Transaction,
+        known: Version,
+        at: Version,
+        steps: Vec<Step>,
+    ) -> Result<(), Violation> {
         ensure(known <= at, TRANSACTIONS, || format!("{transaction:?} ran at {at}, after {known}"))?;
-        self.answered.push((transaction, at, steps_of(branch)));
+        self.answered.push((transaction, at, steps));
         Ok(())
     }
 
-    pub fn promised(&mut self, lease: u64, until_ms: u64) {
-        let promised_ms = self.promised_ms.entry(lease).or_default();
-        *promised_ms = until_ms.max(*promised_ms);
+    pub fn listed_keys(&mut self, lease: u64, at: Version, range: KeyRange, keys: Vec<Bytes>) {
+        self.listed.push((lease, at, range, keys));
     }
 
-    pub fn ended(&mut self, lease: u64, now_ms: u64, at: Version) {
-        self.gone.entry(lease).or_insert((now_ms, at));
+    /// Returns the steps of an import of the known past from a version on, and its last version.
+    pub fn import_steps(&self, first: Version, rng: &mut Rng) -> (Vec<ImportStep>, Version) {
+        let keys: Vec<KeyValue> = self.states[first.0 as usize].values().cloned().collect();
+        let versions = self.events[first.0 as usize + 1..].iter().take_while(|(events, _)| !events.is_empty());
+        let last = Version(first.0 + versions.clone().count() as u64);
+        let changes_of = |(events, _): &(Vec<Event>, u64)| {
+            let change = |(ordinal, event): (u32, &Event)| ImportedChange {
+                key: Key::new(event.new.entry.key.clone()).expect("it was a key"),
+                value: (!event.is_removal()).then(|| event.new.entry.value.clone()),
+                lease: event.new.lease,
+                version: event.new.entry.version,
+                ordinal,
+                is_last: ordinal as usize + 1 == events.len(),
+            };
+            (0..).zip(events).map(change).collect::<Vec<_>>()
+        };
+        let changes: Vec<ImportedChange> = versions.flat_map(changes_of).collect();
+        let ids: BTreeSet<u64> = keys.iter().map(|key| key.lease).chain(changes.iter().map(|it| it.lease)).collect();
+        let leases = ids.into_iter().filter(|id| *id != 0).map(|id| Lease::new(id, 500 * rng.below(2), 0)).collect();
+
+        let (some, rest) = keys.split_at(keys.len() / 2);
+        let mut steps = vec![ImportStep::Begin { version: first, created_ms: 1 }];
+        steps.push(ImportStep::Keys { version: first, keys: some.to_vec(), is_last: false });
+        steps.push(ImportStep::Keys { version: first, keys: rest.to_vec(), is_last: true });
+        steps.push(ImportStep::Leases(leases));
+        for part in changes.chunks(rng.between(4, 20) as usize) {
+            // Each step can be repeated.
+            steps.extend(vec![ImportStep::Changes(part.to_vec()); rng.between(1, 2) as usize]);
+        }
+        steps.push(ImportStep::End);
+        (steps, last)
     }
 
     pub fn check(&self) -> Result<(), Violation> {
-        let states = self.states()?;
-        let written = self.check_transactions(&states)?;
-        for (version, events) in self.events.iter().filter(|(version, _)| !written.contains(version)) {
-            let before = &states[..version.0 as usize];
-            if !self.doubtful.iter().any(|transaction| Run::of(transaction, before).has_made(events)) {
-                let lease = events[0].previous.as_ref().filter(|_| events[0].is_removal()).map_or(0, |old| old.lease);
-                let keys = before[before.len() - 1].values().filter(|old| old.lease == lease);
-                let is_end = keys.map(|old| removal(old, *version)).eq(events.iter().map(|event| event.new.clone()));
-                ensure(lease != 0 && is_end, if lease == 0 { TRANSACTIONS } else { WHOLE }, || {
-                    format!("nothing explains {events:?}")
-                })?;
-            }
-        }
-        self.gone.iter().try_for_each(|(lease, (gone_ms, at))| {
-            let left = states.iter().skip(at.0 as usize).flat_map(State::values).find(|key| key.lease == *lease);
-            ensure(left.is_none(), WHOLE, || format!("lease {lease} was gone at {at}, but not {left:?}"))?;
-            let promised_ms = self.promised_ms.get(lease).filter(|_| !self.revoked.contains(lease));
-            let has_lasted = promised_ms.is_none_or(|promised_ms| gone_ms + WALL_CLOCK_SKEW_MS_MAX >= *promised_ms);
-            ensure(has_lasted, LASTS, || format!("lease {lease} was gone at {gone_ms} ms, before {promised_ms:?}"))
-        })
+        self.check_watches()?;
+        let written = self.check_transactions()?;
+        let versions = FIRST_VERSION.next().0..self.first_unknown().0;
+        versions.filter(|version| !written.contains(version)).try_for_each(|version| self.explain(version as usize))?;
+        self.check_keys_of_leases()?;
+        self.leases.check()
     }
 
-    /// Returns the state at each version, from 0.
-    fn states(&self) -> Result<Vec<State>, Violation> {
-        let (mut states, mut state) = (vec![State::new(); FIRST_VERSION.next().0 as usize], State::new());
-        for events in self.events.values() {
-            for event in events {
-                let old = apply(&mut state, &event.new);
-                ensure(old == event.previous, EVENTS, || format!("{event:?} has replaced {old:?}"))?;
-            }
-            states.push(state.clone());
+    fn check_watches(&self) -> Result<(), Violation> {
+        for (read, versions, found) in &self.watches {
+            let known = self.events.iter().take(versions.end as usize).skip(versions.start as usize);
+            let expected =
+                known.flat_map(|(events, _)| events).filter(|event| read.range.contains(&event.new.entry.key));
+            let expected = expected.map(|event| (&event.new, event.previous.as_ref().filter(|_| read.with_previous)));
+            let events = found.iter().filter(|event| event.new.entry.version < self.first_unknown());
+            let are_equal = expected.clone().eq(events.map(|event| (&event.new, event.previous.as_ref())));
+            ensure(are_equal, EVENTS, || {
+                format!("{read:?} got {found:?}, and not {:?}", expected.collect::<Vec<_>>())
+            })?;
         }
-        Ok(states)
+        Ok(())
     }
 
     /// Returns the versions that the answered transactions have written.
-    fn check_transactions(&self, states: &[State]) -> Result<BTreeSet<Version>, Violation> {
+    fn check_transactions(&self) -> Result<BTreeSet<u64>, Violation> {
         let mut written = BTreeSet::new();
         for (transaction, at, steps) in self.answered.iter().filter(|(_, at, _)| *at < self.first_unknown()) {
-            let writes = steps.iter().any(|step| matches!(step, Step::Replaced(_)));
-            let run = Run::of(transaction, &states[..at.next().0 as usize - usize::from(writes)]);
-            let has_its_events =
-                !writes || (self.events.get(at).is_some_and(|events| run.has_made(events)) && written.insert(*at));
-            ensure(run.steps == *steps && has_its_events, TRANSACTIONS, || {
-                format!("{transaction:?} at {at} gave {steps:?} and {:?}, and not {:?}", self.events.get(at), run.steps)
+            let writes = steps.iter().any(|step| matches!(step, Step::Changed(1.., _)));
+            let (run, events) = (
+                Run::of(transaction, &self.states[..=at.0 as usize - usize::from(writes)]),
+                &self.events[at.0 as usize].0,
+            );
+            let has_its_events = !writes || (run.has_made(events) && written.insert(at.0));
+            ensure(run.has_given(steps) && has_its_events, TRANSACTIONS, || {
+                format!("{transaction:?} at {at} gave {steps:?} and {events:?}, and not {:?}", run.steps())
             })?;
         }
         Ok(written)
     }
-}
 
-fn steps_of(branch: Branch) -> Vec<Step> {
-    let of_result = |result| match result {
-        TransactionResult::Transaction(nested) => steps_of(nested),
-        TransactionResult::Found(found) => {
-            vec![Step::Read { entries: found.entries, count: found.count, more: found.more }]
+    /// A version that no client has claimed is of a transaction in doubt, or the end of a lease.
+    fn explain(&self, version: usize) -> Result<(), Violation> {
+        let ((events, seen_ms), before) = (&self.events[version], &self.states[..version]);
+        if self.doubtful.iter().any(|transaction| Run::of(transaction, before).has_made(events)) {
+            return Ok(());
         }
-        TransactionResult::Set(previous) => vec![Step::Replaced(previous.into_iter().collect())],
-        TransactionResult::Removed { count: 1.., previous } => vec![Step::Replaced(previous)],
-        _ => Vec::new(),
-    };
-    [Step::Decided(branch.succeeded)].into_iter().chain(branch.results.into_iter().flat_map(of_result)).collect()
-}
-
-fn removal(old: &KeyValue, version: Version) -> KeyValue {
-    KeyValue::new(Entry { value: Bytes::new(), version, ..old.entry.clone() }, Version(0), 0, 0)
-}
-
-fn apply(state: &mut State, new: &KeyValue) -> Option<KeyValue> {
-    if new.puts == 0 { state.remove(&new.entry.key) } else { state.insert(new.entry.key.clone(), new.clone()) }
-}
-
-fn within(state: &State, range: &KeyRange) -> Vec<KeyValue> {
-    state.values().filter(|found| range.contains(&found.entry.key)).cloned().collect()
-}
-
-impl Run<'_> {
-    fn of<'a>(transaction: &Transaction, states: &'a [State]) -> Run<'a> {
-        let mut run = Run { states, state: states[states.len() - 1].clone(), steps: Vec::new(), changes: Vec::new() };
-        run.branch(transaction);
-        run
+        let lease = events[0].previous.as_ref().filter(|_| events[0].is_removal()).map_or(0, |old| old.lease);
+        let keys = before[version - 1].values().filter(|old| old.lease == lease);
+        // A lease that was emptied lists keys that it no longer has, and they count as well.
+        let count =
+            self.removed_keys_max.map_or(usize::MAX, |max| if self.was_emptied { events.len().min(max) } else { max });
+        let removals = keys.take(count).map(|old| removal(old, Version(version as u64)));
+        let is_end = lease != 0 && removals.eq(events.iter().map(|event| event.new.clone()));
+        ensure(is_end, if lease == 0 { TRANSACTIONS } else { WHOLE }, || format!("nothing explains {events:?}"))?;
+        self.leases.check_end(lease, *seen_ms)
     }
 
-    fn has_made(&self, events: &[Event]) -> bool {
-        self.changes.iter().eq(events.iter().map(|event| &event.new))
-    }
-
-    fn branch(&mut self, transaction: &Transaction) {
-        let (succeeded, version) =
-            (transaction.compare.iter().all(|it| self.holds(it)), Version(self.states.len() as u64));
-        self.steps.push(Step::Decided(succeeded));
-        for op in if succeeded { &transaction.success } else { &transaction.failure } {
-            match op {
-                TransactionOp::Transaction(nested) => self.branch(nested),
-                TransactionOp::Query(query) => self.steps.push(self.read(query)),
-                TransactionOp::Set { key, value: Some(value), lease, .. } => {
-                    let old = self.state.get(key.as_bytes());
-                    let (created, puts, old_lease) =
-                        old.map_or((version, 0, 0), |old| (old.created, old.puts, old.lease));
-                    let entry = Entry { key: key.as_bytes().clone(), value: value.clone(), version, ttl_ms: None };
-                    self.change(vec![KeyValue::new(entry, created, puts + 1, lease.unwrap_or(old_lease))]);
-                }
-                TransactionOp::Remove { range, .. } => {
-                    self.change(within(&self.state, range).iter().map(|old| removal(old, version)).collect());
-                }
-                _ => unreachable!("the workload has no such operation"),
-            }
+    fn check_keys_of_leases(&self) -> Result<(), Violation> {
+        for (lease, at, range, keys) in &self.listed {
+            let Some(state) = self.states.get(at.0 as usize) else { continue };
+            let expected = state.values().filter(|key| key.lease == *lease && range.contains(&key.entry.key));
+            let are_equal = expected.map(|key| &key.entry.key).eq(keys);
+            ensure(are_equal, WHOLE, || format!("lease {lease} has {keys:?} in {range:?} of {state:?}"))?;
         }
-    }
-
-    fn change(&mut self, changes: Vec<KeyValue>) {
-        if !changes.is_empty() {
-            self.steps.push(Step::Replaced(changes.iter().filter_map(|new| apply(&mut self.state, new)).collect()));
-            self.changes.extend(changes);
+        // With more keys than one version removes, a lease ends before the last of them.
+        let gone: BTreeMap<u64, Version> = self.leases.gone().filter(|_| self.removed_keys_max.is_none()).collect();
+        for (version, state) in (0..).zip(&self.states) {
+            let left = state.values().find(|key| gone.get(&key.lease).is_some_and(|at| at.0 <= version));
+            ensure(left.is_none(), WHOLE, || format!("its lease was gone at {version}, but not {left:?}"))?;
         }
-    }
-
-    fn holds(&self, comparison: &Comparison) -> bool {
-        let Comparison::Range { range, relation, operand } = comparison else {
-            unreachable!("the workload compares ranges")
-        };
-        let (field, other): (fn(&KeyValue) -> u64, u64) = match *operand {
-            Operand::Version(other) => (|key| key.entry.version.0, other.0),
-            Operand::Created(other) => (|key| key.created.0, other.0),
-            Operand::Puts(other) => (|key| key.puts, other),
-            Operand::Lease(other) => (|key| key.lease, other),
-            _ => unreachable!("the workload compares numbers"),
-        };
-        let keys = within(&self.states[self.states.len() - 1], range);
-        keys.iter().map(field).chain(keys.is_empty().then_some(0)).all(|own| match relation {
-            Relation::Equal => own == other,
-            Relation::Less => own < other,
-            Relation::Greater => own > other,
-            _ => own != other,
-        })
-    }
-
-    /// The workload sorts only by the creation, as locks do.
-    fn read(&self, query: &Query) -> Step {
-        let state = query.read.at.and_then(|at| self.states.get(at.0 as usize)).unwrap_or(&self.state);
-        let mut entries = within(state, &query.read.range);
-        let count = entries.len() as u64;
-        entries.retain(|found| !query.count_only && query.created.contains(&found.created));
-        match (query.sort, query.read.reverse) {
-            (Some(_), reverse) => entries.sort_by_key(|found| if reverse { !found.created.0 } else { found.created.0 }),
-            (None, true) => entries.reverse(),
-            (None, false) => {}
-        }
-        let more = query.read.limit > 0 && entries.len() as u64 > query.read.limit;
-        entries.truncate(if more { query.read.limit as usize } else { usize::MAX });
-        Step::Read { entries, count, more }
+        Ok(())
     }
 }
 
@@ -255,7 +249,7 @@ mod tests {
     fn a_wrong_decision_is_found() {
         for succeeded in [true, false] {
             let answered = vec![(Transaction::default(), FIRST_VERSION, vec![Step::Decided(succeeded)])];
-            let violation = Observations { answered, ..Observations::default() }.check().err();
+            let violation = Observations { answered, ..Observations::new(&Plan::draw(0)) }.check().err();
             assert_eq!(violation.map(|violation| violation.law), (!succeeded).then_some(TRANSACTIONS));
         }
     }

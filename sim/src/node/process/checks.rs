@@ -11,6 +11,8 @@ use crate::world::shared::Shared;
 
 /// A request that is not answered this long after its deadline was forgotten.
 const FORGOTTEN_AFTER_MS: u64 = 1_000;
+/// Requests are numbered in the order in which they are sent. So one of the first has the first deadline.
+const CHECKED_MAX: usize = 8;
 /// The most storage jobs of a shard. The shard limits them itself, to less than this.
 const JOBS_MAX: usize = 4_096;
 
@@ -49,10 +51,11 @@ impl Process {
     }
 
     pub(super) fn check_unanswered(&mut self, shared: &mut Shared) {
-        // Requests are numbered in the order in which they are sent, so the oldest come first, give
-        // or take the length of a deadline.
         let Timing { leader_wait_ms, .. } = self.config.timing;
-        let Some((&id, &deadline_ms)) = self.unanswered.first_key_value() else { return };
+        let Some((&id, &deadline_ms)) = self.unanswered.iter().take(CHECKED_MAX).min_by_key(|(_, at_ms)| **at_ms)
+        else {
+            return;
+        };
         let since_pause_ms = shared.now_ms.saturating_sub(self.paused_until_ms);
         if shared.now_ms > deadline_ms + FORGOTTEN_AFTER_MS && since_pause_ms > FORGOTTEN_AFTER_MS {
             let seen = format!(

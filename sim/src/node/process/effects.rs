@@ -29,6 +29,9 @@ use crate::world::shared::Shared;
 #[doc(hidden)]
 pub use self::EffectRunner as Performer;
 
+/// The buckets of workloads that may have a maximum size.
+const BOUNDED_BUCKETS: [&str; 4] = ["hoard", "collections", "queues", "sometimes-history"];
+
 /// The most effects that are performed after a write of terms and votes before the process ends.
 const EFFECTS_AFTER_PROMISE_MAX: u64 = 6;
 /// The shortest delay of a slow disk or store.
@@ -195,9 +198,9 @@ impl EffectRunner<'_> {
                 Ok(())
             }
             Output::Reply(id, answer) => {
-                // Drills and the `limited_bucket` workload reach other quotas, and judge them.
+                // Drills and the workloads with bounded buckets reach other quotas, and judge them.
                 if let Err(Error::QuotaExceeded(why)) = &answer
-                    && !why.starts_with("bucket \"hoard\"")
+                    && !BOUNDED_BUCKETS.iter().any(|name| why.starts_with(&format!("bucket {name:?}")))
                     && !self.shared.exchange.drilled.contains_key(&id)
                 {
                     self.shared.check_space_refusal(why);

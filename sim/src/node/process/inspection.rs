@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_core::internal::AtRest;
 use drey_core::machine::keys::KIND_HEAP;
 use drey_core::name::KeyRange;
 use drey_core::raft::Configuration;
@@ -61,14 +62,26 @@ impl Process {
         Err(Violation { group: Some(group), ..Violation::new(invariant, seen) })
     }
 
+    /// Checks that something refers to each record of a group at rest.
+    pub(crate) fn audit(&self, group: GroupId) -> Result<(), Violation> {
+        let finding =
+            self.shards[self.shard_of(group)].worker.audit(group).unwrap_or_else(|error| Some(error.to_string()));
+        let Some(finding) = finding else { return Ok(()) };
+        let seen = format!("node {} group {group}: {finding}", self.node);
+        Err(Violation {
+            group: Some(group),
+            ..Violation::new("a store has the records that it refers to, and no others", seen)
+        })
+    }
+
     /// Describes the unfinished work of its shards, for people.
     pub fn unfinished(&self) -> Option<String> {
         self.shards.iter().find_map(|running| {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
-            let viewed = || running.worker.has_open_snapshot().then(|| "the view of a snapshot".to_owned());
+            let of_worker = || running.worker.unfinished().map(str::to_owned);
             let reading = || (!running.reads.is_idle()).then(|| "reads in the pool".to_owned());
             let spooled = || (!running.spool.is_empty()).then(|| "blocks in the spool".to_owned());
-            running.shard.unfinished().or_else(counted).or_else(viewed).or_else(reading).or_else(spooled)
+            running.shard.unfinished().or_else(counted).or_else(of_worker).or_else(reading).or_else(spooled)
         })
     }
 

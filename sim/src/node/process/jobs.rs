@@ -1,5 +1,6 @@
 //! Runs the storage jobs of a process, and checks the state that each leaves behind.
 
+use drey_core::internal::Knob;
 use drey_core::storage_jobs::{StorageDone, StorageJob};
 
 use super::reads::PoolWork;
@@ -33,7 +34,8 @@ impl Process {
         };
         let mut read_inline = None;
         let mut done = self.maybe_failing(number, fails_in_max, shared, |running, may_fail| {
-            if may_fail {
+            // The few entries that a real shard applies itself are never spilled.
+            if may_fail || Knob::PendingBytes.or(usize::MAX) < usize::MAX {
                 return running.worker.run(job);
             }
             // As a shard would try to. The delay of the job is the same in both cases.

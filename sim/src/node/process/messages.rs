@@ -168,9 +168,7 @@ impl Process {
             return self.collect(id, &answer, shared);
         }
         self.check_outcome(id, &answer, shared);
-        if let Err(error) = &answer {
-            shared.coverage.error(error);
-        }
+        shared.coverage.answer(&answer);
         if self.unanswered.remove(&id).is_none() {
             let seen = format!("node {} answered {id}, which nobody asked or which it had answered", self.node);
             return shared.record_violation(Violation::new("each request is answered once", seen));

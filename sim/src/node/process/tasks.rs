@@ -1,5 +1,5 @@
 //! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
-//! a counter, and replies with the sum, unless it is one of [`collections`].
+//! a counter, and replies with the sum, unless it is one of [`programs`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -12,11 +12,12 @@ use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, W
 use drey_core::{Error, GroupId, RequestId, Term};
 
 use super::Process;
-use crate::checkers::collections::Blocked;
+use crate::checkers::waiters::Blocked;
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::workloads::collections;
+use crate::workloads::programs::{self, Program, Verb};
+use crate::workloads::{collections, queues, witnesses};
 use crate::world::shared::Shared;
 
 /// How often a task may lose against other writes at a leader. Each change of the leader, and each
@@ -49,6 +50,10 @@ pub(super) struct Tasks {
     waiting_writes: BTreeMap<RequestId, WaitingWrite>,
     /// By the terms of their executors.
     blocked: BTreeMap<Option<Term>, Blocked>,
+    collections: collections::tasks::Interpreter,
+    witnesses: witnesses::Interpreter,
+    /// The requests for tasks and repeated writes that have no answer yet.
+    calls: BTreeSet<RequestId>,
 }
 
 /// A plain increment that has arrived at its leader.
@@ -77,6 +82,9 @@ impl Tasks {
             committed_lists,
             waiting_writes,
             blocked: BTreeMap::new(),
+            collections: collections::tasks::Interpreter::new(plan.seed),
+            witnesses: witnesses::Interpreter::new(plan.seed),
+            calls: BTreeSet::new(),
         }
     }
 
@@ -114,8 +122,13 @@ impl Interpreter for Tasks {
         if self.is_embedded && self.term.is_some() {
             return Outcome::Unsupported;
         }
-        if task.bucket == collections::bucket() {
-            return collections::tasks::run(task, view, self.blocked.entry(self.term).or_default());
+        if let Some(program) = Program::decode(&task.program) {
+            let result = match program.verb {
+                Verb::Change | Verb::Refuse => self.collections.run(program, view),
+                Verb::Push | Verb::Pop => queues::run(program, task, view, self.blocked.entry(self.term).or_default()),
+                Verb::Witness => self.witnesses.run(program, view),
+            };
+            return programs::outcome(result, view);
         }
         // The round knows why a read has failed.
         Outcome::Replied(self.add(task.program.clone(), view).unwrap_or_default())
@@ -134,10 +147,9 @@ impl Process {
         if let Operation::Write(command @ Command { id: Some(WriteId::AUTOMATIC), .. }) = &request.operation {
             let group = command.group(self.config.groups);
             self.tasks.repeated.extend(running.shard.repeats_calls(group).then_some((id, group)));
-            if let Write::Put { value, .. } = &command.write
-                && command.bucket == collections::bucket()
-            {
-                return running.inbox.task(id, request.deadline_ms, collections::tasks::task_of(value));
+            self.tasks.calls.insert(id);
+            if let Some((_, task)) = programs::task_of(&request.operation) {
+                return running.inbox.task(id, request.deadline_ms, task);
             }
             if let Write::Txn { success, .. } = &command.write
                 && let [BatchOp::Increment { key, by }] = &success[..]
@@ -164,11 +176,12 @@ impl Process {
     pub(super) fn run_round(&mut self, number: usize, round: Round, shared: &mut Shared) {
         let Some(view) = self.shards[number].published_view() else { return };
         let (bucket, term) = round.executor();
-        let has_collections = *bucket == collections::bucket();
+        let has_queues = *bucket == queues::bucket();
         self.tasks.term = term;
-        self.tasks.blocked.entry(term).or_default().now_ms = shared.now_ms;
+        self.tasks.blocked.entry(term).or_default().begin_round(shared.now_ms);
+        shared.host_of_round = term.map(|_| self.host).or(shared.host_of_round);
         let finished = round.run(view, &mut self.tasks);
-        if has_collections {
+        if has_queues {
             shared.record_result(self.tasks.blocked.entry(term).or_default().end_round(finished.woken()));
         }
         let took_ms_max = *self.tasks.rng.pick(&[0, 0, 10, 10, 200]);
@@ -202,8 +215,14 @@ impl Process {
         }
     }
 
+    /// Describes a task or a repeated write that has no answer yet.
+    pub(crate) fn unanswered_call(&self) -> Option<String> {
+        self.tasks.calls.first().map(|id| format!("{id} at node {}", self.node))
+    }
+
     pub(super) fn check_outcome(&mut self, id: RequestId, answer: &Result<Reply, Error>, shared: &mut Shared) {
         self.tasks.waiting_writes.remove(&id);
+        self.tasks.calls.remove(&id);
         let Some(group) = self.tasks.repeated.remove(&id) else { return };
         if *answer == Ok(Reply::of_task(FOUND_ITSELF)) {
             shared.record_violation(Violation::new(counters::TWICE, format!("node {} has repeated {id}", self.node)));

@@ -1,191 +1,221 @@
-//! A workload on collections. Tasks change them, plain writes replace them or let them expire, and
-//! blocked clients take the elements of a queue. [`crate::checkers::collections`] has their model.
+//! A workload on collections. Tasks change them, and plain writes replace them, let them expire, or
+//! remove their bucket. One client exports them, and loads [`copies`]. [`crate::checkers::collections`]
+//! has their model.
 
+mod copies;
+mod pair;
+mod reads;
 pub(crate) mod tasks;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use drey_core::collection::Kind;
-use drey_core::executor::Waiter;
+use drey_core::Error;
+use drey_core::collection::Part;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{BatchOp, Command, Entry, ExtendedRead, Operation, ReadMode, ReadOp, Reply, Write, WriteId};
+use drey_core::operation::{BatchOp, Command, Entry, ExtendedRead, Operation, ReadMode, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::{Error, GroupId};
 
+use super::pages::{Paged, Pages};
+use super::programs::{Program, Verb, difference, key, within_plan};
+use super::subset::{Subset, actions};
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
-use crate::checkers::Violation;
-use crate::checkers::collections::{MODEL, agrees, decode, model_key};
+use crate::checkers::collections::{MODEL, Model, model_key, string};
+use crate::checkers::{Violation, ensure};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use tasks::{CHANGE, DIFFERS, POP, PUSH, REFUSED};
+use copies::Copies;
 
-pub(super) const CLIENTS: usize = 5;
-/// The first clients take from the queue.
-const CONSUMERS: usize = 3;
-const ONCE: &str = "each element of a queue is taken once";
+pub(super) const CLIENTS: usize = EXPORTER + 1;
+/// The clients before it change the collections.
+const EXPORTER: usize = 3;
+const KEYS: u64 = 5;
+/// Watchers also follow this prefix.
+const PREFIX: &[u8] = b"key-";
+
+actions! {
+    /// A request of a client that changes collections.
+    enum Action {
+        Task = 160,
+        RefusedTask = 16,
+        Delete = 2,
+        Put = 2,
+        Expire = 4,
+        DeleteRange = 1,
+        Empty = 1,
+        Drop = 1,
+    }
+}
 
 pub(crate) fn bucket() -> BucketName {
     BucketName::new("collections").expect("a good name")
 }
 
-fn queue() -> Key {
-    Key::new("queue").expect("a good key")
+fn key_of(number: u64) -> Key {
+    key([PREFIX, number.to_string().as_bytes()].concat())
 }
 
-fn random_key(rng: &mut Rng) -> (Key, Kind) {
-    let kind = *rng.pick(&[Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream]);
-    (Key::new(format!("{}-{}", kind.name(), rng.below(2))).expect("a good key"), kind)
+fn random_key(rng: &mut Rng) -> Key {
+    key_of(rng.below(KEYS))
 }
 
-fn write(id: Option<WriteId>, write: Write) -> Operation {
-    Operation::Write(Command { bucket: bucket(), id, write })
-}
-
-/// A put with this id stands for a task.
-fn task(action: u8, number: u64) -> Operation {
-    let value = [action].into_iter().chain(number.to_be_bytes()).collect();
-    write(
-        Some(WriteId::AUTOMATIC),
-        Write::Put { key: queue(), value, ttl_ms: None, condition: None, return_previous: false },
-    )
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-enum State {
-    #[default]
-    Idle,
-    Pushing(u32),
-    /// With its place among the waiters, and the time of its next attempt.
-    Popping(u64, u64),
+fn write_to(bucket: BucketName, write: Write) -> Request {
+    Request::any(Operation::Write(Command { bucket, id: None, write }))
 }
 
 pub(super) struct Collections {
     rng: Rng,
-    group: GroupId,
+    groups: u32,
+    actions: Subset<Action>,
     has_bucket: bool,
-    states: [State; CLIENTS],
-    /// The elements whose push was acknowledged, and those that were taken or are left at the end.
-    pushed: BTreeSet<u32>,
-    found: BTreeSet<u32>,
-    unknown_pops: usize,
-    count: u32,
+    pages: Pages,
+    copies: Copies,
+    /// Whether the exporter's request is about a copy.
+    is_copying: bool,
+    /// After the faults: the tasks that each client must still complete.
+    tasks_left: Option<[u32; EXPORTER]>,
 }
 
 impl Collections {
     pub fn new(plan: &Plan) -> Collections {
-        let (has_bucket, states, pushed, found, unknown_pops, count) = Default::default();
-        let (rng, group) = (Rng::stream(plan.seed, "collections", 0), group_of(&bucket(), plan.groups));
-        Collections { rng, group, has_bucket, states, pushed, found, unknown_pops, count }
+        Collections {
+            rng: Rng::stream(plan.seed, "collections", 0),
+            groups: plan.groups,
+            actions: Action::subset(plan.seed),
+            has_bucket: false,
+            pages: Pages::default(),
+            copies: Copies::new(plan),
+            is_copying: false,
+            tasks_left: None,
+        }
     }
 
-    fn change(&mut self) -> Operation {
-        let ((key, _), ttl_ms) = (random_key(&mut self.rng), Some(self.rng.between(1, 2_000)));
-        let model = model_key(&key);
-        let ops = match self.rng.below(30) {
-            0 => vec![BatchOp::Delete { key }, BatchOp::Delete { key: model }],
-            1 => vec![BatchOp::Put { key, value: "plain".into(), ttl_ms: None }, BatchOp::Delete { key: model }],
-            2 => vec![BatchOp::Expire { key, ttl_ms }, BatchOp::Expire { key: model, ttl_ms }],
-            3..6 => {
-                let read = ExtendedRead::Elements { range: KeyRange::default(), position: 0 };
-                return Operation::Read(
-                    self.group,
-                    *self.rng.pick(&[ReadMode::Local, ReadMode::Linearizable]),
-                    read.of(bucket()),
-                );
+    fn creation(&mut self) -> Write {
+        let default_ttl_ms = self.rng.chance(200).then(|| self.rng.between(2_000, 8_000));
+        let max_bytes = *self.rng.pick(&[None, None, Some(1 << 30), Some(6_000)]);
+        Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: true, created_ms: 1 }
+    }
+
+    fn change(&mut self) -> Request {
+        let (key, ttl_ms) = (random_key(&mut self.rng), Some(self.rng.between(1, 2_000)));
+        let (model, number) = (model_key(&key), self.rng.next_u64());
+        let put = |key, value| BatchOp::Put { key, value, ttl_ms: None };
+        let range_of = |key: &Key| KeyRange { start: Some(key.as_bytes().clone()), end: None };
+        let write = match self.actions.pick(&mut self.rng) {
+            Action::Task => return Request::any(Program { verb: Verb::Change, number }.request(bucket())),
+            Action::RefusedTask => return Request::any(Program { verb: Verb::Refuse, number }.request(bucket())),
+            Action::Delete => Write::Batch { ops: vec![BatchOp::Delete { key }, BatchOp::Delete { key: model }] },
+            Action::Put => Write::Batch { ops: vec![put(key, string(0)), put(model, Model::plain(0).encode())] },
+            Action::Expire => Write::Batch { ops: [key, model].map(|key| BatchOp::Expire { key, ttl_ms }).into() },
+            Action::DeleteRange => {
+                let ranges = [KeyRange { end: Some("l".into()), ..range_of(&key) }, range_of(&model)];
+                Write::Batch { ops: ranges.map(|range| BatchOp::DeleteRange { range, return_keys: false }).into() }
             }
-            6..10 => return task(REFUSED, self.rng.next_u64()),
-            _ => return task(CHANGE, self.rng.next_u64()),
+            Action::Empty => Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false },
+            Action::Drop => Write::DropBucket { created_version: None },
         };
-        write(None, Write::Batch { ops })
+        write_to(bucket(), write)
     }
 
-    fn find(&mut self, items: &[u8]) -> Result<(), Violation> {
-        let again = decode(items).into_iter().find(|[element, _]| !self.found.insert(*element));
-        again.map_or(Ok(()), |[element, _]| Err(Violation::new(ONCE, format!("{element} was found twice"))))
+    fn export(&mut self) -> Option<Request> {
+        let group = group_of(&bucket(), self.groups);
+        self.is_copying = self.copies.is_busy();
+        if self.is_copying {
+            return self.copies.next();
+        }
+        self.pages.next(group).or_else(|| {
+            let all = ExtendedRead::Elements { range: KeyRange::default(), position: 0 };
+            let read = if self.rng.chance(500) { all } else { ExtendedRead::Export };
+            let mode = *self.rng.pick(&[ReadMode::Local, ReadMode::Linearizable]);
+            self.rng.chance(20).then(|| Request::any(Operation::Read(group, mode, read.of(bucket()))))
+        })
     }
 }
 
-/// Compares the collections of a page with those of their models that it has.
-fn check_page(entries: &[Entry]) -> Result<(), Violation> {
-    for part in entries.iter().filter_map(Entry::collection_part).filter(|part| !part.more) {
-        let model = entries.iter().find(|entry| entry.key == model_key(&part.key).as_bytes());
-        if model.is_some_and(|model| !agrees(part.summary.kind, &part.elements, &decode(&model.value))) {
-            return Err(Violation::new(MODEL, format!("a scan has found a {} at {:?}", part.summary, part.key)));
-        }
+/// Returns the parts of each collection among the entries of a scan. They must follow each other.
+fn parts_of(entries: &[Entry]) -> Result<Vec<Vec<Part>>, Violation> {
+    let parts: Vec<Part> = entries.iter().filter_map(Entry::collection_part).collect();
+    let collections: Vec<Vec<Part>> = parts.chunk_by(|one, next| one.key == next.key).map(<[Part]>::to_vec).collect();
+    for parts in &collections {
+        let positions = [Some(0)].into_iter().chain(parts.iter().map(Part::next));
+        let are_whole = positions.eq(parts.iter().map(|part| Some(part.position)).chain([None]));
+        ensure(are_whole, MODEL, || format!("these parts do not follow each other: {parts:?}"))?;
     }
-    Ok(())
+    Ok(collections)
+}
+
+/// Compares the collections of a whole bucket with their models. Returns their parts.
+fn check_export(entries: &[Entry]) -> Result<Vec<Vec<Part>>, Violation> {
+    let models = entries.iter().filter(|entry| entry.key.starts_with(b"model-of-"));
+    let mut models: BTreeMap<_, _> = models.map(|entry| (entry.key.clone(), Model::decode(&entry.value))).collect();
+    let collections = parts_of(entries)?;
+    for parts in &collections {
+        let elements: Vec<_> = parts.iter().flat_map(|part| part.elements.iter().cloned()).collect();
+        let model = models.remove(model_key(&parts[0].key).as_bytes()).unwrap_or_default();
+        ensure(model.agrees(parts[0].summary.kind, &elements), MODEL, || format!("{parts:?} has the model {model:?}"))?;
+    }
+    let missing = models.iter().find(|(_, model)| model.kind.is_some() && !model.expires_alone);
+    ensure(missing.is_none(), MODEL, || format!("an export lacks the collection of {missing:?}"))?;
+    Ok(collections)
 }
 
 impl Workload for Collections {
-    fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request> {
-        self.count += 1;
-        let (count, state) = (self.count, self.states[client]);
-        let operation;
-        (self.states[client], operation) = match state {
-            _ if !self.has_bucket => {
-                let max_bytes = self.rng.chance(500).then_some(1 << 30);
-                (
-                    state,
-                    write(
-                        None,
-                        Write::CreateBucket { default_ttl_ms: None, max_bytes, if_not_exists: true, created_ms: 1 },
-                    ),
-                )
-            }
-            State::Popping(_, due_ms) if context.ms < due_ms => return None,
-            // Otherwise it has vanished, and a new client takes its place.
-            State::Popping(place, _) if self.rng.chance(980) => (state, task(POP, place)),
-            _ if client < CONSUMERS => (State::Popping(count.into(), 0), task(POP, count.into())),
-            _ if self.rng.chance(300) => (State::Pushing(count), task(PUSH, count.into())),
-            _ => (State::Idle, self.change()),
-        };
-        Some(Request::any(operation))
+    fn next(&mut self, client: usize, _: &Context<'_>) -> Option<Request> {
+        match (client, self.tasks_left) {
+            (EXPORTER, None) => self.export(),
+            (EXPORTER, Some(_)) => None,
+            (_, Some(left)) if left[client] == 0 => None,
+            _ if !self.has_bucket => Some(write_to(bucket(), self.creation())),
+            _ => Some(self.change()),
+        }
+    }
+
+    fn is_hurried(&self, client: usize) -> bool {
+        client == EXPORTER
     }
 
     fn answered(
         &mut self,
         client: usize,
         answer: Answer<'_>,
-        _: ReplyOrigin,
-        now: &Context<'_>,
+        origin: ReplyOrigin,
+        _: &Context<'_>,
     ) -> Result<(), Violation> {
-        match (std::mem::take(&mut self.states[client]), answer.before_buckets()) {
-            (_, Answer::Reply(Reply::Entry(Some(reply)))) if reply.value.starts_with(DIFFERS) => {
-                return Err(Violation::new(MODEL, String::from_utf8_lossy(&reply.value).into_owned()));
-            }
-            (State::Popping(place, _), Answer::Reply(Reply::Entry(Some(reply)))) if reply.value.is_empty() => {
-                self.states[client] = State::Popping(place, now.ms + self.rng.pick(&[0, 5, 50, 100, Waiter::POLL_MS]));
-            }
-            (State::Popping(..), Answer::Reply(Reply::Entry(Some(reply)))) => self.find(&reply.value)?,
-            (State::Popping(..), Answer::Unknown) => self.unknown_pops += 1,
-            (State::Pushing(element), Answer::Reply(_)) => _ = self.pushed.insert(element),
-            (_, Answer::Reply(Reply::Created { .. })) => self.has_bucket = true,
-            (_, Answer::Reply(Reply::Page(page))) => check_page(&page.entries)?,
-            (_, Answer::Reply(Reply::Entry(Some(_)) | Reply::Batch { .. }) | Answer::Refused | Answer::Unknown) => {}
-            (State::Idle, Answer::Error(Error::InvalidArgument(why))) if why.starts_with("the element has") => {}
-            // A seed can have older members, or tiny segments.
-            (_, Answer::Error(Error::InvalidArgument(why)))
-                if why.contains("upgraded") || why.contains("log segment") => {}
-            (state, answer) => return Err(unexpected_reply(state, answer)),
+        if client == EXPORTER && self.is_copying {
+            return self.copies.answered(within_plan(answer), origin);
+        }
+        if let Some(seen) = difference(answer) {
+            return Err(Violation::new(MODEL, seen));
+        }
+        self.has_bucket &= !matches!(answer, Answer::Error(Error::BucketNotFound(_)));
+        match if client == EXPORTER { self.pages.take(answer, origin) } else { Paged::Other } {
+            Paged::Whole(page) => return check_export(&page.entries).map(|parts| self.copies.begin(parts)),
+            Paged::More | Paged::Broken => return Ok(()),
+            Paged::Other => {}
+        }
+        // A full bucket, or an older member, may refuse all tasks. That, too, is an answer.
+        if let Some(left) = self.tasks_left.as_mut().and_then(|left| left.get_mut(client))
+            && !matches!(answer, Answer::Unknown)
+        {
+            *left = left.saturating_sub(1);
+        }
+        match within_plan(answer) {
+            Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
+            Answer::Reply(
+                Reply::Entry(Some(_)) | Reply::Batch { .. } | Reply::DeleteRange { .. } | Reply::Dropped { .. },
+            )
+            | Answer::Refused
+            | Answer::Unknown => {}
+            Answer::Error(Error::InvalidArgument(why)) if why.starts_with("the element has") => {}
+            answer => return Err(unexpected_reply("a request about collections", answer)),
         }
         Ok(())
     }
 
-    fn final_reads(&self) -> usize {
-        self.has_bucket.into()
+    fn wind_down(&mut self) {
+        self.tasks_left = Some([3; EXPORTER]);
     }
 
-    fn final_read(&self, _: usize) -> Operation {
-        Operation::Read(self.group, ReadMode::Linearizable, ReadOp::Get { bucket: bucket(), key: model_key(&queue()) })
-    }
-
-    fn final_read_answered(&mut self, _: usize, reply: &Reply) -> Result<(), Violation> {
-        if let Reply::Entry(Some(left)) = reply {
-            self.find(&left.value)?;
-        }
-        match self.pushed.difference(&self.found).collect::<Vec<_>>() {
-            lost if lost.len() > self.unknown_pops => Err(Violation::new(ONCE, format!("{lost:?} are lost"))),
-            _ => Ok(()),
-        }
+    fn unserved(&self) -> Option<String> {
+        self.tasks_left.filter(|left| *left != [0; EXPORTER]).map(|left| format!("{left:?} tasks on collections"))
     }
 }

@@ -1,203 +1,259 @@
-//! The tasks of the workload, as a node runs them. Each changes a collection and its model, and compares them.
+//! The tasks of the workload, as a node runs them. Each changes keys and their models, and compares them.
 
-use bytes::{Buf, Bytes};
-use drey_core::collection::stream::{Delivery, Group, Id};
-use drey_core::collection::{Collection, Failure, Kind};
+use bytes::Bytes;
+use drey_core::collection::{Failure, Kind};
+use drey_core::executor::Overlay;
 use drey_core::executor::internal::TaskView;
-use drey_core::executor::overlay::Unread;
-use drey_core::executor::{Outcome, Overlay, Task, ViewPages, Waiter};
 use drey_core::limits::VALUE_BYTES_MAX;
-use drey_core::name::Key;
-use drey_core::operation::Owner;
+use drey_core::name::{Key, KeyRange};
+use drey_core::operation::Entry;
 
-use super::{bucket, queue, random_key};
-use crate::checkers::collections::{Blocked, Item, agrees, decode, element, encode, model_key, string};
+use super::pair::{Edit, NAMES, Pair, same};
+use super::{KEYS, PREFIX, key_of, random_key};
+use crate::checkers::collections::{KINDS, Model, model_key, string};
 use crate::rng::Rng;
+use crate::workloads::programs::{Program, Stop, Verb, key};
+use crate::workloads::subset::{Subset, actions};
 
-/// A program is one of these bytes, and a number: a seed, an element, or the place of a waiter.
-pub(super) const CHANGE: u8 = 0;
-pub(super) const PUSH: u8 = 1;
-pub(super) const POP: u8 = 2;
-/// Changes, of which some meet a limit halfway, and are taken back.
-pub(super) const REFUSED: u8 = 3;
-
-/// The beginning of the reply to a task that has found a difference.
-pub(super) const DIFFERS: &[u8] = b"differs: ";
 /// Only the refused parts of tasks write this key.
 const REFUSED_KEY: &[u8] = b"refused";
-const NAMES: u64 = 200;
 
-enum Stop {
-    Unread,
-    Failed(Failure),
-    Differs(String),
-    /// The task ends like a script that is stopped.
-    AtLimit,
-}
-
-impl From<Unread> for Stop {
-    fn from(_: Unread) -> Stop {
-        Stop::Unread
+actions! {
+    /// A command of a task.
+    enum Command {
+        Edit = 40,
+        Read = 8,
+        Delete = 1,
+        Put = 1,
+        Replace = 1,
+        Expire = 2,
+        Rename = 3,
+        ScanKeys = 2,
     }
 }
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Stop {
-        Stop::Failed(failure)
-    }
+/// The programs of one seed.
+pub(crate) struct Interpreter {
+    commands: Subset<Command>,
+    edits: Subset<Edit>,
+    kinds: Subset<Kind>,
 }
 
-/// A collection with its model.
-struct Pair {
+/// A key as a task finds it.
+struct Found {
     key: Key,
-    real: Collection<ViewPages>,
-    model: Vec<Item>,
+    model: Model,
+    ttl_ms: Option<u64>,
+    /// None unless it has a collection.
+    pair: Option<Pair>,
 }
 
-impl Pair {
-    /// If the key has a plain value, a new collection replaces it.
-    fn open(view: &mut Overlay, (key, kind): (Key, Kind)) -> Result<Pair, Stop> {
-        let real = view.collection(&key)?.map_or_else(|| view.new_collection(kind), Ok).map_err(Failure::from)?;
-        let model = view.get(&model_key(&key))?.map(|entry| decode(&entry.value)).unwrap_or_default();
-        match agrees(kind, &real.elements(0, usize::MAX)?.0, &model) {
-            true => Ok(Pair { key, real, model }),
-            false => Err(Stop::Differs(format!("{key:?} has {} elements, and its model {model:?}", real.len()))),
+impl Found {
+    /// Reads a key, and compares it with its model.
+    fn at(view: &mut Overlay, key: Key) -> Result<Found, Stop> {
+        let (entry, noted) = (view.get(&key)?.cloned(), view.get(&model_key(&key))?.cloned());
+        let mut model = noted.as_ref().map(|noted| Model::decode(&noted.value)).unwrap_or_default();
+        let ttl_ms = entry.as_ref().and_then(|entry| entry.ttl_ms);
+        if model.expires_alone && entry.is_none() {
+            model = Model::default();
         }
-    }
-
-    fn save(mut self, view: &mut Overlay) -> Result<(), Unread> {
-        view.save(&self.key, &mut self.real, "change")?;
-        match self.real.is_new() {
-            true => view.delete(&model_key(&self.key)).map(drop),
-            false => view.replace(&model_key(&self.key), encode(&self.model)),
+        same("whether a key exists", (&key, entry.is_some()), (&key, model.exists()))?;
+        match model.expires_alone {
+            true => same("whether a key expires", ttl_ms.is_some(), true)?,
+            false if model.exists() => same("a time to live", ttl_ms, noted.and_then(|noted| noted.ttl_ms))?,
+            false => {}
         }
-    }
-
-    fn insert(&mut self, rank: u64, item: Item) -> Result<(), Failure> {
-        self.model.insert(rank as usize, item);
-        self.real.insert(rank, string(item[0]))
-    }
-
-    fn add(&mut self, rng: &mut Rng) -> Result<(), Failure> {
-        let (kind, item) = (self.real.kind(), [rng.below(NAMES) as u32, rng.below(8) as u32]);
-        if kind == Kind::List {
-            return self.insert(rng.between(0, self.real.len()), item);
-        }
-        if kind == Kind::Stream {
-            let delivery = Delivery { consumer: string(item[1] % 3), ..Delivery::default() };
-            self.real.set_group(&string(0), Group::default())?;
-            self.real.deliver(&string(0), Id::new(item[0].into(), 1), &delivery)?;
-        }
-        self.model.retain(|other| other[0] != item[0]);
-        self.model.push(item);
-        self.model.sort_by_key(|[name, score]| ((kind == Kind::SortedSet).then_some(*score), *name));
-        self.real.load(0, &[element(kind, item)])
-    }
-
-    fn remove(&mut self, first: u64, count: u64) -> Result<Vec<Item>, Failure> {
-        let end = (first + count).min(self.real.len());
-        self.real.remove_ranks(first..end).map(|()| self.model.drain(first as usize..end as usize).collect())
-    }
-}
-
-fn change(view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
-    let (key, kind) = random_key(rng);
-    let mut pair = Pair::open(view, (key.clone(), kind))?;
-    match rng.below(20) {
-        0 => return Ok([model_key(&key), key].iter().try_for_each(|key| view.delete(key).map(drop))?),
-        1..4 => {
-            let (other, other_kind) = random_key(rng);
-            if other != key && other_kind == kind && view.rename_collection(&key, &other)? {
-                view.expire(&other, None)?;
-                view.delete(&model_key(&key))?;
-                view.put(&model_key(&other), encode(&pair.model), None);
+        let (summary, real) = (entry.as_ref().and_then(Entry::collection), view.collection(&key)?);
+        same("a type", real.as_ref().map(|real| real.kind()), model.kind)?;
+        let pair = real.map(|real| Pair { kind: real.kind(), real, model: model.clone() });
+        match (&pair, summary) {
+            (Some(pair), Some(summary)) => {
+                let expected = (pair.kind, pair.real.len(), pair.bytes().unwrap_or(summary.bytes));
+                same("a summary", (summary.kind, summary.len, summary.bytes), expected)?;
             }
+            _ => same("a value", entry.map(|entry| entry.value), model.items.first().map(|item| string(item[0])))?,
+        }
+        Ok(Found { key, model, ttl_ms, pair })
+    }
+
+    /// Gives the key and its model the same time to live again. Until then, they could not be replaced alike.
+    fn join(&mut self, view: &mut Overlay) -> Result<(), Stop> {
+        if !self.model.exists() {
+            view.delete(&model_key(&self.key))?;
+        } else if self.model.expires_alone {
+            self.model.expires_alone = false;
+            self.pair.iter_mut().for_each(|pair| pair.model.expires_alone = false);
+            view.replace(&model_key(&self.key), self.model.encode())?;
+            expire(view, &self.key, self.ttl_ms)?;
+        }
+        Ok(())
+    }
+}
+
+fn expire(view: &mut Overlay, key: &Key, ttl_ms: Option<u64>) -> Result<(), Stop> {
+    same("whether a key and its model exist", view.expire(key, ttl_ms)?, view.expire(&model_key(key), ttl_ms)?)
+}
+
+fn delete(view: &mut Overlay, key: &Key) -> Result<bool, Stop> {
+    view.delete(&model_key(key))?;
+    Ok(view.delete(key)?)
+}
+
+fn some_ttl_ms(rng: &mut Rng) -> Option<u64> {
+    rng.chance(600).then(|| *rng.pick(&[20, 300, 3_000, 8_000]))
+}
+
+impl Interpreter {
+    pub fn new(seed: u64) -> Interpreter {
+        let mut kinds = KINDS.map(|kind| (kind, if kind == Kind::Bitmap { 1 } else { 2 }));
+        let rng = &mut Rng::stream(seed, "kinds of collections", 0);
+        rng.shuffle(&mut kinds);
+        Interpreter { commands: Command::subset(seed), edits: Edit::subset(seed), kinds: Subset::draw(rng, &kinds) }
+    }
+
+    pub fn run(&self, Program { verb, number }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
+        same("a write of a refused transaction", view.get(&key(REFUSED_KEY))?, None)?;
+        let rng = &mut Rng::new(number);
+        match verb {
+            Verb::Refuse => self.refuse(view, rng)?,
+            _ => self.commands(view, rng.between(1, 4), rng)?,
+        }
+        Ok(Bytes::new())
+    }
+
+    /// Runs commands. Several in a row often have the same key.
+    fn commands(&self, view: &mut Overlay, count: u64, rng: &mut Rng) -> Result<(), Stop> {
+        let mut key = random_key(rng);
+        for _ in 0..count {
+            view.begin_command(|| Ok(()));
+            self.command(view, key.clone(), rng)?;
+            key = if rng.chance(500) { key } else { random_key(rng) };
+        }
+        Ok(())
+    }
+
+    fn command(&self, view: &mut Overlay, key: Key, rng: &mut Rng) -> Result<(), Stop> {
+        let (command, model) = (self.commands.pick(rng), model_key(&key));
+        let plain = Model::plain(rng.below(NAMES) as u32);
+        if command == Command::Put {
+            // It does not read what it replaces.
+            let ttl_ms = some_ttl_ms(rng);
+            view.put(&key, string(plain.items[0][0]), ttl_ms);
+            view.put(&model, plain.encode(), ttl_ms);
             return Ok(());
         }
-        4 if kind == Kind::Stream => drop(pair.real.remove_group(&string(0))?),
-        4..10 => drop(pair.remove(rng.between(0, pair.real.len()), *rng.pick(&[1, 1, 4, 12, 30, 30]))?),
-        _ => (0..*rng.pick(&[1, 1, 3, 10, 30])).try_for_each(|_| pair.add(rng))?,
-    }
-    Ok(pair.save(view)?)
-}
-
-/// Makes changes, takes the first job, and then meets a limit. It leaves the models wrong.
-fn change_until_refused(view: &mut Overlay, rng: &mut Rng) -> Result<Failure, Stop> {
-    view.put(&Key::new(REFUSED_KEY).expect("a good key"), Bytes::new(), None);
-    (0..rng.below(3)).try_for_each(|_| change(view, rng))?;
-    let mut jobs = Pair::open(view, (queue(), Kind::List))?;
-    jobs.remove(0, 1)?;
-    view.save(&jobs.key, &mut jobs.real, "change")?;
-    let too_large = Bytes::from(vec![0; VALUE_BYTES_MAX + 1]);
-    let accepted = || Stop::Differs("an element above the limit was accepted".to_owned());
-    jobs.real.insert(0, too_large).err().ok_or_else(accepted)
-}
-
-/// Runs a transaction that is refused as a whole, or a pipeline of which only that part is.
-fn refuse(view: &mut Overlay, rng: &mut Rng) -> Result<Bytes, Stop> {
-    (0..rng.below(3)).try_for_each(|_| change(view, rng))?;
-    view.set_savepoint();
-    let failure = change_until_refused(view, rng)?;
-    match rng.below(4) {
-        _ if matches!(failure, Failure::Store(_)) => Err(failure.into()),
-        0 => Err(failure.into()),
-        1 => Err(Stop::AtLimit),
-        _ => {
-            view.roll_back();
-            (0..rng.below(3)).try_for_each(|_| change(view, rng)).map(|()| Bytes::new())
+        let mut found = Found::at(view, key.clone())?;
+        if !matches!(command, Command::Read | Command::ScanKeys) {
+            found.join(view)?;
         }
-    }
-}
-
-fn interpret(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Result<Bytes, Stop> {
-    let number = (&task.program[1..]).get_u64();
-    if view.get(&Key::new(REFUSED_KEY).expect("a good key"))?.is_some() {
-        return Err(Stop::Differs("a refused transaction has left one of its writes".to_owned()));
-    }
-    if task.program[0] == REFUSED {
-        return refuse(view, &mut Rng::new(number));
-    }
-    if task.program[0] == CHANGE {
-        let mut rng = Rng::new(number);
-        return (0..rng.between(1, 3)).try_for_each(|_| change(view, &mut rng)).map(|()| Bytes::new());
-    }
-    let (mut pair, mut taken) = (Pair::open(view, (queue(), Kind::List))?, Vec::new());
-    if task.program[0] == PUSH {
-        pair.insert(pair.real.len(), [number as u32, 0])?;
-        blocked.has_pushed = true;
-    } else if !pair.real.is_empty() && view.may_take(&pair.key, &pair.real) {
-        match task.waiter {
-            Some(waiter) => blocked.takes(waiter, pair.real.len()),
-            None => blocked.has_pushed = false,
-        }
-        taken = pair.remove(0, 1)?;
-    } else {
-        view.wait_for(&[pair.key], Kind::List);
-        task.waiter.into_iter().for_each(|waiter| blocked.waits(waiter));
-        return Ok(Bytes::new());
-    }
-    Ok(pair.save(view).map(|()| encode(&taken))?)
-}
-
-pub(crate) fn task_of(program: &Bytes) -> Task {
-    let mut task = Task::new(bucket(), Owner::ANONYMOUS, program.clone());
-    task.waiter = (program[0] == POP).then(|| Waiter { since_us: (&program[1..]).get_u64(), number: 0 });
-    task
-}
-
-pub(crate) fn run(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Outcome {
-    match interpret(task, view, blocked) {
-        Ok(reply) => Outcome::Replied(reply),
-        Err(Stop::Differs(seen)) => Outcome::Replied([DIFFERS, seen.as_bytes()].concat().into()),
-        Err(Stop::AtLimit) => Outcome::Stopped(Bytes::new()),
-        Err(Stop::Failed(Failure::Refused(error))) => Outcome::Failed(error),
-        // The round knows why a read has failed.
-        Err(stop) => {
-            if let Stop::Failed(Failure::Store(error)) = stop {
-                view.fail(error);
+        match command {
+            Command::Edit => self.edit(view, found, rng),
+            Command::Read | Command::Put => {
+                found.pair.iter().try_for_each(|pair| pair.ask(rng).and(pair.compare_all(rng)))
             }
-            blocked.has_pushed = false;
-            Outcome::Replied(Bytes::new())
+            Command::Delete => same("whether a deleted key existed", delete(view, &key)?, found.model.exists()),
+            Command::Replace => {
+                view.replace(&key, string(plain.items[0][0]))?;
+                view.replace(&model, plain.encode())?;
+                let ttl_ms = view.get(&key)?.and_then(|entry| entry.ttl_ms);
+                same("whether a time to live stays", ttl_ms == found.ttl_ms || !found.model.exists(), true)
+            }
+            Command::Expire => {
+                let ttl_ms = some_ttl_ms(rng);
+                expire(view, &key, ttl_ms)?;
+                let expected = found.model.exists().then_some(ttl_ms);
+                same("a new time to live", view.get(&key)?.map(|entry| entry.ttl_ms), expected)
+            }
+            Command::Rename => rename(view, found, &random_key(rng)),
+            Command::ScanKeys => scan_keys(view, rng),
         }
     }
+
+    /// If the key has a plain value, a new collection replaces it.
+    fn edit(&self, view: &mut Overlay, Found { key, pair, .. }: Found, rng: &mut Rng) -> Result<(), Stop> {
+        let (is_new, kind) = (pair.is_none(), self.kinds.pick(rng));
+        let mut pair = match pair {
+            Some(pair) => pair,
+            None => {
+                Pair { kind, real: view.new_collection(kind)?, model: Model { kind: Some(kind), ..Model::default() } }
+            }
+        };
+        if is_new {
+            pair.edit(Edit::Add, rng)?;
+        }
+        for _ in 0..rng.between(1, 2) {
+            pair.edit(self.edits.pick(rng), rng)?;
+            pair.ask(rng)?;
+        }
+        if rng.chance(150) {
+            pair.compare_all(rng)?;
+        }
+        view.save(&key, &mut pair.real, "change")?;
+        match (pair.model.exists(), is_new) {
+            (false, _) => drop(view.delete(&model_key(&key))?),
+            (true, true) => view.put(&model_key(&key), pair.model.encode(), None),
+            (true, false) => view.replace(&model_key(&key), pair.model.encode())?,
+        }
+        Ok(())
+    }
+
+    /// Makes changes, and then meets a limit. It leaves the models wrong.
+    fn change_until_refused(&self, view: &mut Overlay, rng: &mut Rng) -> Result<Failure, Stop> {
+        view.put(&key(REFUSED_KEY), Bytes::new(), None);
+        self.commands(view, rng.below(3), rng)?;
+        let (victim, mut list) = (random_key(rng), view.new_collection(Kind::List)?);
+        list.insert(0, string(0))?;
+        view.save(&victim, &mut list, "change")?;
+        static TOO_LARGE: [u8; VALUE_BYTES_MAX + 1] = [0; VALUE_BYTES_MAX + 1];
+        let accepted = || Stop::Differs("an element above the limit was accepted".to_owned());
+        list.insert(0, Bytes::from_static(&TOO_LARGE)).err().ok_or_else(accepted)
+    }
+
+    /// Runs a transaction that is refused as a whole, or a pipeline of which only that part is.
+    fn refuse(&self, view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
+        self.commands(view, rng.below(3), rng)?;
+        view.set_savepoint();
+        let before = view.pending();
+        let failure = self.change_until_refused(view, rng)?;
+        match rng.below(6) {
+            _ if matches!(failure, Failure::Store(_)) => return Err(failure.into()),
+            0 => return Err(failure.into()),
+            1 => return Err(Stop::AtLimit),
+            2 => view.set_pending(before),
+            _ => view.roll_back(),
+        }
+        self.commands(view, rng.below(3), rng)
+    }
+}
+
+/// The collection takes its time to live along. The model could not expire in the same millisecond.
+fn rename(view: &mut Overlay, Found { key, model, ttl_ms, .. }: Found, to: &Key) -> Result<(), Stop> {
+    if *to == key {
+        return Ok(());
+    }
+    same("whether a collection is renamed", view.rename_collection(&key, to)?, model.kind.is_some())?;
+    if model.kind.is_some() {
+        view.delete(&model_key(&key))?;
+        view.put(&model_key(to), Model { expires_alone: ttl_ms.is_some(), ..model }.encode(), None);
+        view.expire(&model_key(to), None)?;
+        same("the time to live after a rename", view.get(to)?.map(|entry| entry.ttl_ms), Some(ttl_ms))?;
+    }
+    Ok(())
+}
+
+/// A scan lists the keys that exist. One that is about to expire may differ.
+fn scan_keys(view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
+    let (range, limit) = (KeyRange::prefix(PREFIX.into())?, rng.between(1, KEYS) as usize);
+    let [all, first] = [KEYS as usize, limit].map(|limit| view.scan(&range, limit, false));
+    let (all, first) = (all?, first?);
+    same("a limited scan", &first[..], &all[..limit.min(all.len())])?;
+    let mut expected = Vec::new();
+    for number in 0..KEYS {
+        expected.extend(view.get(&key_of(number))?.cloned());
+    }
+    let lasting = |entries: Vec<Entry>| {
+        let lasting = entries.into_iter().filter(|entry| entry.ttl_ms.is_none());
+        lasting.map(|entry| (entry.key, entry.value)).collect::<Vec<_>>()
+    };
+    same("a scan of keys", lasting(all), lasting(expected))
 }
