@@ -126,10 +126,15 @@ impl Watches {
         found
     }
 
-    /// Ends the wait of a group's reads of some buckets. Returns their tickets.
-    pub(super) fn remove_all(&mut self, group: GroupId, which: &dyn Fn(&BucketName) -> bool) -> Vec<Ticket> {
+    /// Returns a group's reads of some buckets, also those of an empty range.
+    fn all_of(&self, group: GroupId, which: &dyn Fn(&BucketName) -> bool) -> BTreeSet<Ticket> {
         let found = self.waiting.iter().filter(|(_, (of, read))| *of == group && which(&read.bucket));
-        let tickets: Vec<Ticket> = found.map(|(ticket, _)| *ticket).collect();
+        found.map(|(ticket, _)| *ticket).collect()
+    }
+
+    /// Ends the wait of a group's reads of some buckets. Returns their tickets.
+    pub(super) fn remove_all(&mut self, group: GroupId, which: &dyn Fn(&BucketName) -> bool) -> BTreeSet<Ticket> {
+        let tickets = self.all_of(group, which);
         tickets.iter().for_each(|ticket| drop(self.remove(*ticket)));
         tickets
     }
@@ -218,8 +223,7 @@ impl<S: Store> StorageWorker<S> {
             return watched;
         }
         let tickets = if recent.has_forgotten_since(version) {
-            let buckets = self.watches.buckets(group).into_iter().filter(has_no_history);
-            buckets.flat_map(|bucket| self.watches.of_bucket(group, &bucket)).collect()
+            self.watches.all_of(group, &has_no_history)
         } else {
             self.watches.that_want(group, recent.since(version))
         };
