@@ -89,7 +89,9 @@ impl<'a> Collector<'a> {
         }
         let is_current = end == EventsEnd::Current;
         let next = if is_current { self.read.from.max(self.history.version().next()) } else { self.version };
-        Events { events: self.events, next, origin: Some(self.history.origin), end }
+        // An empty history with the id 0 stands in for a keyspace that this replica does not have yet.
+        let origin = (self.history.id != Version(0)).then_some(self.history.origin);
+        Events { events: self.events, next, origin, end }
     }
 
     /// Returns why the watcher cannot get the stored changes.
