@@ -78,6 +78,8 @@ pub(crate) struct Past {
     listings: Vec<Listing>,
     /// The times of versions, as the histories of keys tell them.
     times: BTreeMap<u64, u64>,
+    /// The times that were read, each with its version and the last one that was acknowledged.
+    resolutions: Vec<(u64, u64, u64)>,
     /// The values that have expired, each with the time at which a watcher learned that.
     expired: Vec<(Bytes, u64)>,
 }
@@ -125,7 +127,6 @@ impl Past {
 
     /// A client has read versions of a key, newest first, from `newest` or a later one on.
     pub fn listed(&mut self, key: Bytes, newest: u64, page: KeyHistory, now_ms: u64) {
-        self.times.extend(page.versions.iter().filter_map(|listed| Some((listed.version.0, listed.time_ms?))));
         let oldest = if self.keep_ms.is_some() { self.last_old(now_ms) } else { 0 };
         let oldest = self.compactions.last().copied().unwrap_or(self.first).max(oldest);
         self.listings.push(Listing { key, newest, oldest, page });
@@ -136,14 +137,26 @@ impl Past {
         self.times.range(from..).next().map(|(version, time_ms)| (*version, *time_ms))
     }
 
-    /// A read of a time has got the state at a version. `known` was acknowledged before it began.
-    pub fn resolved(&self, time_ms: u64, version: u64, known: u64) -> Result<(), Violation> {
-        let is_misplaced = |(other, other_ms): &(&u64, &u64)| match **other > version {
-            true => **other <= known && **other_ms + WALL_CLOCK_SKEW_MS_MAX < time_ms,
-            false => **other_ms > time_ms + WALL_CLOCK_SKEW_MS_MAX,
-        };
-        let misplaced = self.times.iter().find(is_misplaced);
-        ensure(misplaced.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {misplaced:?}"))
+    /// A linearizable read of a time has got the state at a version. `known` was acknowledged before it began.
+    ///
+    /// The group's clock loses some time in each election, which makes the times of all past versions
+    /// later. So earlier reads of these times show that a version is too new, and later ones that it is too old.
+    pub fn resolved(&mut self, time_ms: u64, version: u64, known: u64) -> Result<(), Violation> {
+        self.resolutions.push((time_ms, version, known));
+        let later = self.times.range(..=version).find(|(_, other_ms)| **other_ms > time_ms + WALL_CLOCK_SKEW_MS_MAX);
+        ensure(later.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {later:?}"))
+    }
+
+    /// A linearizable read has got the times of versions.
+    pub fn timed(&mut self, times: &[(u64, u64)]) -> Result<(), Violation> {
+        self.times.extend(times.iter().copied());
+        self.resolutions.iter().try_for_each(|&(time_ms, version, known)| {
+            let is_missed = |(other, other_ms): &&(u64, u64)| {
+                (version + 1..=known).contains(other) && other_ms + WALL_CLOCK_SKEW_MS_MAX < time_ms
+            };
+            let missed = times.iter().find(is_missed);
+            ensure(missed.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {missed:?}"))
+        })
     }
 
     /// Returns the last version that may be too old.
@@ -327,8 +340,11 @@ mod tests {
 
     #[test]
     fn a_time_names_the_last_version_before_it() {
-        let past = Past { times: [(5, 1_000), (6, 2_000)].into(), ..Past::default() };
-        let broken = [4, 5, 6].map(|version| past.resolved(1_500, version, 6).err().map(|violation| violation.law));
+        let broken = [4, 5, 6].map(|version| {
+            let (mut past, times) = (Past::default(), [(5, 1_000), (6, 2_000)]);
+            let checked = past.timed(&times).and(past.resolved(1_500, version, 6)).and(past.timed(&times));
+            checked.err().map(|violation| violation.law)
+        });
         assert_eq!(broken, [Some(TIMED), None, Some(TIMED)]);
     }
 }

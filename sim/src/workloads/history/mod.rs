@@ -74,8 +74,8 @@ enum Asked {
     Get(Vec<Key>, Moment, u64),
     /// With the limit of the reply.
     GetUpTo(usize),
-    /// With the newest version that the reply must cover.
-    Versions(Bytes, u64),
+    /// With the newest version that the reply must cover, and whether its times are current.
+    Versions(Bytes, u64, bool),
     /// With the last compaction that was acknowledged.
     Describe(u64),
     Changes,
@@ -109,7 +109,7 @@ pub(super) struct History {
     reads: Subset<Read>,
     phase: Phase,
     past: Past,
-    /// Whether all wall clocks are right, so that the times of versions stay as they are.
+    /// Whether all wall clocks are right, so that the times of versions never fall.
     is_timed: bool,
     /// The highest version that a client has seen. 0 until the bucket exists.
     latest: u64,
@@ -224,7 +224,8 @@ impl History {
                 let before = (is_copy || self.rng.chance(500)).then_some(Version(version + 1));
                 let newest = if before.is_some() { version.min(known) } else { known };
                 let read = ExtendedRead::KeyHistory { key: keys[0].clone(), before, limit: *self.rng.pick(&[0, 2, 5]) };
-                return Some((Asked::Versions(keys[0].as_bytes().clone(), newest), self.request(bucket, mode, read)));
+                let asked = Asked::Versions(keys[0].as_bytes().clone(), newest, !is_copy && mode != ReadMode::Local);
+                return Some((asked, self.request(bucket, mode, read)));
             }
             Read::GetUpTo if !is_copy => {
                 let (group, bytes_max) = (group_of(&bucket, self.groups), self.rng.below(20) as usize);
@@ -290,14 +291,18 @@ impl History {
                     self.past.read(version, read, entry.into_iter().collect(), false);
                 }
                 match at {
-                    Moment::TimeMs(time_ms) => self.past.resolved(time_ms, version, known)?,
+                    Moment::TimeMs(time_ms) if known > 0 => self.past.resolved(time_ms, version, known)?,
                     Moment::Now | Moment::AgoMs(0) => {
                         ensure(version >= known, KEPT, || format!("{at:?} is {version}, before {known}"))?
                     }
                     _ => {}
                 }
             }
-            (Asked::Versions(key, newest), ExtendedReply::KeyHistory(page)) => {
+            (Asked::Versions(key, newest, is_current), ExtendedReply::KeyHistory(page)) => {
+                if is_current {
+                    let times = page.versions.iter().filter_map(|listed| Some((listed.version.0, listed.time_ms?)));
+                    self.past.timed(&times.collect::<Vec<_>>())?;
+                }
                 self.past.listed(key, newest, page, now_ms)
             }
             (Asked::Describe(compacted), ExtendedReply::Histories(found)) if matches!(found[..], [Some(_), _]) => {
