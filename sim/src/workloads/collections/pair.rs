@@ -154,7 +154,8 @@ impl Pair {
         let [group, consumer] = [(); 2].map(|()| rng.below(PARTIES.len() as u64) as u32);
         let (entry, stream, real) = (rng.below(NAMES / 4) as u32, &mut self.model.stream, &mut self.real);
         match rng.below(40) {
-            0 => {
+            // Without any change, a new stream would not be stored.
+            0 if !stream.groups.is_empty() => {
                 stream.consumers.retain(|[of, _]| *of != group);
                 stream.pending.retain(|[of, _], _| *of != group);
                 same(
