@@ -71,13 +71,18 @@ fn entry(index: u64, commands: &[Command]) -> Committed {
 }
 
 fn stamped(index: u64, clock_ms: u64, commands: &[Command]) -> Committed {
+    stamped_in(0, index, clock_ms, commands)
+}
+
+/// Returns an entry of a cluster with this format.
+fn stamped_in(format: u16, index: u64, clock_ms: u64, commands: &[Command]) -> Committed {
     let stamp = Stamp { clock_ms, walls_ahead_ms: -7, counted_since: Term(2) };
     let mut builder = EntryBuilder::new();
     commands.iter().for_each(|command| builder.push(command));
     Committed {
         index: LogIndex(index),
         term: Term(2),
-        commands: builder.finish(0, stamp).into(),
+        commands: builder.in_cluster_of(format).finish(0, stamp).into(),
         wants_replies: false,
         configuration: None,
     }

@@ -10,7 +10,7 @@ use crate::operation::keyspace::{
 };
 use crate::operation::{Transaction, TransactionOp};
 use crate::storage_jobs::inspection::AtRest;
-use crate::wire::format::FORMAT_WITH_KEYSPACES;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_KEYSPACES};
 
 fn numbered(number: usize) -> Bytes {
     format!("{number:05}").into()
@@ -27,7 +27,7 @@ fn outcome(reply: Reply) -> Outcome {
 
 impl Replica {
     fn keyspace() -> Replica {
-        let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS };
+        let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: 0 };
         replica.change(KeyspaceWrite::Create { created_ms: 1 }).unwrap();
         replica
     }
@@ -130,7 +130,7 @@ fn a_restored_lease_still_ends_its_keys() {
 
 #[test]
 fn a_restore_leaves_no_record_of_a_lease_that_ended_after_an_emptying() {
-    let mut replica = Replica::keyspace();
+    let mut replica = Replica { format: FORMAT_WITH_BOUNDS, ..Replica::keyspace() };
     replica.change(KeyspaceWrite::Grant { id: 7, ttl_ms: 5_000 }).unwrap();
     (0..3).for_each(|number| replica.fill(number..number + 1, 7));
     replica.change(KeyspaceWrite::Compact { to: Version(3) }).unwrap();

@@ -22,6 +22,8 @@ const EMPTY: Write =
 struct Replica {
     worker: StorageWorker<MemoryStore>,
     clock_ms: u64,
+    /// The format of the cluster.
+    format: u16,
 }
 
 fn extended(write: ExtendedWrite) -> Write {
@@ -47,7 +49,7 @@ fn watch(from: u64) -> ChangesRead {
 
 impl Replica {
     fn plain() -> Replica {
-        let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS };
+        let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: 0 };
         replica.write(create("h").write).unwrap();
         replica
     }
@@ -69,8 +71,8 @@ impl Replica {
 
     /// Applies an entry. Returns the replies to its commands, and then those to watches.
     fn apply(&mut self, commands: &[Command]) -> Vec<Result<Reply, Error>> {
-        let entry =
-            Committed { wants_replies: true, ..stamped(self.machine().applied().0 + 1, self.clock_ms, commands) };
+        let entry = stamped_in(self.format, self.machine().applied().0 + 1, self.clock_ms, commands);
+        let entry = Committed { wants_replies: true, ..entry };
         match self.worker.run(StorageJob::Apply { group: GROUP, entries: vec![entry] }) {
             StorageDone::Applied { mut replies, watched, .. } => {
                 replies.remove(0).1.into_iter().chain(watched.into_iter().map(|(_, reply)| Ok(reply))).collect()

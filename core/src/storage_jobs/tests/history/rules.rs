@@ -86,7 +86,7 @@ fn a_scan_needs_no_view_and_lasts_as_long_as_its_version() {
 
 #[test]
 fn the_history_counts_against_the_maximum_size() {
-    let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS };
+    let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: 0 };
     let (default_ttl_ms, max_bytes, keep_ms) = (None, Some(2_500), DAY_MS);
     let create =
         ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
@@ -146,7 +146,7 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
     let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
     let (mut store, mut machine) = (replica.worker.store().clone(), replica.machine().clone());
     store.write(machine.continue_alone(NodeId(1), 1).unwrap()).unwrap();
-    let survivor = Replica { worker: worker(store), clock_ms: DAY_MS };
+    let survivor = Replica { worker: worker(store), clock_ms: DAY_MS, format: 0 };
     replica.write(set("k", "lost")).unwrap();
     replica.restore(&exported);
     for mut replica in [replica, survivor] {
