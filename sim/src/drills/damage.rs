@@ -87,7 +87,8 @@ pub(super) fn no_majority(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         client.get("k")?;
     }
     // In a running scrub, a quorum could have read the value before it changes.
-    compare_every(client, 0)?;
+    // An interval of 0 would also pause the scrub that is running.
+    compare_every(client, 3_600_000)?;
     await_scrub(client, |scrub| !scrub.is_running)?;
     client.world.shared.borrow_mut().healing.clear();
     hosts.iter().for_each(|&host| client.corrupt(host, DISPUTED));
