@@ -6,10 +6,8 @@ use drey_core::limits::{
 };
 use drey_core::operation::{BatchOp, Command, Operation, Reply, Write, WriteId};
 
-use super::client::{DrillClient, Stop, all_served, broken, ensure, key, put};
-
-/// How many writes are sent at once.
-const CHUNK_LEN: usize = 500;
+use super::client::{CHUNK_LEN, DrillClient, Stop, all_served, broken, ensure, key, put};
+use crate::workloads::programs::owner;
 
 /// Large or many replies push the oldest ones out. A session then refuses to repeat that write,
 /// but an idempotency key is forgotten.
@@ -17,13 +15,31 @@ pub(super) fn large_replies(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     client.apply([put("large", vec![7; FORMER_VALUE_BYTES_MAX])])?;
     let count = client.batch([BatchOp::Increment { key: key("count"), by: 1 }, BatchOp::Get { key: key("large") }]);
-    let applied = match client.rng.below(3) {
-        0 => fill_idempotency_keys(client, &count)?,
-        1 => fill_session(client, &count)?,
-        _ => use_many_idempotency_keys(client)?,
+    let applied = match client.rng.chance(500) {
+        true => fill_idempotency_keys(client, &count)?,
+        false => use_many_idempotency_keys(client)?,
     };
+    let applied = applied + fill_session(client, &count)?;
     let counted = client.get("count")?;
     ensure("the right writes were applied", counted == Some(applied.to_string().into()), (counted, applied))
+}
+
+/// Two owners use the same idempotency key, and neither reaches the session of the other.
+pub(super) fn owners(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.use_new_bucket();
+    client.create(None, None)?;
+    let count = client.batch([BatchOp::Increment { key: key("count"), by: 1 }]);
+    let of = |number, id: WriteId| with_id(count.clone(), id.owned_by(owner(number)));
+    let keyed = |request| WriteId::from_idempotency_key(b"shared", request);
+    let open = Operation::Write(Command::open_session_for(owner(1), client.bucket.clone()));
+    let session = WriteId::in_session(opened(client.succeeds(open)?)?, 1, 1);
+    for write in [of(1, keyed(b"a")), of(2, keyed(b"b")), of(1, keyed(b"a")), of(1, session), of(1, session)] {
+        client.succeeds(write)?;
+    }
+    client.fails("an idempotency key belongs to one request", of(1, keyed(b"b")), "invalid_argument")?;
+    client.fails("a session belongs to one owner", of(2, session), "session_expired")?;
+    let counted = client.get("count")?;
+    ensure("each write of each owner is applied once", counted == Some("3".into()), counted)
 }
 
 /// Returns how often `count` must have been applied.
@@ -73,7 +89,11 @@ fn fill_session(client: &mut DrillClient<'_>, count: &Operation) -> Result<u64, 
 }
 
 pub(super) fn open_session(client: &mut DrillClient<'_>) -> Result<u64, Stop> {
-    match client.succeeds(client.write(Write::OpenSession))? {
+    opened(client.succeeds(client.write(Write::OpenSession))?)
+}
+
+fn opened(reply: Reply) -> Result<u64, Stop> {
+    match reply {
         Reply::SessionOpened { session } => Ok(session),
         reply => Err(broken("a session is opened", reply)),
     }

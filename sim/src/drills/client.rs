@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{
-    BatchOp, BucketInfo, ChangesRead, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write,
+    BatchOp, BucketInfo, ChangesRead, Command, Entry, ExtendedWrite, Operation, Page, ReadMode, ReadOp, Reply, Write,
 };
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, RequestId, Version};
@@ -22,6 +22,8 @@ const DEADLINE_MS: u64 = 15_000;
 /// How often a request is sent while its group has no leader, and the pause between two attempts.
 pub(super) const ATTEMPTS_MAX: usize = 50;
 const RETRY_MS: u64 = 200;
+/// The most small writes in a batch or in a datagram. They fit into the smallest log segments.
+pub(super) const CHUNK_LEN: usize = 500;
 
 /// Why a drill ends early.
 pub(super) enum Stop {
@@ -49,6 +51,8 @@ pub(super) struct DrillClient<'a> {
     pub host: usize,
     /// The bucket of the requests, which no other client knows.
     pub bucket: BucketName,
+    /// How often it has changed to a new bucket.
+    new_buckets: usize,
 }
 
 impl<'a> DrillClient<'a> {
@@ -56,7 +60,7 @@ impl<'a> DrillClient<'a> {
         let mut rng = Rng::stream(plan.seed, "drills", 1);
         let host = *rng.pick(&world.member_hosts());
         let bucket = bucket_name(format!("drill-{}", rng.below(100)));
-        DrillClient { world, plan, rng, host, bucket }
+        DrillClient { world, plan, rng, host, bucket, new_buckets: 0 }
     }
 
     /// Returns the group of the bucket.
@@ -74,6 +78,12 @@ impl<'a> DrillClient<'a> {
     /// Returns one of these names.
     pub fn name_in(&self, group: GroupId, number: usize) -> BucketName {
         self.names_in(group).nth(number).expect("the names do not end")
+    }
+
+    /// Changes to a bucket of the same group that does not exist yet.
+    pub fn use_new_bucket(&mut self) {
+        self.bucket = self.name_in(self.group(), self.new_buckets);
+        self.new_buckets += 1;
     }
 
     /// Sends requests in one datagram, without waiting.
@@ -136,6 +146,20 @@ impl<'a> DrillClient<'a> {
         ensure(claim, has_code(&answer, code), answer)
     }
 
+    /// Returns the reply to an extended write of the bucket, which must succeed.
+    pub fn extended(&mut self, write: ExtendedWrite) -> Result<Reply, Stop> {
+        let write = write.into_write().map_err(|error| broken("a write is valid", error))?;
+        self.succeeds(self.write(write))
+    }
+
+    /// Like [`DrillClient::fails`], for an extended write. Some are refused before they can be sent.
+    pub fn refuses(&mut self, claim: &str, write: ExtendedWrite, code: &str) -> Result<(), Stop> {
+        match write.into_write() {
+            Ok(write) => self.fails(claim, self.write(write), code),
+            Err(error) => ensure(claim, error.code() == code, error),
+        }
+    }
+
     /// Returns a write to the bucket.
     pub fn write(&self, write: Write) -> Operation {
         Operation::Write(Command { bucket: self.bucket.clone(), id: None, write })
@@ -190,6 +214,12 @@ impl<'a> DrillClient<'a> {
         }
     }
 
+    /// Applies any number of small writes.
+    pub fn apply_in_chunks(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<(), Stop> {
+        let ops: Vec<BatchOp> = ops.into_iter().collect();
+        ops.chunks(CHUNK_LEN).try_for_each(|ops| self.apply(ops.to_vec()).map(drop))
+    }
+
     /// Returns the value of a key.
     pub fn get(&mut self, name: &str) -> Result<Option<Bytes>, Stop> {
         match self.succeeds(self.read(ReadOp::Get { bucket: self.bucket.clone(), key: key(name) }))? {
@@ -200,14 +230,20 @@ impl<'a> DrillClient<'a> {
 
     /// Returns the entries of all pages of a scan, without values.
     pub fn list(&mut self, range: KeyRange) -> Result<Vec<Entry>, Stop> {
-        let (mut entries, mut operation) = (Vec::new(), self.read(self.scan(range, true)));
+        Ok(self.pages(self.scan(range, true))?.into_iter().flat_map(|page| page.entries).collect())
+    }
+
+    /// Returns all pages of a scan.
+    pub fn pages(&mut self, scan: ReadOp) -> Result<Vec<Page>, Stop> {
+        let (mut pages, mut operation) = (Vec::new(), self.read(scan));
         loop {
             let page = match self.succeeds(operation)? {
                 Reply::Page(page) => page,
                 reply => return Err(broken("a scan has pages", reply)),
             };
-            entries.extend(page.entries);
-            let Some(view) = page.next else { return Ok(entries) };
+            let next = page.next;
+            pages.push(page);
+            let Some(view) = next else { return Ok(pages) };
             // The mode of later pages makes no difference.
             operation = self.read(ReadOp::ScanNext { view });
         }

@@ -23,6 +23,7 @@ mod large_copy;
 mod leases;
 mod members;
 mod overload;
+mod rare_operations;
 mod recovery;
 mod snapshots;
 mod stalls;
@@ -40,6 +41,7 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 use client::{DrillClient, Stop};
+use rare_operations::rare_operations;
 
 /// The memory for recent changes in drills with real sizes.
 const CHANGES_BYTES_MAX: usize = 16 << 20;
@@ -239,7 +241,7 @@ impl Drill {
             Drill::CorrectedClocks => clocks::corrected_clocks(client).and_then(|()| leases::unrenewed_leases(client)),
             Drill::SteadyUse => steady_use::steady_use(client),
             Drill::SlowSnapshot => steady_use::slow_snapshot(client).and_then(|()| large_copy::large_copy(client)),
-            Drill::LaggingFollower => lagging_follower::lagging_follower(client),
+            Drill::LaggingFollower => lagging_follower::lagging_follower(client).and_then(|()| rare_operations(client)),
         }
     }
 }

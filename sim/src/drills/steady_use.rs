@@ -7,14 +7,12 @@ use drey_core::operation::{Operation, Page, ReadOp, Reply, Write, WriteId};
 use drey_core::{Version, ViewId};
 
 use super::cached_replies::{open_session, with_id};
-use super::client::{DrillClient, Stop, all_served, broken, has_code, is_leaderless, prefix, put, violated};
+use super::client::{CHUNK_LEN, DrillClient, Stop, all_served, broken, has_code, is_leaderless, prefix, put, violated};
 use crate::world::{TICK_MS, World};
 
 const INVARIANT: &str = "what is used does not time out";
 /// The number of uses. Together, the pauses between them exceed each limit.
 const USES: usize = 3;
-/// The most small writes in a batch or in a datagram. They fit into the smallest log segments.
-const CHUNK_LEN: usize = 500;
 
 /// The size of a slow snapshot's chunks.
 pub(super) const CHUNK_BYTES: usize = 2 << 10;
@@ -27,8 +25,7 @@ const CHUNKS_PER_SECOND: u64 = 8;
 pub(super) fn steady_use(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.change_settings(0, 0);
     client.create(None, None)?;
-    let puts: Vec<_> = (0..=USES * SCAN_PAGE_ENTRIES_MAX).map(|number| put(format!("k{number}"), "")).collect();
-    puts.chunks(CHUNK_LEN).try_for_each(|puts| client.apply(puts.to_vec()).map(drop))?;
+    client.apply_in_chunks((0..=USES * SCAN_PAGE_ENTRIES_MAX).map(|number| put(format!("k{number}"), "")))?;
     let mut version = client.apply([put("watched", "")])?;
     client.await_agreement()?;
     let installed = client.world.shared.borrow().coverage.snapshots;

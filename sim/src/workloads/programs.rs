@@ -100,7 +100,8 @@ pub(crate) fn task_of(operation: &Operation) -> Option<(Program, Task)> {
     Some((program, task))
 }
 
-fn owner(number: u64) -> Owner {
+/// Returns one of endless owners. The first is anonymous.
+pub(crate) fn owner(number: u64) -> Owner {
     let identity = Identity {
         name: String::new(),
         token: None,

@@ -94,11 +94,7 @@ impl Interpreter {
             (0..FLEETING_KEYS).try_for_each(|number| view.get(&key_of("fleeting", number)).map(drop))?;
         }
         if read == Read::WithNote {
-            let note = key_of("note", rng.below(KEYS as u64));
-            let (version, entry) = (view.current_version(&note)?, view.get(&note)?);
-            if version != entry.as_ref().map_or(Version(0), |entry| entry.version) {
-                return Err(Error::invalid(format!("{entry:?} does not have its version {version}")).into());
-            }
+            compare_versions(view, &key_of("note", rng.below(KEYS as u64)))?;
         }
         let version = match read {
             Read::Get | Read::AmongFleeting | Read::WithNote => view.get(&seen)?.map(|entry| entry.version),
@@ -109,11 +105,26 @@ impl Interpreter {
         };
         let text = Bytes::from(version.unwrap_or_default().0.to_string());
         match self.ends.pick(rng) {
-            End::Note => view.put(&key_of("note", number as usize % KEYS), text.clone(), None),
+            End::Note => {
+                let note = key_of("note", number as usize % KEYS);
+                view.put(&note, text.clone(), None);
+                if view.current_version(&note)? <= version.unwrap_or_default() {
+                    return Err(Error::invalid("its own write does not have a later version").into());
+                }
+            }
             End::Reply => {}
             End::Fail => return Err(Error::invalid(String::from_utf8_lossy(&[FAILS, &text].concat())).into()),
         }
         Ok(text)
+    }
+}
+
+/// Reads the version of a key twice, and then its entry.
+fn compare_versions(view: &mut Overlay, key: &Key) -> Result<(), Stop> {
+    let (versions, entry) = ([view.current_version(key)?, view.current_version(key)?], view.get(key)?);
+    match versions == [entry.map_or(Version(0), |entry| entry.version); 2] {
+        true => Ok(()),
+        false => Err(Error::invalid(format!("{entry:?} does not have the versions {versions:?}")).into()),
     }
 }
 

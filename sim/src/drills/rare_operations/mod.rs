@@ -1,0 +1,17 @@
+//! Requests that need a state which random clients seldom have. They are cheap, so they follow the most
+//! frequent drill.
+
+mod archives;
+mod collections;
+mod histories;
+mod keyspaces;
+
+use super::cached_replies;
+use super::client::{DrillClient, Stop};
+
+pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    histories::histories(client)?;
+    keyspaces::keyspaces(client)?;
+    collections::collections(client)?;
+    cached_replies::owners(client)
+}
