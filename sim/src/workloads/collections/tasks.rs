@@ -164,7 +164,18 @@ impl Interpreter {
                 let expected = found.model.exists().then_some(ttl_ms);
                 same("a new time to live", view.get(&key)?.map(|entry| entry.ttl_ms), expected)
             }
-            Command::Rename => rename(view, found, &random_key(rng)),
+            Command::Rename => {
+                let to = random_key(rng);
+                if rng.chance(500) {
+                    return rename(view, found, &to);
+                }
+                // The task knows what the rename replaces, and continues with the new name.
+                Found::at(view, to.clone())?;
+                rename(view, found, &to)?;
+                let mut moved = Found::at(view, to)?;
+                moved.join(view)?;
+                self.edit(view, moved, rng)
+            }
             Command::ScanKeys => scan_keys(view, rng),
         }
     }
