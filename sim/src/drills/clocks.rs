@@ -34,13 +34,16 @@ pub(super) fn corrected_clocks(client: &mut DrillClient<'_>) -> Result<(), Stop>
     let count = keyed(client.batch([BatchOp::Increment { key: key("count"), by: 1 }]), "count", "once");
     client.succeeds(count.clone())?;
     let mut keys = vec![write(client, "before")?];
-    let lease = grant(client)?;
+    let mut lease = grant(client)?;
 
     let by_ms = *client.rng.pick(&[5_000, HOUR_MS, IDEMPOTENCY_KEY_MS_MAX + HOUR_MS]);
     // Such members have raised the terms to the highest one that the present wall clocks allow.
     let may_go_back = Scenario::draw(client.plan) != Some(Scenario::ByzantineMembers);
     let is_back = may_go_back && client.rng.chance(300);
-    set_clocks(client, if is_back { -by_ms.cast_signed() } else { by_ms.cast_signed() })?;
+    if set_clocks(client, if is_back { -by_ms.cast_signed() } else { by_ms.cast_signed() })? == Timing::WhileDown {
+        // A leader that has not seen its group serve since its own start assumes an outage.
+        lease.answered_ms = client.world.now_ms();
+    }
     if client.rng.chance(300)
         && let Ok((_, follower)) = client.leader_and_follower()
     {
@@ -90,7 +93,7 @@ enum Timing {
 }
 
 /// Sets the wall clocks. That of the leader may be left out, if the others are a majority.
-fn set_clocks(client: &mut DrillClient<'_>, by_ms: i64) -> Result<(), Stop> {
+fn set_clocks(client: &mut DrillClient<'_>, by_ms: i64) -> Result<Timing, Stop> {
     let mut hosts = client.world.member_hosts();
     client.rng.shuffle(&mut hosts);
     // With fewer than three voters, each of them is needed.
@@ -114,7 +117,7 @@ fn set_clocks(client: &mut DrillClient<'_>, by_ms: i64) -> Result<(), Stop> {
             client.world.run_for(client.plan.timing.election_ms() / 2)?;
         }
     }
-    Ok(())
+    Ok(order)
 }
 
 fn write(client: &mut DrillClient<'_>, name: &'static str) -> Result<WrittenKey, Stop> {
