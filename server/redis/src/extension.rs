@@ -1,4 +1,4 @@
-//! What the Redis interface adds to a node: it runs [tasks](crate::task), and answers the questions
+//! What the Redis interface adds to a node: it runs [tasks](crate::interpreter), and answers the questions
 //! that concern the whole cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,8 +11,8 @@ use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
 use prost::{Enumeration, Message};
 
-use crate::subscriptions::hub;
-use crate::{blocking, script, task};
+use crate::interpreter::{interpret, script};
+use crate::{hub, waiters};
 
 /// Lets a node run the commands that its peers forward, and deliver their messages.
 pub fn extend(node: &NodeHandle) {
@@ -67,12 +67,12 @@ impl Extension for Redis {
     fn run(&self, task: &Task, view: &mut Overlay) -> Outcome {
         let defect =
             |_| Outcome::Failed(Error::Refused("the commands met a defect in drey: see the leader's log".into()));
-        catch_unwind(AssertUnwindSafe(|| task::interpret(task, view))).unwrap_or_else(defect)
+        catch_unwind(AssertUnwindSafe(|| interpret(task, view))).unwrap_or_else(defect)
     }
 
     fn wake(&self, woken: &[Waiter]) -> Option<Bytes> {
         let waiters =
-            Some(blocking::wake(woken.iter().map(|waiter| waiter.number))).filter(|others| !others.is_empty())?;
+            Some(waiters::wake(woken.iter().map(|waiter| waiter.number))).filter(|others| !others.is_empty())?;
         Some(Question { topic: Topic::Wake.into(), waiters, ..Question::default() }.encode_to_vec().into())
     }
 
@@ -101,7 +101,7 @@ impl Question {
                 answer.names = found.unwrap_or_default();
             }
             Topic::Patterns => answer.names = hub::patterns(&bucket),
-            Topic::Wake => drop(blocking::wake(self.waiters.iter().copied())),
+            Topic::Wake => drop(waiters::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),
         }
         answer

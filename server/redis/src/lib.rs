@@ -1,273 +1,34 @@
 //! The Redis interface. It translates each command into calls of [`drey_service`], and their
 //! replies into those of Redis.
 //!
-//! All commands that have arrived run in order, with as few operations as possible, while the
-//! replies to earlier ones are still being sent.
+//! A module imports only modules that follow it in this list:
 //!
-//! - [`request`] parses requests, within [`request_memory`], and [`value`] encodes replies;
-//! - [`output`] is the connection, with the replies that wait to be sent;
-//! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
-//! - [`commands`] is the table of commands, and [`refusal`] that of errors;
-//! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets, with [`cursors`] and
-//!   [`drey_service::pattern`] for `SCAN`;
-//! - [`task`] brings commands to their bucket's executor, where [`extension`] runs them;
-//! - [`blocking`] lets commands wait for elements;
-//! - [`script`] runs scripts, and [`shared_cache`] keeps them and the cursors for their owners;
-//! - [`subscriptions`] sends published messages, and notifications of changed keys;
-//! - [`clients`] and [`info`] have the information for Redis tools.
+//! - [`connection`] serves a client, on the node that the client has reached;
+//! - [`extension`] is what a node calls for tasks, and for the questions of other members;
+//! - [`interpreter`] runs commands and scripts on the leader of their bucket;
+//! - [`hub`] has the subscribers of this process, [`waiters`] its blocked clients, and [`lookups`] its
+//!   counts of hits and misses;
+//! - [`databases`] maps the numbers of databases to buckets;
+//! - [`commands`] is the table of commands, with the meaning of each;
+//! - [`value`] encodes replies, [`refusal`] is the table of errors, and [`doubles`] formats numbers;
+//! - [`shared_cache`] keeps scripts and cursors for their owners.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts use some functions"))]
 
-mod batch;
-mod blocking;
-mod clients;
 mod commands;
-mod cursors;
+mod connection;
+mod databases;
 mod doubles;
 mod extension;
-mod info;
-mod keyspace;
-mod output;
+mod hub;
+mod interpreter;
+mod lookups;
 mod refusal;
-mod request;
-mod request_memory;
-#[cfg(feature = "scripts")]
-mod script;
-#[cfg(not(feature = "scripts"))]
-#[path = "without_scripts.rs"]
-mod script;
-mod session;
 mod shared_cache;
-mod subscriptions;
-mod task;
-mod transaction;
 mod value;
+mod waiters;
 
-use std::cell::Cell;
-use std::future::poll_fn;
-use std::io;
-use std::pin::pin;
-use std::rc::Rc;
-use std::task::Poll;
-use std::time::Duration;
-
-use bytes::Bytes;
-use drey_io::runtime;
-use drey_service::budgets::Closed;
-use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TIMEOUT_DEFAULT_MS, TimeSlice};
+pub use connection::serve;
 pub use extension::extend;
-use futures_lite::future::{self, BoxedLocal};
-use output::Connection;
-use refusal::Refusal;
 pub use refusal::code_of;
-use request::{ARGUMENT_BYTES, FREE_BYTES_MAX, Parser, Request};
-use request_memory::RequestMemory;
-use session::Session;
-use value::Value;
-
-/// The maximum number of requests that are parsed before they run.
-const REQUESTS_MAX: usize = 1_024;
-
-/// The maximum memory of these requests, not counting the last one.
-const REQUEST_BYTES_MAX: usize = 512 << 10;
-
-/// A connection keeps room for this many strings between its requests.
-const STRINGS_KEPT_MAX: usize = 512;
-
-/// The time limit for the client to close its side of a connection.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
-
-/// Serves a connection that speaks the Redis protocol, until either side ends it, or until it must
-/// be closed because it keeps other clients waiting.
-pub fn serve(
-    backend: AnyBackend,
-    (client, closed): (Rc<Client>, Closed),
-    caller: Caller,
-    stream: Socket,
-) -> BoxedLocal<io::Result<()>> {
-    backend.node().into_iter().for_each(extend);
-    let closed = async {
-        // An error means that the connection will never be closed from here.
-        if closed.await.is_err() {
-            future::pending::<()>().await;
-        }
-        Ok(())
-    };
-    Box::pin(future::or(client.in_turns(serve_client(backend, Rc::clone(&client), caller, stream)), closed))
-}
-
-async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, stream: Socket) -> io::Result<()> {
-    // A client that reads late waits for itself, before its replies lack memory.
-    let queue_bytes_max = client.limits().client_reply_bytes.max().min(client.limits().reply_bytes.max() / 2);
-    let connection = Connection::new(stream, queue_bytes_max as usize);
-    let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
-    let has_waited = Cell::new(false);
-    let mut serving = pin!(serve_requests(&call, &connection, &has_waited));
-    let mut outcome: Option<io::Result<()>> = None;
-    poll_fn(|context| {
-        has_waited.set(true);
-        loop {
-            if outcome.is_none()
-                && let Poll::Ready(ended) = serving.as_mut().poll(context)
-            {
-                outcome = Some(ended);
-            }
-            let was_full = connection.is_full();
-            let sent = connection.poll_send(&call, context)?;
-            match &outcome {
-                Some(ended) if sent.is_ready() || ended.is_err() => return Poll::Ready(io::Result::Ok(())),
-                // The requests wait for room for their replies, and now there is some.
-                None if was_full && !connection.is_full() => {}
-                None if sent.is_ready() && connection.takes_sent() => {}
-                _ => return Poll::Pending,
-            }
-        }
-    })
-    .await?;
-    outcome.unwrap_or(Ok(()))?;
-    let late = async {
-        runtime::sleep(CLOSE_WITHIN).await;
-        Ok(())
-    };
-    future::or(connection.close(), late).await
-}
-
-/// Parsed requests that have not run yet.
-#[derive(Default)]
-struct ParsedRequests {
-    /// The strings of all requests, one request after the other.
-    strings: Vec<Bytes>,
-    /// The end of each request in `strings`.
-    ends: Vec<usize>,
-    /// About the memory of all requests, and of the last one. Only that can be a large one.
-    bytes: usize,
-    last_bytes: usize,
-}
-
-impl ParsedRequests {
-    fn requests(&self) -> Vec<&[Bytes]> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(start, end)| &self.strings[*start..*end]).collect()
-    }
-
-    fn clear(&mut self) {
-        if self.strings.capacity() > STRINGS_KEPT_MAX {
-            self.strings = Vec::new();
-        }
-        self.strings.clear();
-        self.ends.clear();
-        (self.bytes, self.last_bytes) = (0, 0);
-    }
-}
-
-/// Runs the requests of the client, until it disconnects or must be disconnected. Each poll of the
-/// connection sets `has_waited`.
-async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<bool>) -> io::Result<()> {
-    let mut session = Session::new(call);
-    let mut parser = Parser::new(call.client().limits().call_request_bytes.max() as usize);
-    let mut memory = RequestMemory::default();
-    let mut pending = ParsedRequests::default();
-    loop {
-        let parsed = parse(&mut parser, &mut pending);
-        let is_complete = parsed.is_ok() && pending.ends.is_empty();
-        if !run(call, connection, &mut session, &pending, &mut memory).await {
-            return Ok(());
-        }
-        pending.clear();
-        match parsed {
-            Ok(None) if is_complete => {}
-            Ok(None) => continue,
-            Ok(Some((name, why))) => {
-                connection.reply(call, session.protocol, [&Value::Error(Refusal::error(why))]);
-                session.note_refusal(&name);
-                continue;
-            }
-            Err(error) => {
-                connection.reply(call, session.protocol, [&Value::Error(Refusal::error(error))]);
-                return Ok(());
-            }
-        }
-        // Without memory, the connection ends. So nothing runs that relies on the refused command.
-        let (bytes, missing) = parser.incomplete();
-        if let Err(refusal) = memory.expect(call, bytes, missing).await {
-            connection.reply(call, session.protocol, [&Value::Error(refusal)]);
-            return Ok(());
-        }
-        // Let the replies be sent, and give other clients a turn, however fast this one sends.
-        if !has_waited.get() {
-            runtime::yield_now().await;
-        }
-        if parser.resume() {
-            has_waited.set(false);
-            continue;
-        }
-        let received = session.read(call, connection, parser.space()).await?;
-        has_waited.set(false);
-        if received == 0 {
-            return Ok(());
-        }
-        memory.receive(received);
-        parser.receive(received);
-    }
-}
-
-/// Parses requests that have arrived, as many as run at once. If the next one was discarded,
-/// returns its name and the reason.
-fn parse(parser: &mut Parser, pending: &mut ParsedRequests) -> Result<Option<(Bytes, String)>, request::ProtocolError> {
-    while pending.ends.len() < REQUESTS_MAX && pending.bytes < REQUEST_BYTES_MAX && pending.last_bytes <= FREE_BYTES_MAX
-    {
-        let start = pending.strings.len();
-        match parser.next(&mut pending.strings)? {
-            Some(Request::Complete) => {
-                pending.last_bytes = pending.strings[start..].iter().map(|string| string.len() + ARGUMENT_BYTES).sum();
-                pending.bytes += pending.last_bytes;
-                pending.ends.push(pending.strings.len());
-            }
-            Some(Request::TooLarge { name, why }) => return Ok(Some((name, why))),
-            None => break,
-        }
-    }
-    Ok(None)
-}
-
-/// Runs requests in order. Returns whether the session continues.
-async fn run(
-    call: &Call,
-    connection: &Connection,
-    session: &mut Session,
-    pending: &ParsedRequests,
-    memory: &mut RequestMemory,
-) -> bool {
-    let requests = pending.requests();
-    clients::count_commands(requests.len());
-    let mut rest = requests.as_slice();
-    // Most requests are one step, and need no clock.
-    let mut slice = None;
-    while !rest.is_empty() {
-        connection.wait_for_room().await;
-        let call = call.new_part(TIMEOUT_DEFAULT_MS);
-        if let Err(error) = call.client().check_admitted() {
-            connection.reply(&call, session.protocol, [&Value::Error(error.into())]);
-            return false;
-        }
-        call.begin(memory.take(), TIMEOUT_DEFAULT_MS, false);
-        call.keep_request();
-        let guard = call.client().begin();
-        let count = session.run(&call, rest, connection).await;
-        // A client that waits has no call in progress.
-        drop(guard);
-        if count == 0 {
-            connection.pending_bytes.set(pending.bytes);
-            Box::pin(session.block(&call, rest[0], connection)).await;
-        }
-        rest = &rest[count.max(1)..];
-        if session.has_ended {
-            return false;
-        }
-        if !rest.is_empty() {
-            slice.get_or_insert_with(TimeSlice::begin).yield_if_used().await;
-        }
-    }
-    true
-}

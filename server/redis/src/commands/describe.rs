@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 
-use super::Command;
-use crate::batch::Invocation;
+use super::{Command, Invocation, invocation};
 use crate::refusal::Refusal;
-use crate::session::invocation;
 use crate::value::Value;
 
 /// The maximum number of commands that `COMMAND` describes at once. A description takes a thousand

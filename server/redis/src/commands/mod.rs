@@ -6,20 +6,26 @@
 //! - [`on_view`] runs planned commands in scripts;
 //! - [`options`] parses their common options, and [`room`] measures their replies;
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
-//!   [`session`](crate::session) runs;
+//!   the session of a connection runs;
+//! - [`scan`] has the options and patterns of `SCAN` and its relatives, and [`cursors`] their positions;
+//! - [`mod@invocation`] finds the command of a request, and [`wait`] says what a blocked one waits for;
 //! - [`docs`] and [`describe`] describe all commands for clients.
 
 pub(crate) mod collections;
+pub(crate) mod cursors;
 pub(crate) mod describe;
 pub(crate) mod docs;
 mod expiry;
+mod invocation;
 mod keys;
 mod numbers;
 mod on_view;
 mod options;
 pub(crate) mod room;
+pub(crate) mod scan;
 mod server;
 mod strings;
+mod wait;
 
 use std::sync::LazyLock;
 
@@ -35,11 +41,15 @@ use drey_service::overlay::Unread;
 use rustc_hash::FxHashMap;
 
 use crate::refusal::Refusal;
-use crate::task::Wait;
 use crate::value::Value;
+pub(crate) use invocation::{Invocation, invocation};
 pub(crate) use keys::type_of;
-
 pub(crate) use options::{integer, is};
+pub(crate) use server::time;
+pub(crate) use wait::Wait;
+
+/// The version of Redis with the same commands. Clients use it to decide which commands they send.
+pub(crate) const REDIS_VERSION: &str = "7.2.0";
 
 /// A command.
 #[derive(Debug)]

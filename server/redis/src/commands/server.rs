@@ -1,7 +1,12 @@
-//! The table of commands about the connection, the server and whole buckets, which
-//! [`session`](crate::session) runs, and of [scripts](crate::script).
+//! The table of commands about the connection, the server and whole buckets, which a session runs,
+//! and of scripts. `TIME` is here because both a session and a script answer it.
+
+use std::time::Duration;
+
+use drey_io::runtime;
 
 use super::{Action, Command, Keys};
+use crate::value::Value;
 
 const fn session(name: &'static str, syntax: &'static str, since: &'static str, summary: &'static str) -> Command {
     Command::new(name, syntax, since, summary, Keys::None, Action::Session)
@@ -78,3 +83,9 @@ pub(super) static COMMANDS: &[Command] = &[
     script("EVALSHA_RO", "sha1 numkeys [key ...] [arg ...]", "7.0.0", "Runs a known script that must not write."),
     session("SCRIPT", "subcommand [argument ...]", "2.6.0", "Manages scripts: LOAD, EXISTS, FLUSH, KILL."),
 ];
+
+/// `TIME`.
+pub(crate) fn time() -> Value {
+    let now = Duration::from_millis(runtime::now().wall_ms);
+    Value::Array(vec![Value::text(now.as_secs().to_string()), Value::text(now.subsec_micros().to_string())])
+}

@@ -12,10 +12,9 @@ use rand::{Rng, SeedableRng};
 use super::arguments::negatable;
 use super::{Answer, Open, open, strings};
 use crate::commands::room::Room;
-use crate::commands::{Stop, is};
-use crate::cursors;
+use crate::commands::scan::{SCAN_COUNT_DEFAULT, checked_pattern, matching_steps, parse_count, parse_cursor, scanned};
+use crate::commands::{Stop, cursors, is};
 use crate::doubles::redis_text;
-use crate::keyspace::{SCAN_COUNT_DEFAULT, checked_pattern, matching_steps, parse_count, parse_cursor, scanned};
 use crate::refusal::Refusal;
 use crate::value::Value;
 

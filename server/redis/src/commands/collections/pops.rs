@@ -9,9 +9,8 @@ use drey_service::collections::Kind;
 
 use super::arguments::{at_least, either, float, pairs};
 use super::{Answer, Open, lists, open, sorted_sets};
-use crate::commands::{Stop, is};
+use crate::commands::{Stop, Wait, is};
 use crate::refusal::Refusal;
-use crate::task::Wait;
 use crate::value::Value;
 
 /// An end of a collection.

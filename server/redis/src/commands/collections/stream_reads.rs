@@ -14,9 +14,8 @@ use super::consumer_groups::{Extent, now_ms, open_group, save_activity};
 use super::pops::{End, checked_timeout};
 use super::streams::{Entry, entries_reply, parse_id};
 use super::{Answer, Open, open};
-use crate::commands::{Stop, integer};
+use crate::commands::{Stop, Wait, integer};
 use crate::refusal::{Refusal, repeat};
-use crate::task::Wait;
 use crate::value::Value;
 
 /// The most that a read writes about its deliveries. The consumer gets the other entries with its next one.

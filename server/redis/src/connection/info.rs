@@ -1,0 +1,175 @@
+//! `INFO` and `CONFIG`: the information for Redis tools, as far as it exists in drey.
+
+use std::fmt::Write;
+
+use drey_core::operation::BucketInfo;
+use drey_io::NodeStatus;
+use drey_service::pattern::Pattern;
+use drey_service::{Call, TimeSlice, buckets, status};
+
+use super::clients::{self, Counts};
+use crate::commands::{REDIS_VERSION, is};
+use crate::databases::database_of;
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// `INFO`, with all sections or the named ones.
+pub(crate) async fn info(call: &Call, sections: &[bytes::Bytes]) -> Result<Value, Refusal> {
+    let wants = |name: &str| {
+        let all = ["all", "everything", "default"];
+        sections.is_empty()
+            || sections.iter().any(|section| is(section, name) || all.iter().any(|all| is(section, all)))
+    };
+    let node = status::status(call).await?;
+    // Only the numbers of keys need a quorum.
+    let keyspace = if wants("keyspace") { buckets::list(call, "d").await.unwrap_or_default() } else { Vec::new() };
+    let mut text = String::new();
+    for (name, fields) in describe(&node, clients::counts(), &keyspace) {
+        if wants(name) {
+            // Writing to a string does not fail.
+            let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });
+            for (field, value) in fields {
+                let _ = write!(text, "{field}:{value}\r\n");
+            }
+        }
+    }
+    Ok(Value::Text(text))
+}
+
+type Section = (&'static str, Vec<(String, String)>);
+
+fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<Section> {
+    let section = |name, fields: &[(&str, &dyn std::fmt::Display)]| {
+        (name, fields.iter().map(|(field, value)| ((*field).to_owned(), value.to_string())).collect())
+    };
+    let address = node.members.iter().find(|member| member.id == node.node).map(|member| member.address.as_str());
+    let port = address.and_then(|address| address.rsplit_once(':')).map_or("0", |(_, port)| port);
+    let memory = node.memory_bytes;
+    let keys = keyspace.iter().filter_map(|bucket| {
+        let database = u8::try_from(database_of(&bucket.name)).ok()?;
+        let keys = bucket.keys_estimate;
+        (keys > 0).then(|| (format!("db{database}"), format!("keys={keys},expires=0,avg_ttl=0")))
+    });
+    let (seconds, days) = (node.uptime_ms / 1_000, node.uptime_ms / 86_400_000);
+    let [user, system] = drey_io::metrics::cpu_times().map(|time| format!("{:.6}", time.as_secs_f64()));
+    let memory_human = format!("{:.2}M", memory as f64 / f64::from(1 << 20));
+    vec![
+        section(
+            "Server",
+            &[
+                ("redis_version", &REDIS_VERSION),
+                ("redis_mode", &"standalone"),
+                ("drey_version", &node.version_of(node.node)),
+                ("drey_node", &node.name),
+                ("drey_cluster", &node.cluster),
+                ("os", &std::env::consts::OS),
+                ("arch_bits", &usize::BITS),
+                ("process_id", &std::process::id()),
+                ("run_id", &node.cluster),
+                ("tcp_port", &port),
+                ("uptime_in_seconds", &seconds),
+                ("uptime_in_days", &days),
+            ],
+        ),
+        section(
+            "Clients",
+            &[
+                ("connected_clients", &counts.connected_now),
+                ("blocked_clients", &crate::waiters::count()),
+                ("cluster_connections", &0),
+            ],
+        ),
+        section(
+            "Memory",
+            &[
+                ("used_memory", &memory),
+                ("used_memory_human", &memory_human),
+                ("used_memory_rss", &memory),
+                ("maxmemory", &0),
+                ("maxmemory_policy", &"noeviction"),
+            ],
+        ),
+        section(
+            "Persistence",
+            &[("loading", &0), ("async_loading", &0), ("aof_enabled", &1), ("rdb_bgsave_in_progress", &0)],
+        ),
+        section(
+            "Stats",
+            &[
+                ("total_connections_received", &counts.connected),
+                ("total_commands_processed", &counts.commands),
+                ("keyspace_hits", &counts.hits),
+                ("keyspace_misses", &counts.misses),
+            ],
+        ),
+        section("Replication", &[("role", &"master"), ("connected_slaves", &0)]),
+        section("CPU", &[("used_cpu_sys", &system), ("used_cpu_user", &user)]),
+        section("Cluster", &[("cluster_enabled", &0)]),
+        ("Keyspace", keys.collect()),
+    ]
+}
+
+/// The setting of Redis that enables notifications. In drey they are always enabled.
+const NOTIFICATIONS: &str = "notify-keyspace-events";
+
+/// The events that this setting can name in Redis.
+const NOTIFICATION_FLAGS: &[u8] = b"AKEg$lshzxetdmnoc";
+
+/// Redis settings whose values describe the fixed behavior of drey.
+const SETTINGS: &[(&str, &str)] = &[
+    ("appendfsync", "always"),
+    ("appendonly", "yes"),
+    ("cluster-enabled", "no"),
+    ("databases", "16"),
+    ("loglevel", "notice"),
+    ("maxmemory", "0"),
+    ("maxmemory-policy", "noeviction"),
+    (NOTIFICATIONS, "AKE"),
+    ("proto-max-bulk-len", "1572864"),
+    ("replica-read-only", "no"),
+    ("requirepass", ""),
+    ("save", ""),
+    ("slowlog-log-slower-than", "-1"),
+    ("timeout", "0"),
+];
+
+/// The maximum length of a pattern for the names of settings.
+const PATTERN_BYTES_MAX: usize = 1 << 10;
+
+/// `CONFIG GET`.
+pub(crate) async fn settings(patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
+    if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
+        return Err(Refusal::limit(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
+    }
+    let longest = SETTINGS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    let (mut is_wanted, mut slice) = ([false; SETTINGS.len()], TimeSlice::begin());
+    for pattern in patterns {
+        let matcher = Pattern::new(pattern.to_ascii_lowercase().into()).matcher(longest);
+        for (is_wanted, (name, _)) in is_wanted.iter_mut().zip(SETTINGS) {
+            *is_wanted |= matcher.matches(name.as_bytes());
+        }
+        slice.yield_if_used().await;
+    }
+    let wanted = SETTINGS.iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
+    Ok(Value::Map(wanted.map(|((name, value), _)| (Value::text(*name), Value::text(*value))).collect()))
+}
+
+/// `CONFIG SET`. Many clients enable notifications when they start, so this succeeds. It changes
+/// nothing.
+pub(crate) fn set(parameters: &[bytes::Bytes]) -> Result<Value, Refusal> {
+    let (settings @ [_, ..], []) = parameters.as_chunks() else { return Err(Refusal::arity("CONFIG|SET")) };
+    for [name, value] in settings {
+        if !is(name, NOTIFICATIONS) {
+            return Err(Refusal::limit(
+                "only notify-keyspace-events can be set: the options of 'drey start' are the other settings",
+            ));
+        }
+        if !value.iter().all(|flag| NOTIFICATION_FLAGS.contains(flag)) {
+            return Err(Refusal::new(
+                "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class \
+                 character. Use 'Ag$lshzxeKEtmdnoc'.",
+            ));
+        }
+    }
+    Ok(Value::OK)
+}

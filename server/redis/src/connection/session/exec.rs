@@ -1,0 +1,114 @@
+//! `WATCH` and `EXEC`. A transaction that meets a limit of drey, at any step, has no effects.
+
+use bytes::Bytes;
+use drey_core::name::{BucketName, Key};
+use drey_core::operation::ReadMode;
+use drey_core::{Error, Version};
+use drey_service::{Call, TimeSlice, kv};
+
+use super::Session;
+use crate::commands::{Action, Invocation, is, key};
+use crate::connection::batch::{self, Batch};
+use crate::connection::subscriptions::publish;
+use crate::connection::transaction::{Transaction, Watched};
+use crate::databases::is_unwritten;
+use crate::hub;
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+impl Session {
+    /// `WATCH`. It cannot fail in Redis, so clients may not look at its reply.
+    pub(super) async fn watch(&mut self, call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
+        let added = async {
+            let keys: Vec<Key> = names.iter().map(key).collect::<Result<_, _>>()?;
+            Watched::check_count(keys.len())?;
+            let versions = versions_of(call, &self.bucket, &keys).await?;
+            self.watched.add(call.client(), &self.bucket, keys.into_iter().zip(versions))
+        };
+        added.await.inspect_err(|_| self.watched.fail()).map(|()| Value::OK)
+    }
+
+    /// `EXEC`.
+    pub(super) async fn execute(
+        &mut self,
+        call: &Call,
+        transaction: Transaction,
+        watched: Watched,
+    ) -> Result<Value, Refusal> {
+        if transaction.is_broken {
+            return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
+        }
+        let watched = watched.for_exec(&self.bucket)?;
+        let invocations = transaction.invocations();
+        let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
+        let (on_keys, others): (Vec<_>, Vec<_>) = invocations.iter().copied().partition(is_on_keys);
+        let mut early_replies = self.run_before_commit(call, &others).await?.into_iter();
+        let batch =
+            Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
+        let Some(done) = batch::run_atomically(call, batch).await? else { return Ok(Value::NullArray) };
+        let mut done = done.into_iter();
+        let mut replies = Vec::with_capacity(invocations.len());
+        let mut slice = TimeSlice::begin();
+        for invocation in invocations {
+            let known = if is_on_keys(&invocation) { done.next() } else { early_replies.next().flatten() };
+            let reply = match known {
+                Some(reply) => reply,
+                None => self.run_command(call, invocation).await.into(),
+            };
+            publish::publish_of_script(call, &self.bucket, &reply).await;
+            replies.push(reply);
+            slice.yield_if_used().await;
+        }
+        Ok(Value::Array(replies))
+    }
+
+    /// Runs those commands of a transaction that concern no keys and have no effects, and checks the
+    /// others. So none can meet a limit after the commit. Returns None for each that must still run.
+    async fn run_before_commit(
+        &mut self,
+        call: &Call,
+        invocations: &[Invocation<'_>],
+    ) -> Result<Vec<Option<Value>>, Error> {
+        let mut replies = Vec::with_capacity(invocations.len());
+        let mut bytes = 0;
+        let mut slice = TimeSlice::begin();
+        for &invocation in invocations {
+            let Invocation { command, arguments } = invocation;
+            let tried = match command.name {
+                "PUBLISH" => hub::check_channel(&arguments[0]).map(|()| Value::Null),
+                "AUTH" => Ok(Value::OK),
+                "CLIENT" if is(&arguments[0], "SETNAME") || is(&arguments[0], "SETINFO") => Ok(Value::OK),
+                _ => self.run_command(call, invocation).await,
+            };
+            let reply = match tried {
+                Err(refusal) if refusal.is_limit() => return Err(refusal.of_transaction()),
+                reply => Value::from(reply),
+            };
+            bytes += reply.bytes();
+            call.check_reply_size(bytes)?;
+            // The replies to `CLIENT` depend on the commands before it.
+            let must_run = matches!(command.name, "PUBLISH" | "AUTH" | "CLIENT");
+            replies.push((!must_run).then_some(reply));
+            slice.yield_if_used().await;
+        }
+        Ok(replies)
+    }
+}
+
+/// Returns the version of each key, or 0. Keys with large values are read in parts, which is as good
+/// as watching them one after the other.
+async fn versions_of(call: &Call, bucket: &BucketName, keys: &[Key]) -> Result<Vec<Version>, Error> {
+    let mut versions = Vec::with_capacity(keys.len());
+    let mut part_len = keys.len();
+    while versions.len() < keys.len() {
+        let part = keys[versions.len()..].iter().take(part_len).cloned().collect();
+        match kv::get_many(call, ReadMode::Linearizable, bucket.clone(), part).await {
+            Err(Error::InvalidArgument(_)) if part_len > 1 => part_len /= 2,
+            Err(error) if is_unwritten(bucket, &error) => versions.resize(keys.len(), Version(0)),
+            entries => {
+                versions.extend(entries?.into_iter().map(|entry| entry.map_or(Version(0), |entry| entry.version)));
+            }
+        }
+    }
+    Ok(versions)
+}

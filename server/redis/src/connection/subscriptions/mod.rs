@@ -1,0 +1,243 @@
+//! `SUBSCRIBE` and `PSUBSCRIBE`: published messages, and notifications of changed keys.
+//!
+//! There is one watch for each bucket, whatever the number of subscriptions. It reads the next
+//! changes when the messages about the previous ones were sent, so nothing is queued for a client
+//! that reads slowly.
+//!
+//! - [`publish`] passes a message to the [`hub`](crate::hub) of each node, and [`messages`] to the clients;
+//! - [`channels`] knows the names of channels, and which keys a subscription needs;
+//! - [`bucket_watch`] makes the messages for all subscriptions to a bucket, and [`notifications`]
+//!   sends them;
+//! - [`changes`] has the changes of a bucket without an end.
+
+mod bucket_watch;
+mod changes;
+mod channels;
+mod messages;
+mod notifications;
+pub(crate) mod publish;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
+use drey_core::name::BucketName;
+use drey_core::system::Permission;
+use drey_service::budgets::Resource;
+use drey_service::pattern::Pattern;
+use drey_service::{Call, TimeSlice};
+use futures_lite::future;
+
+use crate::commands::{Command, Invocation};
+use crate::connection::output::Connection;
+use crate::hub::{CHANNEL_BYTES_MAX, Entry, Subscriber, Subscription};
+use crate::refusal::Refusal;
+use crate::value::{Protocol, Value};
+use bucket_watch::{BucketWatch, Interest};
+use changes::present;
+use channels::{Kind, Source};
+use notifications::Notifications;
+
+/// The maximum number of subscriptions of a connection.
+const SUBSCRIPTIONS_MAX: usize = 1_024;
+
+/// The maximum size of their names. Each change is compared with all of them.
+const NAME_BYTES_MAX: usize = 64 << 10;
+
+/// About the memory of a subscription, and of its interest in one bucket, without their names.
+const SUBSCRIPTION_BYTES: usize = 1 << 10;
+const INTEREST_BYTES: usize = 512;
+
+/// The longest channel of any kind. That of a notification has a bucket and a key.
+const LONGEST_CHANNEL_BYTES: usize = "__keyspace@__:".len() + BUCKET_NAME_BYTES_MAX + KEY_BYTES_MAX;
+const _: () = assert!(LONGEST_CHANNEL_BYTES >= CHANNEL_BYTES_MAX);
+
+/// Returns whether a command subscribes or unsubscribes.
+pub(crate) fn is_about(command: &Command) -> bool {
+    matches!(command.name, "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE")
+}
+
+/// Returns the reply to a command of a subscriber in the second version of the protocol, which
+/// allows few commands. `None` means that the command runs as usual.
+pub(crate) fn reply_to_subscriber(Invocation { command, arguments }: Invocation) -> Option<Result<Value, Refusal>> {
+    match command.name {
+        "QUIT" | "RESET" => None,
+        "PING" if arguments.len() < 2 => {
+            let message = arguments.first().cloned().unwrap_or_default();
+            Some(Ok(Value::Array(vec![Value::text("pong"), Value::Bytes(message)])))
+        }
+        name => Some(Err(Refusal::error(format_args!(
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+             context",
+            name.to_lowercase()
+        )))),
+    }
+}
+
+/// The subscriptions of a connection.
+pub(crate) struct Subscriptions {
+    names: BTreeSet<Subscription>,
+    subscriber: Subscriber,
+    notifications: Notifications,
+}
+
+impl Default for Box<Subscriptions> {
+    fn default() -> Box<Subscriptions> {
+        Box::new(Subscriptions {
+            names: BTreeSet::new(),
+            subscriber: Subscriber::new(),
+            notifications: Notifications::default(),
+        })
+    }
+}
+
+impl Subscriptions {
+    /// Returns the number of channels and of patterns.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let channels = self.names.iter().filter(|name| matches!(name, Subscription::Channel(_))).count();
+        (channels, self.names.len() - channels)
+    }
+
+    /// Subscribes or unsubscribes. Returns a message for each channel or pattern.
+    pub(crate) async fn run(
+        &mut self,
+        call: &Call,
+        bucket: &BucketName,
+        Invocation { command, arguments }: Invocation<'_>,
+    ) -> Result<Vec<Value>, Refusal> {
+        let is_pattern = command.name.starts_with('P');
+        let named = |name: &Bytes| {
+            // Copy the name, because the buffer in which it arrived is much larger.
+            let name = Bytes::copy_from_slice(name);
+            if is_pattern { Subscription::Pattern(Pattern::new(name)) } else { Subscription::Channel(name) }
+        };
+        let mut named: Vec<_> = arguments.iter().map(named).collect();
+        let subscribes = !command.name.ends_with("UNSUBSCRIBE");
+        if subscribes {
+            self.subscribe(call, bucket, &named).await?;
+        } else if named.is_empty() {
+            let is_same_kind = |name: &&Subscription| matches!(name, Subscription::Pattern(_)) == is_pattern;
+            named = self.names.iter().filter(is_same_kind).cloned().collect();
+        }
+        let message = |name: Value, count: usize| {
+            Value::Push(vec![Value::text(command.name.to_lowercase()), name, Value::Integer(count as i64)])
+        };
+        let mut messages = Vec::with_capacity(named.len().max(1));
+        for name in named {
+            let text = Value::Bytes(name.name().clone());
+            if subscribes {
+                self.names.insert(name);
+            } else if self.names.remove(&name) {
+                self.subscriber.remove(&name);
+                self.notifications.watches.iter_mut().for_each(|watch| drop(watch.interests.remove(&name)));
+            }
+            messages.push(message(text, self.names.len()));
+        }
+        if messages.is_empty() {
+            messages.push(message(Value::Null, self.names.len()));
+        }
+        self.notifications.watches.retain(|watch| !watch.interests.is_empty());
+        self.notifications.watches.iter_mut().for_each(|watch| watch.adapt(call));
+        if !subscribes {
+            // No message may follow the end of its subscription.
+            messages.splice(..0, [self.subscriber.take_messages(call), self.notifications.take_messages()].concat());
+        }
+        Ok(messages)
+    }
+
+    /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
+    async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
+        let bytes = self.names.iter().chain(new.iter().copied()).map(|name| name.name().len()).sum::<usize>();
+        if self.names.len() + new.len() > SUBSCRIPTIONS_MAX || bytes > NAME_BYTES_MAX {
+            return Err(Refusal::error(format_args!(
+                "a connection can have {SUBSCRIPTIONS_MAX} subscriptions, whose names have {NAME_BYTES_MAX} bytes: use \
+                 patterns, or another connection"
+            )));
+        }
+        let mut starts = BTreeMap::new();
+        let mut interests = Vec::with_capacity(new.len());
+        let mut slice = TimeSlice::begin();
+        let mut entries = Vec::with_capacity(new.len());
+        for subscription in new {
+            slice.yield_if_used().await;
+            let (before, mut denied) = (interests.len(), None);
+            let sources = subscription.sources()?;
+            // Clients cannot publish notifications. `*` and the like get both kinds of messages.
+            let gets_messages = sources.is_empty() || !subscription.name().starts_with(b"__key");
+            let entry = entry_of(call, subscription, &sources, gets_messages)?;
+            for source in sources {
+                let place = (source.bucket.clone(), source.with_previous);
+                let start = match starts.get(&place) {
+                    Some(start) => Result::clone(start),
+                    None => {
+                        let start = present(call, &source.bucket, source.with_previous).await;
+                        starts.insert(place, start.clone());
+                        start
+                    }
+                };
+                match start {
+                    Ok(start) => interests.push((subscription, Interest::new(source, entry.pattern.clone(), start))),
+                    // A pattern for all databases means those that the client may read.
+                    Err(error @ Error::PermissionDenied(_)) => denied = Some(error),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            match denied.filter(|_| !gets_messages) {
+                _ if interests.len() > before => {}
+                Some(error) => return Err(error.into()),
+                None => call.require(Permission::Read, bucket, "subscribe")?,
+            }
+            entries.push((subscription.clone(), entry));
+        }
+        let watched = self.notifications.watches.iter().map(|watch| &watch.bucket);
+        let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, interest)| interest.bucket())).collect();
+        let limit = &call.client().limits().client_watches;
+        if buckets.len() as u64 > limit.max() {
+            limit.refuse();
+            return Err(Refusal::error(format_args!(
+                "the subscriptions are about {} buckets; the maximum is {} (the node's {})",
+                buckets.len(),
+                limit.max(),
+                limit.flag
+            )));
+        }
+        let message_memory = call.client().hold_nothing(Resource::MessageBytes);
+        self.subscriber.add(entries, call.owner(), call.permissions()?.grants, message_memory)?;
+        for (subscription, interest) in interests {
+            match self.notifications.watches.iter_mut().find(|watch| watch.bucket == *interest.bucket()) {
+                Some(watch) => drop(watch.interests.insert(subscription.clone(), interest)),
+                None => self.notifications.watches.push_back(BucketWatch::new(call, subscription.clone(), interest)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends messages and notifications. Returns only if the connection must end.
+    pub(crate) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
+        future::or(
+            self.notifications.send(connection, protocol),
+            self.subscriber.send_messages(call, connection, protocol),
+        )
+        .await
+    }
+}
+
+/// Takes the memory of a subscription, and compiles its pattern.
+fn entry_of(call: &Call, name: &Subscription, sources: &[Source], gets_messages: bool) -> Result<Entry, Error> {
+    // The hub has the name and its prefix, and an interest the two ends of a range.
+    let name_bytes = 2 * name.name().len();
+    let bytes = SUBSCRIPTION_BYTES + name_bytes + sources.len() * (INTEREST_BYTES + name_bytes);
+    let mut memory = call.client().hold(Resource::HeldBytes, bytes)?;
+    let Subscription::Pattern(pattern) = name else {
+        return Ok(Entry { gets_messages, pattern: None, change_steps: 0, _memory: memory });
+    };
+    let pattern = pattern.compile(LONGEST_CHANNEL_BYTES);
+    memory.grow(pattern.bytes())?;
+    let searches_keys = |source: &Source| pattern.searches_behind(Kind::Keyspace.prefix(&source.database).as_bytes());
+    let change_steps = if sources.iter().any(searches_keys) { pattern.steps(KEY_BYTES_MAX) } else { 0 };
+    Ok(Entry { gets_messages, pattern: Some(Arc::new(pattern)), change_steps, _memory: memory })
+}

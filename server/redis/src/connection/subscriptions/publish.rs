@@ -1,0 +1,83 @@
+//! `PUBLISH` and `PUBSUB`, for the whole cluster.
+
+use bytes::Bytes;
+use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::name::BucketName;
+use drey_core::system::Permission;
+use drey_service::{Call, TimeSlice};
+
+use crate::commands::is;
+use crate::extension::{Topic, ask_all};
+use crate::hub::{CHANNEL_BYTES_MAX, check_channel};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// The most messages that a node delivers at once. Their channels have [`CHANNEL_BYTES_MAX`].
+const MESSAGES_MAX: usize = 64;
+
+/// Publishes pairs of channel and message, in order. Returns the reply to each.
+pub(crate) async fn publish(call: &Call, bucket: &BucketName, pairs: &[Bytes]) -> Vec<Value> {
+    let (mut rest, mut replies, mut slice) = (pairs.as_chunks::<2>().0, Vec::new(), TimeSlice::begin());
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let fitting = rest.iter().take(MESSAGES_MAX).take_while(|[channel, _]| {
+            bytes += channel.len();
+            bytes <= CHANNEL_BYTES_MAX
+        });
+        let part;
+        (part, rest) = rest.split_at(fitting.count().max(1));
+        match publish_part(call, bucket, part.as_flattened()).await {
+            Ok(counts) => replies.extend(counts.into_iter().map(|count| Value::Integer(count.into()))),
+            Err(refusal) => replies.extend(part.iter().map(|_| Value::Error(refusal.clone()))),
+        }
+        slice.yield_if_used().await;
+    }
+    replies
+}
+
+async fn publish_part(call: &Call, bucket: &BucketName, pairs: &[Bytes]) -> Result<Vec<u32>, Refusal> {
+    call.require(Permission::Write, bucket, "publish")?;
+    check_channel(&pairs[0])?;
+    Ok(ask_all(call, Topic::Publish, bucket, pairs.to_vec()).await?.counts)
+}
+
+/// Publishes the messages of a script whose writes are committed, if this is the reply to one.
+pub(crate) async fn publish_of_script(call: &Call, bucket: &BucketName, reply: &Value) {
+    if let Value::Publishing(publishing) = reply {
+        Box::pin(publish(call, bucket, &publishing.1)).await;
+    }
+}
+
+/// `PUBSUB`. It sees the subscribers that the client's messages would reach.
+pub(crate) async fn describe(
+    call: &Call,
+    bucket: &BucketName,
+    subcommand: &Bytes,
+    names: &[Bytes],
+) -> Result<Value, Refusal> {
+    call.require(Permission::Read, bucket, "pubsub")?;
+    names.iter().try_for_each(|name| check_channel(name))?;
+    let ask = |topic| ask_all(call, topic, bucket, names.to_vec());
+    // Each node answers with a list of names.
+    if !is(subcommand, "NUMSUB") {
+        call.reserve_part(REPLY_BYTES_MAX).await?;
+    }
+    let reply = match (subcommand.to_ascii_uppercase().as_slice(), names) {
+        (b"NUMSUB", _) => {
+            let counts = names.iter().cloned().zip(ask(Topic::Subscribers).await?.counts);
+            Value::Array(counts.flat_map(|(name, count)| [Value::Bytes(name), Value::Integer(count.into())]).collect())
+        }
+        (b"CHANNELS", [] | [_]) => {
+            let found = ask(Topic::Channels).await?;
+            if found.counts.iter().any(|failed| *failed > 0) {
+                return Err(Refusal::limit("the search would take too long: use a pattern with a longer beginning"));
+            }
+            Value::Array(found.names.into_iter().map(Value::Bytes).collect())
+        }
+        (b"NUMPAT", []) => Value::Integer(ask(Topic::Patterns).await?.names.len() as i64),
+        (b"CHANNELS" | b"NUMPAT", _) => return Err(Refusal::arity("pubsub")),
+        _ => return Err(Refusal::unknown_subcommand("PUBSUB", subcommand)),
+    };
+    call.check_reply_size(reply.bytes())?;
+    Ok(reply)
+}

@@ -1,0 +1,159 @@
+//! Sends commands that read, compute and write to the [executor](drey_core::executor) of their
+//! bucket, where the [interpreter](crate::interpreter) runs them.
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::executor::{Outcome, Overlay, Task, Waiter};
+use drey_core::system::Permission;
+use drey_io::Extension;
+use drey_service::{Backend, Call};
+use prost::Message;
+
+use super::batch::Batch;
+use crate::commands::{Action, Invocation, Wait, key};
+use crate::extension::Redis;
+use crate::interpreter::program::{Line, Program, Reply, Report, Watch};
+use crate::interpreter::script;
+use crate::refusal::Refusal;
+use crate::value::{Protocol, Value};
+
+/// The result of a blocking command's task.
+pub(crate) enum Attempt {
+    /// The reply. That of a poll has no meaning.
+    Done(Value),
+    Blocked(Wait),
+}
+
+/// Runs commands atomically: see [`super::batch::run_atomically`].
+pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
+    let (mut program, sources) = prepare(call, batch).await?;
+    let refusals = program.lines.iter().map(|line| line.refusal.clone().map(Refusal::of_text).map(Value::Error));
+    if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
+        return Ok(Some(refusals));
+    }
+    let report = complete(call, batch, &mut program, sources, None).await?;
+    if report.has_watched_changed {
+        return Ok(None);
+    }
+    if let Some(limit) = report.limit {
+        return Err(Refusal::of_text(limit).of_transaction());
+    }
+    let fewest = if program.is_transaction { program.lines.len() } else { 1 };
+    if !(fewest..=program.lines.len()).contains(&report.replies.len()) {
+        return Err(unreadable());
+    }
+    Ok(Some(
+        report.replies.into_iter().map(|Reply { encoded, published }| Value::encoded(encoded, published)).collect(),
+    ))
+}
+
+/// Runs a blocking command once.
+pub(crate) async fn attempt(
+    call: &Call,
+    batch: Batch<'_>,
+    waiter: Waiter,
+    waited: Option<Wait>,
+    is_poll: bool,
+) -> Result<Attempt, Error> {
+    let mut program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
+    let Report { wait, mut replies, .. } = complete(call, batch, &mut program, Vec::new(), Some(waiter)).await?;
+    match (wait, replies.pop()) {
+        (Some(wait), _) => Ok(Attempt::Blocked(wait)),
+        (None, Some(reply)) => Ok(Attempt::Done(Value::Encoded(reply.encoded))),
+        (None, None) if is_poll => Ok(Attempt::Done(Value::Null)),
+        (None, None) => Err(unreadable()),
+    }
+}
+
+/// Returns the program of a batch, and the sources of its scripts.
+async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>), Error> {
+    let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
+    let watched = batch.watched.unwrap_or_default().iter();
+    let mut sources = Vec::new();
+    let lines = batch.invocations.iter().map(|invocation| line_of(call, batch, invocation, &mut sources));
+    let program = Program {
+        lines: lines.collect::<Result<_, _>>()?,
+        watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
+        is_transaction: batch.watched.is_some(),
+        is_resp3: batch.protocol == Protocol::Resp3,
+        read_denial: denial(Permission::Read),
+        write_denial: denial(Permission::Write),
+        reply_bytes_max: call.reserve_task_reply(0).await?,
+        ..Program::default()
+    };
+    Ok((program, sources))
+}
+
+/// Sends a program until its executor has its scripts, and its reply has room.
+async fn complete(
+    call: &Call,
+    batch: Batch<'_>,
+    program: &mut Program,
+    mut sources: Vec<Bytes>,
+    waiter: Option<Waiter>,
+) -> Result<Report, Error> {
+    let report = loop {
+        let report = send(call, batch, program, waiter).await?;
+        if report.lacks_source && !sources.is_empty() {
+            sources.sort_unstable();
+            sources.dedup();
+            program.sources = std::mem::take(&mut sources);
+        } else if report.excess_reply_bytes > program.reply_bytes_max {
+            let needed = report.excess_reply_bytes as usize;
+            program.reply_bytes_max = match report.uses_collections {
+                true => call.reserve_collection_reply(needed).await?,
+                false => call.reserve_task_reply(needed).await?,
+            };
+        } else {
+            break report;
+        }
+    };
+    if report.was_denied {
+        // The replies have the error already. This adds it to the audit log.
+        let _ = call.require(Permission::Write, batch.bucket, "txn");
+    }
+    Ok(report)
+}
+
+fn line_of(
+    call: &Call,
+    batch: Batch<'_>,
+    invocation: &Invocation<'_>,
+    sources: &mut Vec<Bytes>,
+) -> Result<Line, Error> {
+    let Invocation { command, arguments } = invocation;
+    let mut line =
+        Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), refusal: None };
+    if matches!(command.action, Action::Script) {
+        match script::resolve(call, command.name, arguments) {
+            Ok((name, source)) => {
+                line.arguments[0] = name;
+                sources.push(source);
+            }
+            Err(refusal) if batch.fails_at(&refusal) => return Err(refusal.of_transaction()),
+            Err(refusal) => (line.arguments, line.refusal) = (Vec::new(), Some(refusal.to_string())),
+        }
+    }
+    Ok(line)
+}
+
+async fn send(call: &Call, batch: Batch<'_>, program: &Program, waiter: Option<Waiter>) -> Result<Report, Error> {
+    let encoded = Bytes::from(program.encode_to_vec());
+    let report = if program.read_denial.is_none() || !program.watched.is_empty() {
+        let first_key = batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok());
+        call.execute(batch.bucket, first_key, encoded, waiter).await?
+    } else {
+        // The client may run scripts without keys, but must not hold up this bucket.
+        let task = Task::new(batch.bucket.clone(), call.owner(), encoded);
+        match call.backend().node()?.compute(task.owner, move || Redis.run(&task, &mut Overlay::default())).await? {
+            Outcome::Replied(report) | Outcome::Stopped(report) => report,
+            Outcome::Failed(error) => return Err(error),
+            _ => return Err(unreadable()),
+        }
+    };
+    Report::decode(report).map_err(|_| unreadable())
+}
+
+fn unreadable() -> Error {
+    Error::DataLoss("the reply of the bucket's leader cannot be read: the commands may have been applied".into())
+}

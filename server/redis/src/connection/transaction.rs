@@ -1,0 +1,157 @@
+//! `MULTI` and `WATCH`: commands that wait for `EXEC`, and the versions of keys that it compares.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
+use drey_core::name::{BucketName, Key};
+use drey_core::{Error, Version};
+use drey_service::Client;
+use drey_service::budgets::{Held, Resource};
+
+use super::request::ARGUMENT_BYTES;
+use super::subscriptions;
+use crate::commands::{Command, Invocation};
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// Commands and watched keys each hold no memory of the node's budget until they take this much.
+const FREE_BYTES_MAX: usize = 32 << 10;
+
+/// The memory of queued commands or of watched keys, which a client can keep as long as it likes.
+#[derive(Debug, Default)]
+struct Memory {
+    bytes: usize,
+    held: Option<Held>,
+}
+
+impl Memory {
+    /// Makes room for these strings, and for the copy of them that `EXEC` sends.
+    fn add<'a>(&mut self, client: &Client, strings: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Error> {
+        let bytes = strings.into_iter().map(|string| 2 * string.len() + ARGUMENT_BYTES).sum();
+        self.bytes += bytes;
+        match &mut self.held {
+            Some(held) => held.grow(bytes)?,
+            None if self.bytes > FREE_BYTES_MAX => self.held = Some(client.hold(Resource::HeldBytes, self.bytes)?),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// The commands since `MULTI`.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    /// Whether a command was invalid. Then none of the commands will run.
+    pub is_broken: bool,
+    commands: Vec<(&'static Command, Vec<Bytes>)>,
+    bytes: usize,
+    memory: Memory,
+}
+
+impl Transaction {
+    /// Adds a command.
+    pub(crate) fn queue(&mut self, client: &Client, invocation: Invocation<'_>) -> Result<Value, Refusal> {
+        let queued = self.try_queue(client, invocation);
+        self.is_broken |= queued.is_err();
+        queued.map(|()| Value::Simple("QUEUED"))
+    }
+
+    fn try_queue(&mut self, client: &Client, Invocation { command, arguments }: Invocation<'_>) -> Result<(), Refusal> {
+        const NOT_ALLOWED: [&str; 9] =
+            ["SELECT", "SCAN", "KEYS", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "HELLO", "SCRIPT"];
+        if NOT_ALLOWED.contains(&command.name) || subscriptions::is_about(command) {
+            let name = command.name;
+            return Err(Refusal::error(format_args!(
+                "{name} is not possible inside MULTI, which is about keys of one bucket"
+            )));
+        }
+        self.bytes += arguments.iter().map(|argument| argument.len() + size_of::<Bytes>()).sum::<usize>();
+        if self.commands.len() >= BATCH_OPS_MAX || self.bytes > 2 * BATCH_BYTES_MAX {
+            return Err(Refusal::error(format_args!(
+                "the transaction is too large: the maximum is {BATCH_OPS_MAX} commands and {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        self.memory.add(client, arguments)?;
+        // Copy the arguments, because the buffer in which they arrived is much larger.
+        let copies = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+        self.commands.push((command, copies));
+        Ok(())
+    }
+
+    /// The commands, in order.
+    pub(crate) fn invocations(&self) -> Vec<Invocation<'_>> {
+        self.commands.iter().map(|(command, arguments)| Invocation { command, arguments }).collect()
+    }
+}
+
+/// Keys that `EXEC` compares, with their versions.
+#[derive(Debug, Default)]
+pub(crate) struct Watched {
+    bucket: Option<BucketName>,
+    keys: Vec<(Key, Version)>,
+    /// The same keys, to find them.
+    names: BTreeSet<Key>,
+    bytes: usize,
+    memory: Memory,
+    /// Whether a `WATCH` has failed, so that `EXEC` lacks one of its guards.
+    has_failed: bool,
+}
+
+impl Watched {
+    /// Makes the next `EXEC` fail.
+    pub(crate) fn fail(&mut self) {
+        *self = Watched { has_failed: true, ..Watched::default() };
+    }
+
+    /// Fails if a connection cannot watch so many keys.
+    pub(crate) fn check_count(keys: usize) -> Result<(), Refusal> {
+        if keys <= GET_MANY_KEYS_MAX { Ok(()) } else { Err(too_many_watched()) }
+    }
+
+    /// Returns the keys that `EXEC` must compare in this bucket.
+    pub(crate) fn for_exec(&self, bucket: &BucketName) -> Result<&[(Key, Version)], Refusal> {
+        if self.has_failed {
+            return Err(Refusal::new("EXECABORT Transaction discarded because WATCH has failed."));
+        }
+        self.check_bucket(bucket).map(|()| &self.keys[..])
+    }
+
+    /// Adds keys with their versions. Keys that are already watched keep their
+    /// version.
+    pub(crate) fn add(
+        &mut self,
+        client: &Client,
+        bucket: &BucketName,
+        found: impl Iterator<Item = (Key, Version)>,
+    ) -> Result<(), Refusal> {
+        self.check_bucket(bucket)?;
+        self.bucket = Some(bucket.clone());
+        for (key, version) in found {
+            // Copy the key, because the buffer in which it arrived is much larger.
+            let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
+            if self.names.insert(key.clone()) {
+                self.memory.add(client, [key.as_bytes()])?;
+                self.bytes += key.as_bytes().len();
+                self.keys.push((key, version));
+            }
+        }
+        if self.bytes > BATCH_BYTES_MAX { Err(too_many_watched()) } else { Watched::check_count(self.keys.len()) }
+    }
+
+    /// Fails if the watched keys are in another bucket.
+    fn check_bucket(&self, bucket: &BucketName) -> Result<(), Refusal> {
+        match &self.bucket {
+            Some(watched) if watched != bucket => Err(Refusal::limit(format_args!(
+                "the watched keys are in bucket \"{watched}\", and not in \"{bucket}\""
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn too_many_watched() -> Refusal {
+    Refusal::limit(format_args!(
+        "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
+    ))
+}

@@ -1,0 +1,47 @@
+//! The numbered databases of Redis. Number 0 is the default bucket, and the others are `db1` to `db15`.
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::name::BucketName;
+
+use crate::commands::integer;
+use crate::refusal::Refusal;
+
+/// The number of buckets that have a number, as the databases of Redis.
+pub(crate) const DATABASES: u8 = 16;
+
+/// Returns the bucket that `SELECT` selects with this number or name.
+pub(crate) fn bucket_named(name: &Bytes) -> Result<BucketName, Refusal> {
+    match integer(name) {
+        Ok(number) => {
+            let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
+            Ok(bucket_of_number(number.ok_or(Refusal::new("ERR DB index is out of range"))?))
+        }
+        Err(_) => Ok(BucketName::new(name.clone())?),
+    }
+}
+
+pub(crate) fn bucket_of_number(number: u8) -> BucketName {
+    let name = if number == 0 { String::new() } else { format!("db{number}") };
+    BucketName::new(name).unwrap_or(BucketName::DEFAULT)
+}
+
+/// Returns whether this is one of the buckets `db1` to `db15`. They are created when they are
+/// needed, as in Redis.
+pub(crate) fn is_numbered(bucket: &BucketName) -> bool {
+    bucket.as_str().strip_prefix("db").and_then(|number| number.parse().ok()).is_some_and(|number: u8| number < 16)
+}
+
+/// Returns whether an error only means that such a bucket was never written to.
+pub(crate) fn is_unwritten(bucket: &BucketName, error: &Error) -> bool {
+    matches!(error.plain(), Error::BucketNotFound(_)) && is_numbered(bucket)
+}
+
+/// Returns the number that selects a bucket, or -1 if it has none.
+pub(crate) fn database_of(bucket: &BucketName) -> i8 {
+    if *bucket == BucketName::DEFAULT {
+        return 0;
+    }
+    let number = bucket.as_str().strip_prefix("db").and_then(|number| number.parse().ok());
+    number.filter(|number| (1..=15).contains(number)).unwrap_or(-1)
+}

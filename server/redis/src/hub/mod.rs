@@ -1,0 +1,287 @@
+//! The subscribers of this process, by their identities.
+//!
+//! Channels belong to no bucket, as in Redis. But a message has the bucket that its publisher has
+//! selected, and only reaches subscribers who may read that bucket. The subscriptions of others cost
+//! it nothing.
+//!
+//! [`patterns`](mod@patterns) finds the patterns that a message matches, and [`queue`] keeps it for a client.
+
+mod patterns;
+mod queue;
+mod subscription;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::name::BucketName;
+use drey_core::operation::Owner;
+use drey_core::system::{Grant, Permission};
+use drey_io::mailbox::{Mailbox, mailbox};
+use drey_service::budgets::Held;
+use drey_service::pattern::{CompiledPattern, Pattern};
+
+use crate::refusal::Refusal;
+use patterns::Patterns;
+pub(crate) use queue::Delivery;
+use queue::{Message, Queue};
+pub(crate) use subscription::Subscription;
+
+/// The maximum length of a channel that gets messages.
+pub(crate) const CHANNEL_BYTES_MAX: usize = 4 << 10;
+
+/// The most work that the patterns of one identity may cause for a message, and for a changed key. It
+/// runs on the threads of the shards. A step of [`CompiledPattern::steps`] takes about a nanosecond.
+const MESSAGE_STEPS_MAX: usize = 2 << 20;
+const CHANGE_STEPS_MAX: usize = 4 << 20;
+/// The most work of a search for channels, and what each channel adds to that of its pattern.
+const SEARCH_STEPS_MAX: usize = 16 << 20;
+const CHANNEL_STEPS: usize = 16;
+
+const TOO_SLOW: Refusal = Refusal::new(
+    "BUSY the patterns of this identity would take too long to match: subscribe to channels, or to patterns that \
+     begin differently or have only one `*`",
+);
+
+static HUB: Mutex<BTreeMap<Owner, Audience>> = Mutex::new(BTreeMap::new());
+
+/// The subscribers with one identity.
+struct Audience {
+    grants: Vec<Grant>,
+    /// Counts the messages that wait for them.
+    message_memory: Held,
+    channels: BTreeMap<Bytes, (Subscription, Listeners)>,
+    patterns: Patterns,
+    /// The work that a changed key causes for their connections together.
+    change_steps: usize,
+}
+
+/// A subscriber's queue, with a number that tells it from the others.
+#[derive(Clone)]
+struct Listener {
+    number: u64,
+    queue: Arc<Queue>,
+}
+
+/// The subscribers of a channel or pattern.
+#[derive(Default)]
+struct Listeners(BTreeMap<u64, Arc<Queue>>);
+
+/// What a subscription needs from the hub.
+pub(crate) struct Entry {
+    pub gets_messages: bool,
+    /// Some for a pattern.
+    pub pattern: Option<Arc<CompiledPattern>>,
+    /// The work of searching a changed key for the pattern.
+    pub change_steps: usize,
+    pub _memory: Held,
+}
+
+/// A connection's side of the hub.
+pub(crate) struct Subscriber {
+    listener: Listener,
+    /// Each with the identity that the connection had when it subscribed.
+    entries: BTreeMap<Subscription, (Owner, Entry)>,
+    bell: Mailbox<()>,
+}
+
+impl Listeners {
+    fn insert(&mut self, Listener { number, queue }: Listener) {
+        self.0.insert(number, queue);
+    }
+
+    fn remove(&mut self, listener: &Listener) {
+        self.0.remove(&listener.number);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Subscriber {
+    pub(crate) fn new() -> Subscriber {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let (sender, bell) = mailbox(1);
+        let listener = Listener { number: COUNT.fetch_add(1, Ordering::Relaxed), queue: Arc::new(Queue::new(sender)) };
+        Subscriber { listener, entries: BTreeMap::new(), bell }
+    }
+
+    /// Adds all these subscriptions, which must be new, or none.
+    pub(crate) fn add(
+        &mut self,
+        entries: Vec<(Subscription, Entry)>,
+        owner: Owner,
+        grants: Vec<Grant>,
+        message_memory: Held,
+    ) -> Result<(), Refusal> {
+        let mut hub = hub();
+        let mut audience = match hub.remove(&owner) {
+            Some(known) => Audience { grants, message_memory, ..known },
+            None => Audience {
+                grants,
+                message_memory,
+                channels: BTreeMap::new(),
+                patterns: Patterns::default(),
+                change_steps: 0,
+            },
+        };
+        entries.iter().for_each(|(name, entry)| audience.insert(name, entry, &self.listener));
+        let fits = audience.patterns.steps_max() <= MESSAGE_STEPS_MAX && audience.change_steps <= CHANGE_STEPS_MAX;
+        if fits {
+            self.entries.extend(entries.into_iter().map(|(name, entry)| (name, (owner, entry))));
+        } else {
+            entries.iter().for_each(|(name, entry)| audience.remove(name, entry, &self.listener));
+        }
+        if !audience.is_empty() {
+            hub.insert(owner, audience);
+        }
+        if fits { Ok(()) } else { Err(TOO_SLOW) }
+    }
+
+    pub(crate) fn remove(&mut self, name: &Subscription) {
+        let Some((owner, entry)) = self.entries.remove(name) else { return };
+        let mut hub = hub();
+        let Some(audience) = hub.get_mut(&owner) else { return };
+        audience.remove(name, &entry, &self.listener);
+        if audience.is_empty() {
+            hub.remove(&owner);
+        }
+    }
+
+    pub(crate) fn queue(&self) -> &Queue {
+        &self.listener.queue
+    }
+
+    /// Waits until the queue may have got its first message, or has overflowed.
+    pub(crate) async fn changed(&mut self) {
+        self.bell.receive().await;
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        while let Some(name) = self.entries.keys().next().cloned() {
+            self.remove(&name);
+        }
+    }
+}
+
+impl Audience {
+    fn is_empty(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty() && self.change_steps == 0
+    }
+
+    fn insert(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
+        self.change_steps += entry.change_steps;
+        match &entry.pattern {
+            _ if !entry.gets_messages => {}
+            Some(pattern) => self.patterns.insert(name, pattern, listener.clone()),
+            None => {
+                let unknown = || (name.clone(), Listeners::default());
+                self.channels.entry(name.name().clone()).or_insert_with(unknown).1.insert(listener.clone());
+            }
+        }
+    }
+
+    fn remove(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
+        self.change_steps -= entry.change_steps;
+        match &entry.pattern {
+            _ if !entry.gets_messages => {}
+            Some(_) => self.patterns.remove(name, listener),
+            None => {
+                let Some((_, listeners)) = self.channels.get_mut(name.name()) else { return };
+                listeners.remove(listener);
+                if listeners.is_empty() {
+                    self.channels.remove(name.name());
+                }
+            }
+        }
+    }
+
+    fn receivers<'a>(&'a self, channel: &'a Bytes) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
+        let exact = self.channels.get(channel).map(|(name, listeners)| (name, listeners));
+        let all = exact.into_iter().chain(self.patterns.matching(channel));
+        all.flat_map(|(name, listeners)| listeners.0.values().map(move |queue| (name, &**queue)))
+    }
+}
+
+/// Returns the audiences that may read a bucket.
+fn reading<'a>(hub: &'a BTreeMap<Owner, Audience>, bucket: &'a BucketName) -> impl Iterator<Item = &'a Audience> {
+    let allows = |grant: &Grant| grant.allows(Permission::Read, bucket.as_str());
+    hub.values().filter(move |audience| audience.grants.iter().any(allows))
+}
+
+pub(crate) fn check_channel(channel: &[u8]) -> Result<(), Refusal> {
+    match channel.len() {
+        0..=CHANNEL_BYTES_MAX => Ok(()),
+        bytes => Err(Refusal::limit(format_args!("the channel has {bytes} bytes; the maximum is {CHANNEL_BYTES_MAX}"))),
+    }
+}
+
+/// Queues a message for its receivers on this node. Returns their number.
+pub(crate) fn deliver(bucket: &BucketName, pair: &[Bytes; 2]) -> u32 {
+    let mut count = 0;
+    for audience in reading(&hub(), bucket) {
+        let mut message = None;
+        for (subscription, queue) in audience.receivers(&pair[0]) {
+            let message = message.get_or_insert_with(|| Message::new(bucket, pair, &audience.message_memory));
+            queue.push(subscription, message.as_ref());
+            count += 1;
+        }
+    }
+    count
+}
+
+/// Returns the number that [`deliver`] would return.
+pub(crate) fn receivers(bucket: &BucketName, channel: &Bytes) -> usize {
+    reading(&hub(), bucket).map(|audience| audience.receivers(channel).count()).sum()
+}
+
+/// Returns the number of a channel's subscribers, without patterns.
+pub(crate) fn subscribers(bucket: &BucketName, channel: &Bytes) -> u32 {
+    let hub = hub();
+    let known = reading(&hub, bucket).filter_map(|audience| audience.channels.get(channel));
+    known.map(|(_, listeners)| listeners.0.len() as u32).sum()
+}
+
+/// Returns the channels with subscribers, or `None` if the search would take too long.
+pub(crate) fn channels(bucket: &BucketName, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
+    let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
+    let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
+    let (hub, mut steps) = (hub(), 0);
+    let candidates = reading(&hub, bucket).flat_map(|audience| {
+        audience.channels.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
+    });
+    let affordable = candidates.take_while(|name| {
+        steps += CHANNEL_STEPS + compiled.steps(name.len());
+        steps <= SEARCH_STEPS_MAX
+    });
+    let found = names(affordable.filter(|name| compiled.matches(name)));
+    (steps <= SEARCH_STEPS_MAX).then_some(found)
+}
+
+/// Returns the patterns with subscribers.
+pub(crate) fn patterns(bucket: &BucketName) -> Vec<Bytes> {
+    names(reading(&hub(), bucket).flat_map(|audience| audience.patterns.names()))
+}
+
+/// Returns each name once. Stops after the first one that is too much for a reply.
+fn names<'a>(all: impl Iterator<Item = &'a Bytes>) -> Vec<Bytes> {
+    let (mut names, mut bytes) = (std::collections::BTreeSet::new(), 0);
+    for name in all {
+        if names.insert(name) {
+            bytes += name.len() + size_of::<Bytes>();
+        }
+        if bytes > REPLY_BYTES_MAX {
+            break;
+        }
+    }
+    names.into_iter().cloned().collect()
+}
+
+fn hub() -> MutexGuard<'static, BTreeMap<Owner, Audience>> {
+    HUB.lock().unwrap_or_else(PoisonError::into_inner)
+}

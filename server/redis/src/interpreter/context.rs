@@ -1,0 +1,75 @@
+//! Runs single commands for a program or a script, with the permissions of its client.
+
+use bytes::Bytes;
+use drey_core::Version;
+use drey_core::executor::Overlay;
+use drey_core::executor::internal::TaskView;
+use drey_core::name::BucketName;
+use drey_core::operation::Owner;
+use drey_core::system::Permission;
+
+use super::time_limit;
+use crate::commands::{Command, Stop, key};
+use crate::lookups;
+use crate::refusal::Refusal;
+use crate::value::Value;
+
+/// The client of a program, and what its commands do apart from their view.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub owner: Owner,
+    pub bucket: BucketName,
+    /// Pairs of channel and message.
+    pub published: Vec<Bytes>,
+    /// Whether the first write of the current transaction, script or command has taken something.
+    pub(super) begins_by_taking: Option<bool>,
+    pub(super) read_denial: Option<String>,
+    pub(super) write_denial: Option<String>,
+    pub(super) was_denied: bool,
+}
+
+impl Default for Context {
+    fn default() -> Context {
+        Context {
+            owner: Owner::ANONYMOUS,
+            bucket: BucketName::DEFAULT,
+            published: Vec::new(),
+            begins_by_taking: None,
+            read_denial: None,
+            write_denial: None,
+            was_denied: false,
+        }
+    }
+}
+
+impl Context {
+    pub(crate) fn require(&mut self, permission: Permission) -> Result<(), Refusal> {
+        let denial = if permission == Permission::Read { &self.read_denial } else { &self.write_denial };
+        self.was_denied |= denial.is_some();
+        denial.clone().map_or(Ok(()), |denial| Err(Refusal::of_text(denial)))
+    }
+
+    /// Begins a command that lists keys, if the client may.
+    pub(crate) fn begin_listing(&mut self, view: &Overlay) -> Result<(), Refusal> {
+        view.begin_command(time_limit::check);
+        self.require(Permission::Read)
+    }
+
+    /// Runs a command on keys, if the client may.
+    pub(crate) fn run(&mut self, command: &Command, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
+        self.require(if command.is_write() { Permission::Write } else { Permission::Read })?;
+        let writes = view.writes();
+        view.begin_command(time_limit::check);
+        let reply = command.run(arguments, view);
+        if view.writes() != writes {
+            self.begins_by_taking.get_or_insert_with(|| command.takes());
+        }
+        if !command.is_write()
+            && reply.is_ok()
+            && let Some(Ok(key)) = command.keys(arguments).next().map(key)
+        {
+            lookups::count(1, (view.current_version(&key)? != Version(0)).into());
+        }
+        reply.map_err(|stop| if let Stop::Store(error) = stop { view.fail(error).into() } else { stop })
+    }
+}

@@ -1,0 +1,227 @@
+//! Runs the commands of a program on the executor's view.
+//!
+//! A command that fails has no effects. If it has met a [limit](Refusal::is_limit), nor has the script
+//! or the transaction around it.
+//!
+//! - [`program`] has the messages between the node of a client and the executor;
+//! - [`context`] runs each command with the client's permissions, within its [`time_limit`];
+//! - [`script`] runs scripts, and [`listing`] their `SCAN` and `KEYS`.
+
+mod context;
+mod listing;
+pub(crate) mod program;
+#[cfg(feature = "scripts")]
+pub(crate) mod script;
+#[cfg(not(feature = "scripts"))]
+#[path = "without_scripts.rs"]
+pub(crate) mod script;
+mod time_limit;
+
+use std::mem;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use drey_core::executor::internal::TaskView;
+use drey_core::executor::overlay::Writes;
+use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::limits::BATCH_BYTES_MAX;
+use drey_core::name::Key;
+use drey_core::{Error, Version};
+use drey_service::collections::Kind;
+use prost::Message;
+
+use crate::commands::{Action, Command, Stop, Wait, key};
+use crate::refusal::Refusal;
+use crate::value::{Protocol, Value};
+use context::Context;
+use program::{Line, Program, Reply, Report, Watch};
+use script::Sources;
+use time_limit::TimeLimit;
+
+/// The maximum size of the values in a view while commands run on it. It is more than one write may
+/// have, because later commands may delete some.
+const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
+/// After this time, the rest of a pipeline waits for a later round.
+const PIPELINE_MAX: Duration = Duration::from_millis(10);
+/// The time limit of a command, and of a transaction.
+const RUN_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
+    let Ok(mut program) = Program::decode(task.program.clone()) else { return Outcome::Unsupported };
+    let Some(commands) = program.lines.iter().map(supported).collect::<Option<Vec<_>>>() else {
+        return Outcome::Unsupported;
+    };
+    let scripts = commands.iter().zip(&program.lines).filter(|(command, line)| is_script(command, line));
+    let Some(sources) = Sources::find(task.owner, scripts.map(|(_, line)| &line.arguments[0]), &program.sources) else {
+        return Outcome::Replied(Report { lacks_source: true, ..Report::default() }.encode_to_vec().into());
+    };
+    let mut context = Context {
+        owner: task.owner,
+        bucket: task.bucket.clone(),
+        read_denial: program.read_denial.take(),
+        write_denial: program.write_denial.take(),
+        ..Context::default()
+    };
+    let began = Instant::now();
+    match run(&program, &commands, &sources, &mut context, view, began) {
+        // Such a task has no effects, and must not take its time again.
+        Ok(Ending::AtLimit(report)) if began.elapsed() > PIPELINE_MAX => {
+            Outcome::Stopped(report.encode_to_vec().into())
+        }
+        Ok(Ending::AtLimit(report) | Ending::Done(report)) => Outcome::Replied(report.encode_to_vec().into()),
+        Err(error) => Outcome::Failed(error),
+    }
+}
+
+enum Ending {
+    Done(Report),
+    /// All that has run was refused, and has no effects.
+    AtLimit(Report),
+}
+
+fn is_script(command: &Command, line: &Line) -> bool {
+    matches!(command.action, Action::Script) && line.refusal.is_none()
+}
+
+/// Returns the command of a line, if this node can run it.
+fn supported(line: &Line) -> Option<&'static Command> {
+    let command = Command::find(&line.name).filter(|command| cfg!(feature = "scripts") || !is_script(command, line))?;
+    (line.refusal.is_some() || command.check_arity(&line.arguments).is_ok()).then_some(command)
+}
+
+/// Stops as soon as the writes or the replies are too large: a few bytes of `SETRANGE` or `MGET`
+/// can stand for megabytes.
+fn run(
+    program: &Program,
+    commands: &[&Command],
+    sources: &Sources,
+    context: &mut Context,
+    view: &mut Overlay,
+    began: Instant,
+) -> Result<Ending, Error> {
+    let subject = if program.is_transaction { "transaction" } else { "command" };
+    let time_limit = TimeLimit { subject, began, max: RUN_MAX };
+    time_limit.apply();
+    for Watch { key, version } in &program.watched {
+        time_limit.check()?;
+        if view.current_version(&Key::new(key.clone())?) != Ok(Version(*version)) {
+            return Ok(Ending::Done(Report { has_watched_changed: true, ..Report::default() }));
+        }
+    }
+    let protocol = if program.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+    let (mut replies, mut reply_bytes, mut encoded) = (Vec::new(), 0, BytesMut::new());
+    let (mut limits_met, mut is_worker) = (0, true);
+    for (command, line) in commands.iter().zip(&program.lines) {
+        if !replies.is_empty() && began.elapsed() > PIPELINE_MAX {
+            if !program.is_transaction {
+                break;
+            }
+            if let Err(error) = time_limit.check() {
+                return Ok(refuse_transaction(program, &error.into(), view));
+            }
+        }
+        let reply = run_line(command, line, sources, context, view);
+        time_limit.apply();
+        if let Err(Stop::Refused(refusal)) = &reply
+            && refusal.is_limit()
+        {
+            if program.is_transaction {
+                return Ok(refuse_transaction(program, refusal, view));
+            }
+            limits_met += 1;
+        }
+        if !program.is_transaction {
+            is_worker &= context.begins_by_taking.take().unwrap_or(true);
+        }
+        if program.may_block
+            && let Some(report) = keep_waiting(program, command, &reply, view)
+        {
+            return Ok(Ending::Done(report));
+        }
+        let reply = match reply {
+            Ok(value) => value,
+            Err(Stop::Refused(refusal)) => Value::Error(refusal),
+            Err(Stop::Blocked(blocked)) => blocked.1,
+            // The round knows why, and fails the task.
+            Err(Stop::Unread | Stop::Store(_)) => break,
+        };
+        let published = mem::take(&mut context.published);
+        let uses_collections = view.uses_collections();
+        let bytes = if uses_collections { reply.size(Value::FRAME_BYTES) } else { reply.bytes() };
+        reply_bytes += (bytes + published.iter().map(Bytes::len).sum::<usize>()) as u64;
+        if reply_bytes > program.reply_bytes_max {
+            view.set_pending(Writes::default());
+            return Ok(Ending::Done(Report { excess_reply_bytes: reply_bytes, uses_collections, ..Report::default() }));
+        }
+        if view.pending_bytes() > PENDING_BYTES_MAX {
+            return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
+        }
+        reply.encode(protocol, &mut encoded);
+        replies.push(Reply { encoded: encoded.split().freeze(), published });
+    }
+    if is_worker && context.begins_by_taking.unwrap_or(true) {
+        view.mark_as_worker();
+    }
+    let is_at_limit = limits_met > 0 && limits_met == replies.len();
+    let report = Report { replies, was_denied: context.was_denied, ..Report::default() };
+    Ok(if is_at_limit { Ending::AtLimit(report) } else { Ending::Done(report) })
+}
+
+/// Runs a command or a script, which has no effects if it is refused. An error that a script raises
+/// or returns is its reply.
+fn run_line(
+    command: &Command,
+    line: &Line,
+    sources: &Sources,
+    context: &mut Context,
+    view: &mut Overlay,
+) -> Result<Value, Stop> {
+    view.set_savepoint();
+    let reply = match &line.refusal {
+        Some(refusal) => Err(Refusal::of_text(refusal.clone()).into()),
+        None if is_script(command, line) => {
+            script::run(command.name, &line.arguments, sources, context, view).map_err(Stop::from)
+        }
+        None => context.run(command, &line.arguments, view),
+    };
+    if matches!(reply, Err(Stop::Refused(_))) {
+        view.roll_back();
+        context.published.clear();
+    }
+    reply
+}
+
+fn refuse_transaction(program: &Program, limit: &Refusal, view: &mut Overlay) -> Ending {
+    view.set_pending(Writes::default());
+    let reply =
+        |_| Reply { encoded: Bytes::from_static(b"-ERR the transaction has no effects\r\n"), published: Vec::new() };
+    let replies = program.lines.iter().map(reply).collect();
+    Ending::AtLimit(Report { replies, limit: Some(limit.to_string()), ..Report::default() })
+}
+
+/// Returns the report of a blocking command that does not end with this reply.
+fn keep_waiting(
+    program: &Program,
+    command: &Command,
+    reply: &Result<Value, Stop>,
+    view: &mut Overlay,
+) -> Option<Report> {
+    let wait: &Wait = if let Err(Stop::Blocked(blocked)) = reply { &blocked.0 } else { program.waited.as_ref()? };
+    let (keys, kind) = (wait.keys.iter().flat_map(key).collect::<Vec<_>>(), wait.kind.parse::<Kind>().ok()?);
+    let has_kind =
+        |key| view.get(key).ok().flatten().and_then(|entry| entry.collection()).is_some_and(|found| found.kind == kind);
+    let is_blocked = match reply {
+        // Another type at a key ends only the wait of a group.
+        Err(Stop::Refused(refusal)) => {
+            *refusal == Refusal::WRONG_TYPE && command.name != "XREADGROUP" && !keys.iter().any(has_kind)
+        }
+        reply => matches!(reply, Err(Stop::Blocked(_))),
+    };
+    if program.is_poll {
+        view.set_pending(Writes::default());
+    }
+    (is_blocked || program.is_poll).then(|| {
+        view.wait_for(&keys, kind);
+        Report { wait: is_blocked.then(|| wait.clone()), ..Report::default() }
+    })
+}

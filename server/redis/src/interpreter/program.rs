@@ -1,0 +1,93 @@
+//! The messages between the node of a client and the executor, which may be of another version.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::commands::Wait;
+
+/// Commands of one client.
+#[derive(Message)]
+pub(crate) struct Program {
+    #[prost(message, repeated, tag = "1")]
+    pub lines: Vec<Line>,
+    #[prost(message, repeated, tag = "2")]
+    pub watched: Vec<Watch>,
+    /// Otherwise it is a pipeline, of which the executor may run only the first commands.
+    #[prost(bool, tag = "3")]
+    pub is_transaction: bool,
+    #[prost(bool, tag = "4")]
+    pub is_resp3: bool,
+    /// The errors for commands that read or write, if the client lacks that permission.
+    #[prost(string, optional, tag = "5")]
+    pub read_denial: Option<String>,
+    #[prost(string, optional, tag = "6")]
+    pub write_denial: Option<String>,
+    /// Scripts are named by their SHA-1. Their sources follow only if the executor lacks one.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub sources: Vec<Bytes>,
+    #[prost(uint64, tag = "8")]
+    pub reply_bytes_max: u64,
+    /// Whether its only command may wait.
+    #[prost(bool, tag = "9")]
+    pub may_block: bool,
+    /// What an earlier attempt of that command has waited for.
+    #[prost(message, optional, tag = "10")]
+    pub waited: Option<Wait>,
+    /// Whether it only finds out if it still must wait.
+    #[prost(bool, tag = "11")]
+    pub is_poll: bool,
+}
+
+/// A command.
+#[derive(Message)]
+pub(crate) struct Line {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub arguments: Vec<Bytes>,
+    /// Its reply, if the client's node has refused it.
+    #[prost(string, optional, tag = "3")]
+    pub refusal: Option<String>,
+}
+
+#[derive(Message)]
+pub(crate) struct Watch {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+
+/// The result of a program. If it has no replies, another field says why.
+#[derive(Message)]
+pub(crate) struct Report {
+    #[prost(message, repeated, tag = "1")]
+    pub replies: Vec<Reply>,
+    #[prost(bool, tag = "2")]
+    pub has_watched_changed: bool,
+    #[prost(bool, tag = "3")]
+    pub lacks_source: bool,
+    #[prost(uint64, tag = "4")]
+    pub excess_reply_bytes: u64,
+    /// Whether a command got a denial.
+    #[prost(bool, tag = "5")]
+    pub was_denied: bool,
+    #[prost(message, optional, tag = "6")]
+    pub wait: Option<Wait>,
+    /// Whether the excess is that of collections, whose replies may be larger.
+    #[prost(bool, tag = "7")]
+    pub uses_collections: bool,
+    /// The limit that a transaction has met. For nodes that do not know this field, each reply is an error.
+    #[prost(string, optional, tag = "8")]
+    pub limit: Option<String>,
+}
+
+#[derive(Message)]
+pub(crate) struct Reply {
+    /// In the client's version of the protocol.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub encoded: Bytes,
+    /// The pairs of channel and message that a script has published.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub published: Vec<Bytes>,
+}
