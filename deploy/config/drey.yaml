@@ -163,3 +163,6 @@
 # Memory budget, into which all limits are fitted (default: the least of the cgroup, RLIMIT_DATA and
 # the machine)
 #memory: "2GiB"
+
+# Time limit of a Redis script that a client sends to this node; from 100ms to 1m
+#max-script-time: "2s"

@@ -57,3 +57,9 @@ pub use options::start::{DemoArgs, Engine, InitialMember, LiveArgs, Runtime, Sta
 pub use options::{Cli, ClientCommand, Command, CommonArgs, SERVER_DEFAULT};
 pub use output::failure::{Exit, Failure};
 pub use shell::shell;
+
+/// Items that only drey's own crates need. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::options::start::max_script_time;
+}

@@ -63,3 +63,11 @@ pub use drey_io::calls::{buckets, history, unexpected};
 pub use drey_io::metrics::Protocol;
 pub use reload::{Change, Reload};
 pub use time_slice::TimeSlice;
+
+/// Items that only drey's own crates need. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::budgets::script_time::{
+        SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
+    };
+}

@@ -28,7 +28,11 @@ fn outcome(options: &[String]) -> String {
     let Cli { common, command } = start(options);
     let Command::Start(args) = command else { panic!("it is drey start") };
     let memory = args.memory();
-    format!("{common:?} {memory:?} {:?}", StartArgs { config: None, origins: Origins::default(), ..*args })
+    let script_time = drey_cli::internal::max_script_time(&args);
+    format!(
+        "{common:?} {memory:?} {script_time:?} {:?}",
+        StartArgs { config: None, origins: Origins::default(), ..*args }
+    )
 }
 
 /// Writes a file in the test's directory.

@@ -9,6 +9,7 @@ use drey_core::limits::VALUE_BYTES_MAX;
 use super::cluster::{connect, start, wait_for};
 use super::collections::{drey, single};
 use super::server::TIMEOUT;
+use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
 
 fn call(client: &mut Redis, words: &[&str]) -> String {
@@ -86,6 +87,14 @@ fn a_script_cannot_catch_a_limit() {
             assert_eq!(client.request("EXISTS a"), ":0", "{script}");
         }
     }
+}
+
+#[test]
+fn an_operator_sets_the_time_limit_of_scripts() {
+    let cluster = Cluster::start_single_with(&["--max-script-time", "100ms"]);
+    drey(&cluster, "ls").done();
+    let reply = call(&mut connect(&cluster, 0), &["EVAL", "while true do end", "0"]);
+    assert_eq!(reply, "-ERR the script was stopped: it may run for 0.1 seconds");
 }
 
 /// Dramatiq does this when it starts.

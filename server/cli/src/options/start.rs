@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::{Arg, Args, ValueEnum};
 use drey_io::MEMORY_BUDGET_MIN;
+use drey_service::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
 use drey_service::logging::{Levels, LogFormat};
 use drey_service::text::duration::Interval;
 
@@ -18,7 +19,7 @@ use crate::config::{Origin, Origins};
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option())]
+#[command(arg = memory_option(), arg = max_script_time_option())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -177,6 +178,36 @@ fn parse_memory(text: &str) -> Result<u64, String> {
         bytes if bytes < MEMORY_BUDGET_MIN => Err(format!("write at least {}MiB", MEMORY_BUDGET_MIN >> 20)),
         bytes => Ok(bytes),
     }
+}
+
+const MAX_SCRIPT_TIME: &str = "max-script-time";
+
+/// The lowest time limit of scripts. Their compilation counts, too.
+const SCRIPT_TIME_MIN: Duration = Duration::from_millis(100);
+
+/// Defines `--max-script-time`. It has no field, for the same reason as `--memory`.
+fn max_script_time_option() -> Arg {
+    Arg::new(MAX_SCRIPT_TIME)
+        .long(MAX_SCRIPT_TIME)
+        .env("DREY_MAX_SCRIPT_TIME")
+        .hide_env_values(true)
+        .value_name("TIME")
+        .default_value("2s")
+        .value_parser(parse_script_time)
+        .help("Time limit of a Redis script that a client sends to this node; from 100ms to 1m")
+}
+
+fn parse_script_time(text: &str) -> Result<Duration, String> {
+    match drey_service::text::duration::parse(text)? {
+        time if (SCRIPT_TIME_MIN..=SCRIPT_TIME_MAX).contains(&time) => Ok(time),
+        _ => Err("write a time from 100ms to 1m".to_owned()),
+    }
+}
+
+/// Returns the value of `--max-script-time`.
+pub fn max_script_time(args: &StartArgs) -> Duration {
+    let value = args.origins.values.iter().find(|value| value.key == MAX_SCRIPT_TIME);
+    value.and_then(|value| parse_script_time(&value.text).ok()).unwrap_or(SCRIPT_TIME_DEFAULT)
 }
 
 /// The options that a running node takes over when it reads its configuration file again, besides

@@ -14,7 +14,7 @@ use drey_core::operation::{
     BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write, WriteId,
 };
 use drey_core::{Error, Version};
-use drey_service::{Call, TIMEOUT_DEFAULT_MS, buckets, kv};
+use drey_service::{Call, buckets, kv};
 
 use super::subscriptions::publish::publish_of_script;
 use super::task;
@@ -62,7 +62,7 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, mut reply: impl AsyncFnMu
         let call = if is_first {
             call
         } else {
-            later = call.new_part(TIMEOUT_DEFAULT_MS);
+            later = call.new_part(task::timeout_ms(call));
             &later
         };
         let replies = match run_atomically(call, Batch { invocations: part, ..batch }).await {

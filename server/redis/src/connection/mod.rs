@@ -33,7 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_io::runtime;
 use drey_service::budgets::Closed;
-use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TIMEOUT_DEFAULT_MS, TimeSlice};
+use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice};
 use futures_lite::future::{self, BoxedLocal};
 
 use crate::extension::extend;
@@ -224,12 +224,13 @@ async fn run(
     let mut slice = None;
     while !rest.is_empty() {
         connection.wait_for_room().await;
-        let call = call.new_part(TIMEOUT_DEFAULT_MS);
+        let timeout_ms = task::timeout_ms(call);
+        let call = call.new_part(timeout_ms);
         if let Err(error) = call.client().check_admitted() {
             connection.reply(&call, session.protocol, [&Value::Error(error.into())]);
             return false;
         }
-        call.begin(memory.take(), TIMEOUT_DEFAULT_MS, false);
+        call.begin(memory.take(), timeout_ms, false);
         call.keep_request();
         let guard = call.client().begin();
         let count = session.run(&call, rest, connection).await;

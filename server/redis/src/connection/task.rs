@@ -6,14 +6,15 @@ use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::system::Permission;
 use drey_io::Extension;
-use drey_service::{Backend, Call};
+use drey_service::internal::script_time_limit;
+use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
 use super::batch::Batch;
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::extension::Redis;
 use crate::interpreter::program::{Line, Program, Reply, Report, Watch};
-use crate::interpreter::script;
+use crate::interpreter::{extra_time, script};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 
@@ -22,6 +23,11 @@ pub(crate) enum Attempt {
     /// The reply. That of a poll has no meaning.
     Done(Value),
     Blocked(Wait),
+}
+
+/// Returns the timeout of a client's commands. Any of them may be a script, or wait behind one.
+pub(super) fn timeout_ms(call: &Call) -> u64 {
+    TIMEOUT_DEFAULT_MS + extra_time(script_time_limit(call.client())).as_millis() as u64
 }
 
 /// Runs commands atomically: see [`super::batch::run_atomically`].
@@ -79,6 +85,7 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
         read_denial: denial(Permission::Read),
         write_denial: denial(Permission::Write),
         reply_bytes_max: call.reserve_task_reply(0).await?,
+        script_time_limit_ms: Some(script_time_limit(call.client()).as_millis() as u64),
         ..Program::default()
     };
     Ok((program, sources))

@@ -1,5 +1,7 @@
 //! Runs single commands for a program or a script, with the permissions of its client.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::executor::Overlay;
@@ -7,6 +9,7 @@ use drey_core::executor::internal::TaskView;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
+use drey_service::internal::SCRIPT_TIME_DEFAULT;
 
 use super::time_limit;
 use crate::commands::{Command, Stop, key};
@@ -19,6 +22,7 @@ use crate::value::Value;
 pub(crate) struct Context {
     pub owner: Owner,
     pub bucket: BucketName,
+    pub script_time_limit: Duration,
     /// Pairs of channel and message.
     pub published: Vec<Bytes>,
     /// Whether the first write of the current transaction, script or command has taken something.
@@ -33,6 +37,7 @@ impl Default for Context {
         Context {
             owner: Owner::ANONYMOUS,
             bucket: BucketName::DEFAULT,
+            script_time_limit: SCRIPT_TIME_DEFAULT,
             published: Vec::new(),
             begins_by_taking: None,
             read_denial: None,

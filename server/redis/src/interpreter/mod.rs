@@ -37,13 +37,14 @@ use context::Context;
 use program::{Line, Program, Reply, Report, Watch};
 use script::Sources;
 use time_limit::TimeLimit;
+pub(crate) use time_limit::extra_time;
 
 /// The maximum size of the values in a view while commands run on it. It is more than one write may
 /// have, because later commands may delete some.
 const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
 /// After this time, the rest of a pipeline waits for a later round.
 const PIPELINE_MAX: Duration = Duration::from_millis(10);
-/// The time limit of a command, and of a transaction.
+/// The time limit of a command, and of a transaction. That of a transaction grows with that of scripts.
 const RUN_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
@@ -58,6 +59,7 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
     let mut context = Context {
         owner: task.owner,
         bucket: task.bucket.clone(),
+        script_time_limit: program.script_time_limit(),
         read_denial: program.read_denial.take(),
         write_denial: program.write_denial.take(),
         ..Context::default()
@@ -99,8 +101,10 @@ fn run(
     view: &mut Overlay,
     began: Instant,
 ) -> Result<Ending, Error> {
-    let subject = if program.is_transaction { "transaction" } else { "command" };
-    let time_limit = TimeLimit { subject, began, max: RUN_MAX };
+    let time_limit = match program.is_transaction {
+        true => TimeLimit { subject: "transaction", began, max: RUN_MAX + extra_time(context.script_time_limit) },
+        false => TimeLimit { subject: "command", began, max: RUN_MAX },
+    };
     time_limit.apply();
     for Watch { key, version } in &program.watched {
         time_limit.check()?;

@@ -1,6 +1,9 @@
 //! The messages between the node of a client and the executor, which may be of another version.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use drey_service::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
 use prost::Message;
 
 use crate::commands::Wait;
@@ -36,6 +39,16 @@ pub(crate) struct Program {
     /// Whether it only finds out if it still must wait.
     #[prost(bool, tag = "11")]
     pub is_poll: bool,
+    /// The `--max-script-time` of the client's node. An earlier version sends none, and ignores it.
+    #[prost(uint64, optional, tag = "12")]
+    pub script_time_limit_ms: Option<u64>,
+}
+
+impl Program {
+    /// Returns the time limit of each script.
+    pub(super) fn script_time_limit(&self) -> Duration {
+        self.script_time_limit_ms.map_or(SCRIPT_TIME_DEFAULT, Duration::from_millis).min(SCRIPT_TIME_MAX)
+    }
 }
 
 /// A command.

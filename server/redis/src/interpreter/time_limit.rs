@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
+use drey_service::internal::SCRIPT_TIME_DEFAULT;
 
 /// A command that runs for longer gives way to the node's other work.
 const QUICK_MAX: Duration = Duration::from_secs(1);
@@ -36,8 +37,18 @@ impl TimeLimit {
         if took < self.max {
             return Ok(());
         }
-        Err(Error::Refused(format!("the {} was stopped: it may run for {} seconds", self.subject, self.max.as_secs())))
+        Err(Error::Refused(format!(
+            "the {} was stopped: it may run for {} seconds",
+            self.subject,
+            self.max.as_secs_f64()
+        )))
     }
+}
+
+/// Returns the time that scripts get beyond the default. The limits around a script grow by as much,
+/// or they would end it first.
+pub(crate) fn extra_time(script_time_limit: Duration) -> Duration {
+    script_time_limit.saturating_sub(SCRIPT_TIME_DEFAULT)
 }
 
 /// Fails if the time of this thread's command is up.

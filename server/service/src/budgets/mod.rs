@@ -6,6 +6,7 @@
 //!
 //! - [`budget`] is an amount that many calls share;
 //! - [`settings`] has the limits and their options, which the node's memory budget may reduce;
+//! - [`script_time`] has the time limit of scripts;
 //! - [`shares`] has the part of each budget that one identity can take, and [`reserve`] takes from
 //!   all three levels;
 //! - [`client`] has the budgets of one connection, and [`in_transit`] the guards for its data in
@@ -20,6 +21,7 @@ pub mod client;
 mod counts;
 pub mod in_transit;
 mod reserve;
+pub(crate) mod script_time;
 pub mod settings;
 mod shares;
 #[cfg(test)]
@@ -40,6 +42,7 @@ use drey_io::runtime;
 
 use budget::{Budget, Limit};
 use counts::Counts;
+use script_time::SCRIPT_TIME_DEFAULT;
 use settings::Limits;
 pub(crate) use shares::Tenant;
 use shares::{Share, Usage};
@@ -84,6 +87,7 @@ pub struct Budgets {
     usage: Usage,
     shares: Mutex<BTreeMap<Tenant, Weak<Share>>>,
     clients: Mutex<Clients>,
+    script_time_limit_ms: AtomicU64,
     checked_ms: AtomicU64,
     closed: AtomicU64,
 }
@@ -149,6 +153,7 @@ impl Budgets {
             usage: Usage::default(),
             shares: Mutex::default(),
             clients: Mutex::default(),
+            script_time_limit_ms: AtomicU64::new(SCRIPT_TIME_DEFAULT.as_millis() as u64),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),
         };

@@ -21,8 +21,6 @@ use crate::interpreter::time_limit::TimeLimit;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 
-/// The time limit of a run.
-const RUN_MAX: Duration = Duration::from_secs(2);
 /// A script that runs for longer gives way to others, and can be killed.
 const QUICK_MAX: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(1);
@@ -64,7 +62,7 @@ pub(super) struct Execution {
 impl Execution {
     pub(super) fn begin(view: Overlay, context: Context, is_read_only: bool) -> Execution {
         steps::check_after(CHECK_EVERY);
-        let time_limit = TimeLimit { subject: "script", began: Instant::now(), max: RUN_MAX };
+        let time_limit = TimeLimit { subject: "script", began: Instant::now(), max: context.script_time_limit };
         time_limit.apply();
         Execution { view, context, is_read_only, time_limit: Some(time_limit), ..Execution::default() }
     }
