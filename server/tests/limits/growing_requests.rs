@@ -26,7 +26,8 @@ fn transaction(redis: &mut Redis, commands: impl Iterator<Item = String>) -> Str
 
 #[tokio::test]
 async fn requests_do_not_grow_in_memory() {
-    let cluster = Cluster::start_single();
+    // On a busy machine, compiling the constants below takes longer than a script may run by default.
+    let cluster = Cluster::start_single_with(&["--max-script-time", "1m"]);
     cluster.wait_until_reachable(0, Duration::from_secs(30)).await;
     let mut redis = Redis(BufReader::new(TcpStream::connect(cluster.address(0)).unwrap()));
     assert_eq!(redis.request("SETRANGE large 999999 x"), ":1000000");
@@ -47,10 +48,7 @@ async fn requests_do_not_grow_in_memory() {
     // Only the compiler sees the joins. Running them could take longer than a script may.
     let constants = format!("local s, x = '{}' if ARGV[1] then {joins} end return #s", "s".repeat(4_000));
     write!(redis.0.get_mut(), "*3\r\n$4\r\nEVAL\r\n${}\r\n{constants}\r\n$1\r\n0\r\n", constants.len()).unwrap();
-    // On a busy machine, compiling takes all of the script's time. It is stopped only afterwards.
-    let reply = redis.reply();
-    let expected = if reply.starts_with(':') { ":4000" } else { "the script was stopped: it may run for" };
-    check("constants", reply, expected);
+    check("constants", redis.reply(), ":4000");
     let descriptions = (0..4_000).map(|_| "COMMAND DOCS".to_owned());
     check("COMMAND", transaction(&mut redis, descriptions), "--max-reply-size");
     check("names", redis.request(&format!("COMMAND DOCS{}", " SET".repeat(16_000))), "at most");

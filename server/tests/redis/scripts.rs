@@ -144,13 +144,12 @@ fn a_script_that_exceeds_a_limit_fails() {
         ("for i = 1, 3 do redis.call('SET', i, string.rep('x', 1e6)) end", "the script writes too much"),
         ("for i = 1, 5000 do redis.call('SET', i, i) end", "the script writes too much"),
     ];
-    let server = Server::start();
+    let server = Server::with_time_for_scripts();
     let mut client = server.connect();
     for (script, expected) in GREEDY {
         eval(&mut client, script, "");
         let line = client.line();
-        // On a busy machine, the time limit comes first.
-        assert!(line.contains(expected) || line.contains("may run for 2 seconds"), "{script}: {line}");
+        assert!(line.contains(expected), "{script}: {line}");
         if line == "$0" {
             client.expect("");
         }
@@ -296,7 +295,7 @@ fn a_node_caches_scripts() {
 
 #[test]
 fn a_script_without_memory_or_stack_leaves_no_effects() {
-    let server = Server::start();
+    let server = Server::with_time_for_scripts();
     let mut client = server.connect();
     for (script, expected) in [
         ("local s = 'x' while true do s = s .. s end", "not enough memory"),
@@ -305,8 +304,7 @@ fn a_script_without_memory_or_stack_leaves_no_effects() {
     ] {
         eval(&mut client, &format!("redis.call('SET', 'a', 1) {script}"), "");
         let line = client.line();
-        // On a busy machine, the time limit comes first.
-        assert!(line.contains(expected) || line.contains("may run for 2 seconds"), "{script}: {line}");
+        assert!(line.contains(expected), "{script}: {line}");
         client.check("EXISTS a", ":0");
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use drey_io::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
 use drey_server::service::{Budgets, Settings};
+use drey_service::internal::{SCRIPT_TIME_MAX, set_script_time_limit};
 use futures_lite::future::block_on;
 use tempfile::TempDir;
 
@@ -28,8 +29,19 @@ impl Server {
 
     /// Starts a node with these limits for clients.
     pub fn with(settings: Settings) -> Server {
+        Server::with_budgets(Budgets::new(&settings))
+    }
+
+    /// Starts a node with the highest `--max-script-time`, so that a script meets its other limits
+    /// first, also on a busy machine.
+    pub fn with_time_for_scripts() -> Server {
+        let budgets = Budgets::new(&Settings::default());
+        set_script_time_limit(&budgets, SCRIPT_TIME_MAX);
+        Server::with_budgets(budgets)
+    }
+
+    fn with_budgets(budgets: Arc<Budgets>) -> Server {
         let directory = tempfile::tempdir().unwrap();
-        let budgets = Budgets::new(&settings);
         let on_connection: ConnectionHandler = Arc::new(move |handle, stream, admitted| {
             Box::pin(listen::serve(handle, Arc::clone(&budgets), stream, admitted))
         });
