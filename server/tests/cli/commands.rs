@@ -63,8 +63,6 @@ fn times_to_live_are_set_changed_and_shown() {
     };
     is_left("get k --output json", 300_000);
     is_left("scan", 300_000);
-    let listed = drey(&cluster, "ls default --output text").done();
-    assert!(listed.text().contains("4m ") || listed.text().contains("5m 0s"), "{listed:?}");
     let answer = "{\"bucket\":\"default\",\"key\":\"k\",\"ttl_ms\":700000,\"version\":2}\n";
     assert_eq!(drey(&cluster, "expire k 700").done().text(), answer);
     is_left("get k --output json", 700_000);
@@ -72,7 +70,10 @@ fn times_to_live_are_set_changed_and_shown() {
     assert_eq!(drey(&cluster, "get k --output json").done().json()["ttl_ms"], serde_json::Value::Null);
     drey(&cluster, "expire nobody 5s").failed(1, &["key `nobody` does not exist"]);
     drey(&cluster, "expire k 5m --if-version 2").failed(3, &["was not changed"]);
-    drey(&cluster, "expire k 5m --if-version 3").done();
+    // A listing shows only the days and hours of this time, which stay the same for 30 minutes.
+    drey(&cluster, "expire k 3630m --if-version 3").done();
+    let listed = drey(&cluster, "ls default --output text").done();
+    assert!(listed.text().contains("2d 12h"), "{listed:?}");
     drey(&cluster, "expire k soon").failed(2, &["invalid time to live `soon`", "or never"]);
     drey(&cluster, "expire k 36501d").failed(2, &["the longest time to live is 36500d"]);
 
