@@ -1,23 +1,28 @@
 //! Tests of `drey-bench kills` against in-memory servers with a known election time.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::HashMap;
 use std::net::TcpListener;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use drey_bench::{Error, Kill, KillsArgs, Nodes, Target, kill_leaders};
 
 use crate::fake_server::{Behaviour, COMMITTED, FakeServer, Leader};
 
-/// Time from a kill until the next leader answers.
+/// Time from when all clients have noticed a kill until the next leader answers.
 const ELECTION: Duration = Duration::from_millis(150);
 
 /// Time from a restart until the node has applied all entries.
 const CATCH_UP: Duration = Duration::from_millis(120);
 
-/// Tolerance for the delay between an event and the reading of the clock.
-const TOLERANCE_MS: f64 = 10.0;
+const CLIENTS: usize = 9;
+
+/// A client has noticed a kill when this many of its attempts have arrived since. It may have sent the
+/// first one before the kill. It sends the third one only after a live server has refused the second.
+const ATTEMPTS_TO_NOTICE: usize = 3;
 
 /// FakeCluster servers with a common leader.
 struct FakeCluster {
@@ -28,17 +33,44 @@ struct FakeCluster {
 struct ClusterState {
     endpoints: Vec<String>,
     leader: usize,
-    led_from: Instant,
+    election: Election,
     /// A server that accepts calls but never answers a put.
     unresponsive: Option<usize>,
+}
+
+/// The clock of an election starts when all clients have noticed the kill. If it started at the kill,
+/// a busy machine could use up its time before the benchmark has noted the kill, or before the clients
+/// have read their last acknowledgements.
+enum Election {
+    /// The attempts since the kill, by key. Each client repeats its own key until it succeeds.
+    Unnoticed(HashMap<Bytes, usize>),
+    EndsAt(Instant),
+}
+
+impl Election {
+    fn note_put(&mut self, key: &Bytes) {
+        let Election::Unnoticed(attempts) = self else { return };
+        *attempts.entry(key.clone()).or_default() += 1;
+        if attempts.values().filter(|count| **count >= ATTEMPTS_TO_NOTICE).count() >= CLIENTS {
+            *self = Election::EndsAt(Instant::now() + ELECTION);
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self, Election::EndsAt(end) if *end <= Instant::now())
+    }
 }
 
 impl FakeCluster {
     fn start() -> Self {
         let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let endpoints = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-        let state =
-            Arc::new(Mutex::new(ClusterState { endpoints, leader: 0, led_from: Instant::now(), unresponsive: None }));
+        let state = Arc::new(Mutex::new(ClusterState {
+            endpoints,
+            leader: 0,
+            election: Election::EndsAt(Instant::now()),
+            unresponsive: None,
+        }));
         let servers = listeners.into_iter().enumerate();
         let servers =
             servers.map(|(number, listener)| Some(server(number, listener, &state, Instant::now()))).collect();
@@ -49,8 +81,10 @@ impl FakeCluster {
 fn server(number: usize, listener: TcpListener, state: &Arc<Mutex<ClusterState>>, caught_up_at: Instant) -> FakeServer {
     let of = |state: &Arc<Mutex<ClusterState>>| Arc::clone(state);
     let (elected, heard, led) = (of(state), of(state), of(state));
+    let written = of(state);
     let behaviour = Behaviour {
-        status: Box::new(move |_| if Instant::now() < elected.lock().unwrap().led_from { 14 } else { 0 }),
+        on_put: Box::new(move |key| written.lock().unwrap().election.note_put(key)),
+        status: Box::new(move |_| if elected.lock().unwrap().election.has_ended() { 0 } else { 14 }),
         answer_at: Box::new(move |_, now| {
             let unresponsive = heard.lock().unwrap().unresponsive == Some(number);
             if unresponsive { now + Duration::from_secs(600) } else { now }
@@ -75,7 +109,7 @@ impl Nodes for FakeCluster {
             let mut state = self.state.lock().unwrap();
             assert_eq!(state.leader, number, "only the leader may be killed");
             state.leader = (number + 1) % 3;
-            state.led_from = Instant::now() + ELECTION;
+            state.election = Election::Unnoticed(HashMap::new());
         }
         assert!(self.servers[number].take().is_some());
         Ok(())
@@ -95,7 +129,9 @@ impl Nodes for FakeCluster {
 
 fn args(kills: u32) -> KillsArgs {
     let (warmup, between) = (Duration::from_millis(50), Duration::from_millis(100));
-    KillsArgs { kills: kills.try_into().unwrap(), clients: 9, warmup, between, ..KillsArgs::default() }
+    // With a multiple of their number, no two clients write the same key.
+    let key_count = 1_000 * CLIENTS as u64;
+    KillsArgs { kills: kills.try_into().unwrap(), clients: CLIENTS, key_count, warmup, between, ..KillsArgs::default() }
 }
 
 fn all_of(target: Target, args: &KillsArgs, nodes: &mut FakeCluster) -> Vec<Kill> {
@@ -112,15 +148,16 @@ fn all_of(target: Target, args: &KillsArgs, nodes: &mut FakeCluster) -> Vec<Kill
 fn the_gap_equals_the_election_time() {
     for target in [Target::Drey, Target::Etcd] {
         let mut nodes = FakeCluster::start();
-        let kills = all_of(target, &args(4), &mut nodes);
+        // A client that gave up an attempt would have two under way.
+        let patient = KillsArgs { attempt_timeout: Duration::from_secs(60), ..args(4) };
+        let kills = all_of(target, &patient, &mut nodes);
         let endpoints = nodes.endpoints();
         let leaders: Vec<&String> = kills.iter().map(|kill| &kill.leader).collect();
         assert_eq!(leaders, [0, 1, 2, 0].map(|number: usize| &endpoints[number]), "{target:?}");
         for kill in &kills {
             let election = ELECTION.as_secs_f64() * 1e3;
-            assert!((election - TOLERANCE_MS..election + 5_000.0).contains(&kill.gap_ms), "{kill:?}");
-            // On a busy machine, each client can get its last acknowledgement during the election.
-            assert!(kill.silence_ms >= (election - TOLERANCE_MS) / (args(4).clients + 1) as f64, "{kill:?}");
+            assert!((election..election + 5_000.0).contains(&kill.gap_ms), "{kill:?}");
+            assert!(kill.silence_ms >= election, "{kill:?}");
             assert!(kill.return_ms >= CATCH_UP.as_secs_f64() * 1e3, "{kill:?}");
             assert!(kill.writes > 0 && kill.errors["UNAVAILABLE"] > 0, "{kill:?}");
         }

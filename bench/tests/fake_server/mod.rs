@@ -27,11 +27,15 @@ pub struct Behaviour {
     pub status: Box<dyn Fn(u64) -> u8 + Send + Sync>,
     /// Returns whether to close the connection instead of answering request `number`.
     pub hang_up: Box<dyn Fn(u64) -> bool + Send + Sync>,
+    /// Gets the key of each put, before the put is answered.
+    pub on_put: OnPut,
     /// The leader that `Status` reports.
     pub leader: Leader,
     /// Returns the applied index that `Status` reports, at most [`COMMITTED`].
     pub applied: Box<dyn Fn() -> u64 + Send + Sync>,
 }
+
+type OnPut = Box<dyn Fn(&Bytes) + Send + Sync>;
 
 /// The committed index of every group on every server.
 pub const COMMITTED: u64 = 5;
@@ -54,6 +58,7 @@ impl Default for Behaviour {
             answer_at: Box::new(|_, now| now),
             status: Box::new(|_| 0),
             hang_up: Box::new(|_| false),
+            on_put: Box::new(|_| ()),
             leader: Leader::Unknown,
             applied: Box::new(|| COMMITTED),
         }
@@ -239,11 +244,13 @@ fn reply(path: &str, message: Bytes, shared: &Shared) -> Bytes {
         "/drey.v1.Kv/Put" => {
             let put = DreyPut::decode(message).unwrap();
             assert_eq!(put.bucket, "default");
+            (shared.behaviour.on_put)(&put.key);
             state.put(put.key, put.value);
             Bytes::from_static(b"\x08\x01\x10\x07")
         }
         "/etcdserverpb.KV/Put" => {
             let put = EtcdPut::decode(message).unwrap();
+            (shared.behaviour.on_put)(&put.key);
             state.put(put.key, put.value);
             Bytes::new()
         }
