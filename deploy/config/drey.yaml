@@ -154,7 +154,8 @@
 # Maximum memory for replies per client connection
 #max-reply-memory-per-client: "64MiB"
 
-# Maximum size of the reply to a read; cannot exceed 3MiB
+# Maximum size of the reply to a read; cannot exceed 3MiB. Redis commands on collections may return
+# five times as much
 #max-reply-size: "3MiB"
 
 # Web pages that may call the node from a browser, such as https://example.com; * allows all

@@ -29,7 +29,11 @@ pub(super) fn page() -> String {
     let data = [
         ("a key", Bytes(limits::KEY_BYTES_MAX), ""),
         ("a value", Bytes(limits::VALUE_BYTES_MAX), "Split larger data over several keys"),
-        ("a value that an append makes", Bytes(limits::FORMER_VALUE_BYTES_MAX), ""),
+        (
+            "a value that an append in a batch or a transaction makes",
+            Bytes(limits::FORMER_VALUE_BYTES_MAX),
+            "Redis's `APPEND` can make a value of the full size",
+        ),
         (
             "leases of a keyspace",
             Count(limits::LEASES_MAX as usize),
