@@ -70,12 +70,12 @@ pub(super) fn page() -> String {
         (
             "sessions of a group",
             Count(limits::SESSIONS_PER_GROUP_MAX),
-            "The identity and bucket with most lose their least recently used",
+            "The identity with the most sessions loses its least recently used one",
         ),
         (
             "idempotency keys of a group",
             Count(limits::IDEMPOTENCY_KEYS_MAX),
-            "The identity and bucket with most lose their oldest. None is kept for more than 24 hours",
+            "The identity with the most keys loses its oldest one. None is kept for more than 24 hours",
         ),
     ];
     let cluster = [
