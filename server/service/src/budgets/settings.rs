@@ -45,7 +45,8 @@ pub struct Settings {
     /// Maximum memory for replies per client connection
     #[arg(long, env = "DREY_MAX_REPLY_MEMORY_PER_CLIENT", value_name = "BYTES", default_value = "64MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_reply_memory_per_client: u64,
-    /// Maximum size of the reply to a read; cannot exceed 3MiB. Redis commands on collections may return five times as much
+    /// Maximum size of the reply to a read; cannot exceed 3MiB. Redis commands on collections may return
+    /// five times as much
     #[arg(long, env = "DREY_MAX_REPLY_SIZE", value_name = "BYTES", default_value = "3MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_reply_size: u64,
     #[expect(rustdoc::bare_urls, reason = "the help shows it as well")]
