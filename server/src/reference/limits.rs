@@ -29,7 +29,11 @@ pub(super) fn page() -> String {
     let data = [
         ("a key", Bytes(limits::KEY_BYTES_MAX), ""),
         ("a value", Bytes(limits::VALUE_BYTES_MAX), "Split larger data over several keys"),
-        ("a value that an append makes", Bytes(limits::FORMER_VALUE_BYTES_MAX), ""),
+        (
+            "a value that an append in a batch or a transaction makes",
+            Bytes(limits::FORMER_VALUE_BYTES_MAX),
+            "Redis's `APPEND` can make a value of the full size",
+        ),
         (
             "leases of a keyspace",
             Count(limits::LEASES_MAX as usize),
@@ -66,12 +70,12 @@ pub(super) fn page() -> String {
         (
             "sessions of a group",
             Count(limits::SESSIONS_PER_GROUP_MAX),
-            "The identity and bucket with most lose their least recently used",
+            "The identity with the most sessions loses its least recently used one",
         ),
         (
             "idempotency keys of a group",
             Count(limits::IDEMPOTENCY_KEYS_MAX),
-            "The identity and bucket with most lose their oldest. None is kept for more than 24 hours",
+            "The identity with the most keys loses its oldest one. None is kept for more than 24 hours",
         ),
     ];
     let cluster = [
