@@ -14,8 +14,8 @@ use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::{BucketBound, BucketBounds};
 use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
-use crate::operation::keyspace::{ImportStep, KeyspaceWrite};
-use crate::operation::{BatchOp, Command, ExtendedWrite, LimitStatus, Write};
+use crate::operation::typed::{Command, SpaceNeeded, Write};
+use crate::operation::{BatchOp, LimitStatus};
 use crate::types::NodeId;
 
 /// How often a node with low disk space reports it to the leaders that it follows.
@@ -157,10 +157,10 @@ impl DiskSpaces {
         if self.level == DiskSpaceLevel::Enough && self.peers.is_empty() {
             return Verdict::Accept;
         }
-        let worst = match need(command) {
+        let worst = match command.write.space_needed() {
             SpaceNeeded::Nothing => return Verdict::Accept,
             SpaceNeeded::Little => DiskSpaceLevel::Low,
-            SpaceNeeded::More => DiskSpaceLevel::Enough,
+            SpaceNeeded::OnDisk | SpaceNeeded::InBucket => DiskSpaceLevel::Enough,
         };
         let voters = voters();
         let is_short = |voter: NodeId| if voter == own { self.level > worst } else { self.of_peer(voter) > worst };
@@ -212,72 +212,10 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// How much disk space a write needs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SpaceNeeded {
-    /// So little that it is always accepted: otherwise no member could be replaced.
-    Nothing,
-    /// A little, to record that something was removed.
-    Little,
-    /// More, because it adds data.
-    More,
-}
-
-fn need(command: &Command) -> SpaceNeeded {
-    match &command.write {
-        Write::System(_) => SpaceNeeded::Nothing,
-        Write::CreateBucket { .. } => SpaceNeeded::More,
-        write
-            if matches!(
-                write.extended(),
-                Some(Ok(ExtendedWrite::CreateBucket { .. }
-                    | ExtendedWrite::Replay { .. }
-                    | ExtendedWrite::Keyspace(KeyspaceWrite::Create { .. } | KeyspaceWrite::Grant { .. })))
-            ) =>
-        {
-            SpaceNeeded::More
-        }
-        _ if adds_data(command) => SpaceNeeded::More,
-        _ => SpaceNeeded::Little,
-    }
-}
-
-/// Returns whether a write could make a bucket larger.
-fn adds_data(command: &Command) -> bool {
-    let adds_none = |op: &BatchOp| {
-        matches!(
-            op,
-            BatchOp::Delete { .. } | BatchOp::DeleteRange { .. } | BatchOp::Expire { .. } | BatchOp::Get { .. }
-        )
-    };
-    let adds = |ops: &[BatchOp]| !ops.iter().all(adds_none);
-    match &command.write {
-        write if write.is_of_collections() => write.adds_elements(),
-        write if write.imports() => matches!(
-            write.extended(),
-            Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Import {
-                step: ImportStep::Keys { .. } | ImportStep::Changes(_),
-                ..
-            })))
-        ),
-        write if write.carried().is_some() => adds(&write.extended_ops()),
-        Write::Put { .. } => true,
-        Write::Txn { success, failure, .. } => adds(success) || adds(failure),
-        Write::Batch { ops } => adds(ops),
-        _ => false,
-    }
-}
-
-/// A lease does not count toward the size of its keyspace, but takes space.
-fn grants_lease(command: &Command) -> bool {
-    let write = &command.write;
-    write.is_of_keyspace() && matches!(write.extended(), Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Grant { .. }))))
-}
-
 /// Refuses writes to a full bucket, and those that can never fit into it.
 pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<(), Error> {
     let Some(BucketBound { max_bytes, is_full }) = bounds.get(&command.bucket) else { return Ok(()) };
-    if !(adds_data(command) || grants_lease(command)) || is_on(Mutation::BoundsIgnored) {
+    if command.write.space_needed() != SpaceNeeded::InBucket || is_on(Mutation::BoundsIgnored) {
         return Ok(());
     }
     let bucket = command.bucket.as_str();
@@ -299,26 +237,23 @@ pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<()
 /// Returns the size of the largest key and value that a write sets.
 fn largest_entry(command: &Command) -> u64 {
     let size = |key: &Key, value: &bytes::Bytes| (key.as_bytes().len() + value.len()) as u64;
-    let largest = |ops: &[BatchOp]| {
-        let sizes = ops.iter().map(|op| match op {
-            BatchOp::Put { key, value, .. } | BatchOp::Replace { key, value } => size(key, value),
-            _ => 0,
-        });
-        sizes.max().unwrap_or_default()
-    };
-    match &command.write {
-        write if write.carried().is_some() => largest(&write.extended_ops()),
-        Write::Put { key, value, .. } => size(key, value),
-        Write::Batch { ops } => largest(ops),
-        Write::Txn { success, failure, .. } => largest(success).max(largest(failure)),
-        _ => 0,
+    if let Write::Put { key, value, .. } = &command.write {
+        return size(key, value);
     }
+    let mut largest = 0;
+    command.write.visit_ops(&mut |op| {
+        if let BatchOp::Put { key, value, .. } | BatchOp::Replace { key, value } = op {
+            largest = largest.max(size(key, value));
+        }
+    });
+    largest
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::name::BucketName;
+    use crate::operation::keyspace::KeyspaceWrite;
 
     const MIB: u64 = 1 << 20;
     const OWN: NodeId = NodeId(1);
@@ -343,7 +278,7 @@ mod tests {
     #[test]
     fn a_full_keyspace_grants_no_lease_but_renews_and_revokes_them() {
         let bounds = [(BucketName::DEFAULT, BucketBound { max_bytes: 1, is_full: true })].into();
-        let check = |of: KeyspaceWrite| check_bound(&write(of.into_write()?), &bounds);
+        let check = |of: KeyspaceWrite| check_bound(&write(Write::Keyspace(of)), &bounds);
         assert!(matches!(check(KeyspaceWrite::Grant { id: 1, ttl_ms: 1 }), Err(Error::QuotaExceeded(_))));
         assert_eq!(check(KeyspaceWrite::Renew { ids: vec![1] }), Ok(()));
         assert_eq!(check(KeyspaceWrite::Revoke { id: 1 }), Ok(()));

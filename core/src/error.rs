@@ -1,16 +1,8 @@
 //! The errors of requests. Each protocol maps them to its own codes.
 
-use std::fmt::Display;
-
 use thiserror::Error;
 
-use crate::name::BucketName;
-use crate::types::Version;
-
-// `Error` can get no further variants. So these refusals have their own codes by their first words,
-// which nodes exchange and must never change.
-const FUTURE_VERSION: &str = "the bucket has not reached ";
-const NO_HISTORY: &str = "there is no history of ";
+use crate::released::Reason;
 
 /// Why a request failed. `Display` is the message for people, [`Error::code`] the name for
 /// programs.
@@ -100,9 +92,11 @@ impl Error {
             Error::SessionExpired => "session_expired",
             Error::Overloaded(_) => "overloaded",
             Error::QuotaExceeded(_) => "quota_exceeded",
-            Error::Refused(why) if why.starts_with(FUTURE_VERSION) => "future_version",
-            Error::Refused(why) if why.starts_with(NO_HISTORY) => "no_history",
-            Error::Refused(_) => "refused",
+            Error::Refused(_) => match Reason::of(self) {
+                Some(Reason::FutureVersion) => "future_version",
+                Some(Reason::NoHistory) => "no_history",
+                _ => "refused",
+            },
             Error::DeadlineExceeded => "deadline_exceeded",
             Error::Compacted(_) => "compacted",
             Error::DataLoss(_) => "data_loss",
@@ -119,19 +113,6 @@ impl Error {
             Error::Explained { error, .. } => error.plain(),
             error => error,
         }
-    }
-
-    /// Returns the [`Error::Refused`] with the code `future_version`.
-    pub fn future_version(moment: impl Display, current: Version) -> Error {
-        Error::Refused(format!("{FUTURE_VERSION}{moment}, which is in the future: its version is {current}"))
-    }
-
-    /// Returns the [`Error::Refused`] with the code `no_history`.
-    pub fn no_history(bucket: &BucketName) -> Error {
-        Error::Refused(format!(
-            "{NO_HISTORY}bucket {:?}: `drey history {bucket} --keep 7d` keeps its changes from now on",
-            bucket.as_str()
-        ))
     }
 
     /// Returns an [`Error::InvalidArgument`].

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::config::LiveSettings;
 use crate::disk_space::DiskSpace;
 use crate::log::SegmentId;
-use crate::operation::Request;
-use crate::storage_jobs::StorageDone;
+use crate::operation::typed::Request;
+use crate::storage_jobs::job::StorageDone;
 use crate::system::Members;
 use crate::types::{NodeId, RequestId, Ticket};
-use crate::wire::Envelope;
+use crate::wire::envelope::Envelope;
 
 /// An input. The caller passes inputs to [`crate::Shard::step`] in the order in which things
 /// happened.

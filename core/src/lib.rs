@@ -21,6 +21,9 @@
 //! 6. [`executor`] runs scripts and other programs that read, compute and write. Only they change a
 //!    [`collection`].
 //!
+//! The public types of operations, inputs and outputs are released, so they cannot grow. The engine works
+//! on types of the same names, which the hidden module `internal` lists. `released/` converts them.
+//!
 //! # What the caller must do
 //!
 //! - **Start.** Open the store. Read the log's segments in order with [`log::LogScan`]. Sync each
@@ -48,6 +51,7 @@
 
 pub mod archive;
 mod clock_report;
+mod codec;
 pub mod collection;
 pub mod config;
 mod copies;
@@ -68,6 +72,7 @@ pub mod printable;
 pub mod protobuf_fields;
 pub mod raft;
 pub mod recovery;
+mod released;
 mod replica;
 mod shard;
 pub mod storage_jobs;
@@ -80,12 +85,12 @@ pub use clock_report::ClockReport;
 pub use config::Config;
 pub use disk_space::{DiskSpace, DiskSpaceLevel};
 pub use error::Error;
-pub use input::Input;
-pub use output::{Effects, Event, Output, ReadRound};
+pub use output::{Event, ReadRound};
+pub use released::{Effects, Input, Output, turn};
 pub use replica::INITIAL_LOG_POSITION;
 pub use shard::Shard;
 pub use shard::start::{RecoverError, Recovered, start_shard};
-pub use shard::turn::{Inbox, turn};
+pub use shard::turn::Inbox;
 pub use types::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, RequestId, ShardId, Term, Tick, Ticket, Version, ViewId,
 };
@@ -93,12 +98,22 @@ pub use types::{
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::codec::Variants;
     pub use crate::copies::{
         CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone, SpoolJob,
     };
+    pub use crate::input::Input;
     pub use crate::knobs::Knob;
-    pub use crate::operation::codec::Variants;
+    pub use crate::operation::typed::{
+        Change, ChangeKind, Changes, Command, Content, Entry, Operation, Page, ReadOp, Reply, Request, Write,
+    };
+    pub use crate::output::{Effects, Output};
+    pub use crate::released::Reason;
+    pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;
+    pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
+    pub use crate::storage_jobs::reader::Started;
+    pub use crate::wire::envelope::{Body, Envelope};
 }
 
 // Former paths, which programs may still use.

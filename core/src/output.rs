@@ -9,11 +9,12 @@ use crate::copies::{CopyWarning, SpoolJob};
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
-use crate::operation::{Command, Reply};
-use crate::storage_jobs::{DivergentData, StorageJob};
+use crate::operation::typed::{Command, Reply};
+use crate::storage_jobs::DivergentData;
+use crate::storage_jobs::job::StorageJob;
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term, Ticket};
-use crate::wire::Envelope;
+use crate::wire::envelope::Envelope;
 
 /// An output.
 #[derive(Debug)]
@@ -159,35 +160,30 @@ pub trait Effects {
     fn perform(&mut self, output: Output);
 
     /// Observes a read index round, before the outputs of the same turn.
-    fn observe(&mut self, _: ReadRound) {}
+    fn observe(&mut self, round: ReadRound);
 
     /// Performs an [`Output::Send`] that no request waits for. The message may wait a moment for
     /// others to the same peer, which saves waking that peer.
-    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
-        self.perform(Output::Send(peer, envelope));
-    }
+    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope);
 
     /// Announces the commands of an entry that is not committed yet, so that
     /// [their keys](crate::storage_jobs::StateView::keys_to_fetch) can be fetched meanwhile.
-    fn announce(&mut self, _: GroupId, _commands: Bytes) {}
+    fn announce(&mut self, group: GroupId, commands: Bytes);
 
     /// Sends a notice, on the same link as [`Output::Send`]. Only a shard that gets tasks has any.
-    fn send_notice(&mut self, _peer: NodeId, _: crate::wire::Notice) {}
+    fn send_notice(&mut self, peer: NodeId, notice: crate::wire::Notice);
 
     /// Starts to [run a round](crate::executor). Only a shard that gets tasks has any.
-    fn run_round(&mut self, _: crate::executor::Round) {}
+    fn run_round(&mut self, round: crate::executor::Round);
 
     /// Starts a job of the spool. Only a shard [with a spool](crate::Shard::enable_spool) has any.
     /// Completed by [`Inbox::spool_done`](crate::Inbox::spool_done).
-    #[doc(hidden)]
-    fn spool(&mut self, _: SpoolJob) {}
+    fn spool(&mut self, job: SpoolJob);
 
     /// Lets an open snapshot continue at an earlier chunk, before its next storage job. None of its
     /// jobs is under way. Only a shard with a spool asks for this.
-    #[doc(hidden)]
-    fn rewind_snapshot(&mut self, _: Ticket, _chunk: u64) {}
+    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64);
 
     /// Writes a warning to the node's log.
-    #[doc(hidden)]
-    fn warn_of_copy(&mut self, _: CopyWarning) {}
+    fn warn_of_copy(&mut self, warning: CopyWarning);
 }

@@ -48,6 +48,7 @@ mod net;
 mod node;
 mod peers;
 mod read_pool;
+mod released;
 mod repair;
 pub mod runtime;
 mod settings;

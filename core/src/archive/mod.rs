@@ -15,7 +15,7 @@
 //!   3  entries        read_ms u64 | entries
 //!   4  end of bucket  keys u64 | bytes of keys and values u64
 //!   5  end            buckets u64
-//!   6  collections    read_ms u64 | a list of `collection::Part`, as `operation::codec` describes
+//!   6  collections    read_ms u64 | a list of `collection::Part`, as `codec` describes
 //!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]

@@ -9,12 +9,12 @@ use super::{
     HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source,
     UNCOMPRESSED, VERSION, checksum, header,
 };
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::collection;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
-use crate::machine::{Cursor, DecodeError, known_flags};
 use crate::name::BucketName;
 use crate::operation::Entry;
-use crate::operation::codec::Codec;
 use crate::types::Version;
 
 /// A part of an archive.

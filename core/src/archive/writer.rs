@@ -6,8 +6,8 @@ use super::{
     ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES,
     HAS_TTL, HISTORY, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
-use crate::operation::Entry;
-use crate::operation::codec::Codec;
+use crate::codec::Codec;
+use crate::operation::typed::{Content, Entry};
 
 /// An archive that is being written. Each method returns the next bytes of the archive.
 #[derive(Debug)]
@@ -46,8 +46,9 @@ impl Writer {
     }
 
     /// Adds entries to the bucket. Their remaining time to live is that at `read_ms`. They can be any
-    /// page of an [`ExtendedRead::Export`](crate::operation::ExtendedRead::Export).
-    pub fn entries(&mut self, read_ms: u64, entries: &[Entry]) -> Bytes {
+    /// page of an export.
+    #[doc(hidden)]
+    pub fn page(&mut self, read_ms: u64, entries: &[Entry]) -> Bytes {
         if let Some(part) = entries.first().and_then(Entry::history_part) {
             return self.block(HISTORY, part);
         }
@@ -55,7 +56,7 @@ impl Writer {
         if parts.is_empty() {
             return self.plain_entries(read_ms, entries);
         }
-        let plain: Vec<_> = entries.iter().filter(|entry| !entry.carries_elements()).cloned().collect();
+        let plain: Vec<_> = entries.iter().filter(|entry| entry.content != Content::Elements).cloned().collect();
         let mut payload = read_ms.to_le_bytes().to_vec();
         parts.put(&mut payload);
         self.bucket.add_parts(&parts);
@@ -69,7 +70,7 @@ impl Writer {
         self.bucket.bytes += bytes as u64;
         let mut payload = Vec::with_capacity(8 + bytes + 23 * entries.len());
         payload.put_u64_le(read_ms);
-        for Entry { key, value, version, ttl_ms } in entries {
+        for Entry { key, value, version, ttl_ms, .. } in entries {
             payload.put_u8(if ttl_ms.is_some() { HAS_TTL } else { 0 });
             payload.put_u16_le(key.len() as u16);
             payload.put_slice(key);

@@ -10,7 +10,7 @@ use std::iter;
 
 use super::fields::{Fields, put_number, put_string};
 use super::page::Totals;
-use crate::machine::DecodeError;
+use crate::codec::DecodeError;
 
 /// The most bytes of a key and its value that are buffered. Few larger ones would fit into a buffer.
 const BUFFERED_CELL_BYTES_MAX: usize = 72;

@@ -23,9 +23,9 @@ use super::page::{Cell, Subtree};
 use super::sorted_set::{SCORE_BYTES, SCORES};
 use super::tree::{Editor, Target};
 use super::{ELEMENTS, Pages, check_cell};
+use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::limits::MEMBER_BYTES_MAX;
-use crate::machine::DecodeError;
 
 const TABLES_MAX: u8 = 4;
 const SET: u8 = 0;

@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use crate::machine::DecodeError;
+use crate::codec::DecodeError;
 
 const TRUNCATED: DecodeError = DecodeError("it ends within a field");
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::page::{Page, Subtree};
 use super::summary::FIELDS_BYTES;
 use super::{ELEMENTS, Kind, Summary};
-use crate::machine::DecodeError;
+use crate::codec::DecodeError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Head {

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::change::Change;
 use super::fields::{Fields, compare, put_number, put_string};
 use super::{Pages, Result};
-use crate::machine::DecodeError;
+use crate::codec::DecodeError;
 use crate::store::StoreError;
 
 /// The size of a cell includes this overhead once, and that of a link twice.

@@ -8,16 +8,15 @@ use bytes::Bytes;
 
 use super::stream::{self, Consumer, Delivery, Group, Id, State, decoded};
 use super::{Cell, Collection, ELEMENTS, Failure, Kind, Pages, Result, Summary, bitmap, sorted_set};
+use crate::codec::Cursor;
+use crate::codec::{Codec, ITEMS_MAX, codec};
 use crate::error::Error;
 use crate::limits::BATCH_BYTES_MAX;
-use crate::machine::Cursor;
 use crate::name::Key;
-use crate::operation::Entry;
-use crate::operation::codec::{Codec, ITEMS_MAX, codec};
 use crate::types::Version;
 
 /// The beginning of an entry that carries a part. One of a history has a small count there.
-const CARRIED: [u8; 4] = [0xff; 4];
+const MARK: [u8; 4] = [0xff; 4];
 
 /// An element as a row of strings. `docs/collections.md` has those of each type.
 pub type Element = Vec<Bytes>;
@@ -89,32 +88,20 @@ impl Part {
         self.more.then_some(self.position.saturating_add(self.elements.len() as u64))
     }
 
-    /// Returns the collection as a plain read sees it.
-    pub fn summary_entry(&self) -> Entry {
-        Entry {
-            key: self.key.as_bytes().clone(),
-            value: self.summary.to_value(),
-            version: self.version,
-            ttl_ms: self.ttl_ms,
-        }
-    }
-
-    /// Returns an entry that carries this part.
-    pub fn to_entry(&self) -> Entry {
-        let mut value = CARRIED.to_vec();
+    /// Returns the bytes that nodes exchange in the place of a value.
+    pub(crate) fn to_value(&self) -> Bytes {
+        let mut value = MARK.to_vec();
         self.put(&mut value);
-        Entry { key: Bytes::new(), value: value.into(), version: self.version, ttl_ms: None }
-    }
-}
-
-impl Entry {
-    /// Returns the part of a collection that this entry carries.
-    pub fn collection_part(&self) -> Option<Part> {
-        self.carries_elements().then(|| Part::from_bytes(self.value.slice(CARRIED.len()..)).ok())?
+        value.into()
     }
 
-    pub(crate) fn carries_elements(&self) -> bool {
-        self.key.is_empty() && self.value.starts_with(&CARRIED)
+    pub(crate) fn of_value(value: &Bytes) -> Option<Part> {
+        Part::is_value(value).then(|| Part::from_bytes(value.slice(MARK.len()..)).ok())?
+    }
+
+    /// Returns whether the value of an entry without a key is a part.
+    pub(crate) fn is_value(value: &[u8]) -> bool {
+        value.starts_with(&MARK)
     }
 }
 

@@ -9,7 +9,7 @@
 //! 2      group | id             Delivery
 //! 3      group | consumer | id  nothing
 //! ```
-//! An id is big-endian. All else but a `name` is as `operation::codec` describes.
+//! An id is big-endian. All else but a `name` is as `codec` describes.
 
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
@@ -17,11 +17,11 @@ use std::ops::{Range, RangeInclusive};
 use bytes::{BufMut, Bytes};
 
 use super::{Cell, Collection, ELEMENTS, Pages, Result};
+use crate::codec::{Codec, codec};
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::STREAM_FIELDS_MAX;
-use crate::machine::{Cursor, DecodeError};
 use crate::name::after_prefix;
-use crate::operation::codec::{Codec, codec};
 
 pub(super) const RECORDS: usize = 1;
 pub(super) const PENDING: usize = 2;
@@ -124,6 +124,10 @@ impl Codec for Id {
 
     fn take(input: &mut Cursor, _: usize) -> std::result::Result<Id, DecodeError> {
         input.take(size_of::<Id>()).map(|bytes| Id::at_end_of(&bytes))
+    }
+
+    fn encoded_len(&self) -> usize {
+        size_of::<Id>()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Plain reads and watches see only a summary. [`Entry`] cannot get a field, so its value
-//! stands for the collection:
+//! Plain reads and watches see only the summary of a collection. Nodes exchange it in the place of a value,
+//! and so does a released [`Entry`]:
 //!
 //! ```text
 //! MARK | type u8 | elements u64 | bytes u64 | event
@@ -9,9 +9,10 @@ use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::codec::{Codec, codec};
 use crate::error::Error;
+#[cfg(doc)]
 use crate::operation::Entry;
-use crate::operation::codec::{Codec, codec};
 
 /// Random bytes, which are no UTF-8. The store itself marks heads with a flag.
 const MARK: &[u8; 16] = b"\xff\xc0\x9d\x3e\x51\xa7\x08\xe4\x6b\xd2\x17\x8c\xf5\x40\xb9\x2a";
@@ -117,21 +118,5 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let element = if self.kind == Kind::Bitmap { "chunk" } else { "element" };
         write!(f, "{} with {} {element}{}", self.kind.name(), self.len, if self.len == 1 { "" } else { "s" })
-    }
-}
-
-impl Entry {
-    /// Returns the collection at this key, if it is one. Then [`Entry::value`] has no other meaning.
-    pub fn collection(&self) -> Option<Summary> {
-        Summary::of_value(&self.value)
-    }
-
-    /// Fails if the key has a collection instead of a value.
-    pub fn check_plain(&self) -> Result<(), Error> {
-        let Some(summary) = self.collection() else { return Ok(()) };
-        Err(Error::invalid(format!(
-            "key {:?} is a {summary}, and has no single value: use `drey get`, or the commands of Redis",
-            String::from_utf8_lossy(&self.key)
-        )))
     }
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::Kind;
+use crate::codec::codec;
 use crate::machine::op_bytes;
 use crate::name::Key;
 use crate::operation::BatchOp;
-use crate::operation::codec::codec;
 use crate::types::Version;
 
 /// Changes of keys and collections, which apply if the keys that were read still have their versions.

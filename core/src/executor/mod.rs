@@ -5,7 +5,7 @@
 //! was read. So replicas never run a program, and more clients make larger rounds.
 //!
 //! A shard makes all decisions (`shard/execution/`). Its caller:
-//! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::of_task`];
+//! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::Task`](crate::internal::Reply::Task);
 //! 2. carries [notices](crate::wire::Notice) between the nodes;
 //! 3. runs each round on any thread, with an [`Interpreter`], and passes the result to
 //!    [`Inbox::round_finished`](crate::Inbox::round_finished);
@@ -33,8 +33,7 @@ pub use waiters::Waiter;
 use crate::error::Error;
 use crate::limits::TASK_PAGE_BYTES_MAX;
 use crate::name::BucketName;
-use crate::operation::{Entry, Owner, Reply};
-use crate::types::Version;
+use crate::operation::Owner;
 
 /// A program to run atomically, and at most once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -83,19 +82,4 @@ pub enum Outcome {
     Failed(Error),
     /// This node cannot run the program. The node that has received the task then runs it.
     Unsupported,
-}
-
-impl Reply {
-    /// Returns the reply to a task. It is the value of an entry, so that sessions can keep it.
-    pub fn of_task(reply: Bytes) -> Reply {
-        Reply::Entry(Some(Entry { key: Bytes::from_static(b"-"), value: reply, version: Version(0), ttl_ms: None }))
-    }
-
-    /// Returns the bytes of a [`Reply::of_task`].
-    pub fn into_task_reply(self) -> Result<Bytes, Error> {
-        match self {
-            Reply::Entry(Some(entry)) => Ok(entry.value),
-            _ => Err(Error::DataLoss("a task got the reply to another request".into())),
-        }
-    }
 }

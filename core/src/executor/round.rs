@@ -16,7 +16,8 @@ use crate::limits::{
 };
 use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt};
 use crate::name::BucketName;
-use crate::operation::{Condition, ExtendedWrite, Owner, Write, WriteId};
+use crate::operation::typed::Write;
+use crate::operation::{Condition, Owner, WriteId};
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::{GroupId, NodeId, Term};
@@ -140,7 +141,7 @@ impl RoundWrite {
     pub fn take_write(&mut self) -> Result<Write, Error> {
         let edits = std::mem::take(&mut self.edits);
         if self.uses_collections {
-            return ExtendedWrite::Edits(edits).into_write();
+            return Write::Edits(edits).checked();
         }
         let compare = edits.compare.into_iter().map(|Expected { key, version }| (key, Condition::VersionIs(version)));
         let success = edits.steps.into_iter().filter_map(|step| if let Step::Op(op) = step { Some(op) } else { None });

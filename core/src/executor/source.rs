@@ -18,7 +18,7 @@ use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_B
 use crate::machine::keys::DataPrefix;
 use crate::machine::{Failure, ScanEnd, StoredPages, ValueRecord};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::Entry;
+use crate::operation::typed::Entry;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::{GroupId, Version};

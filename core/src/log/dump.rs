@@ -155,17 +155,17 @@ fn emit_entry(what: &str, entry: &LogEntry, emit: &mut dyn FnMut(String)) {
     if *kind != COMMANDS {
         return emit(format!("{head}: {}", describe_change(*kind, data)));
     }
-    let commands = match EntryCommands::new(data.clone()) {
+    let mut commands = match EntryCommands::new(data.clone()) {
         Ok(_) if data.is_empty() => return emit(format!("{head}: a new leader starts")),
         Ok(commands) => commands,
         Err(error) => return emit(format!("{head}: {error}")),
     };
     let clock = commands.stamp.clock_ms;
-    match commands.size_hint().0 {
+    match commands.remaining() {
         0 => emit(format!("{head}: the clock shows {clock} ms")),
         count => emit(format!("{head}: {}, the clock shows {clock} ms", counted(count, "command"))),
     }
-    for command in commands {
+    while let Some(command) = commands.next_command() {
         emit(command.map_or_else(|error| format!("  {error}"), |command| format!("  {command}")));
     }
 }

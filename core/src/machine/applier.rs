@@ -13,8 +13,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::codec::DecodeError;
 use crate::error::Error;
-use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, Undo};
@@ -23,7 +23,7 @@ use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged}
 use crate::machine::reply_sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::{Entry, Reply};
+use crate::operation::typed::{Entry, Reply};
 use crate::store::{Read, StoreError};
 use crate::types::{LogIndex, Term, Version};
 use crate::wire::format::FORMAT_WITH_BOUNDS;
@@ -106,7 +106,8 @@ impl NewValue<'_> {
     pub(super) fn recent_kind(self, key: Bytes) -> RecentKind {
         match self {
             NewValue::Put(record) | NewValue::Leased(record, _) => {
-                RecentKind::Put { key, value: record.shown(), expiry_ms: record.expiry_ms }
+                let (value, content) = record.shown();
+                RecentKind::put(key, value, record.expiry_ms, content)
             }
             NewValue::Delete => RecentKind::Delete(key),
             NewValue::Expire => RecentKind::Expire(key),
@@ -319,13 +320,23 @@ impl<'a> Applier<'a> {
         new: NewValue<'_>,
         version: Version,
     ) -> Result<(), StoreError> {
+        self.note_kind(target, store_key, new.recent_kind(store_key.slice(target.data.len()..)), version)
+    }
+
+    pub(super) fn note_kind(
+        &mut self,
+        target: &TargetBucket,
+        store_key: &Bytes,
+        kind: RecentKind,
+        version: Version,
+    ) -> Result<(), StoreError> {
         self.machine.meta.version = version;
         let previous = match self.machine.recent_changes.takes_previous() {
             true => self.find_value(store_key)?.map(Box::new),
             false => None,
         };
-        let previous = previous.filter(|record| !matches!(new, NewValue::Put(_)) || record.lives_at(target.hidden_ms));
-        let kind = new.recent_kind(store_key.slice(target.data.len()..));
+        let is_put = matches!(kind, RecentKind::Put { .. });
+        let previous = previous.filter(|record| !is_put || record.lives_at(target.hidden_ms));
         let change = RecentChange { bucket: target.name.clone(), version, kind, previous, lineages: None };
         self.changes_bytes += change.bytes();
         if self.changes_bytes > self.bounds.changes_bytes_max {

@@ -1,11 +1,13 @@
 //! Applying committed entries: a pure function from the entries and the store to the changes of the
 //! store and the replies.
 
+use bytes::Bytes;
+
+use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP};
 use crate::machine::applier::{Applier, Failure};
-use crate::machine::cursor::DecodeError;
 use crate::machine::entry::{EntryCommands, format_of};
 use crate::machine::history::Recorder;
 use crate::machine::keys;
@@ -17,7 +19,8 @@ use crate::machine::sessions::Lookup;
 use crate::machine::sessions::idempotency::KeptReply;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Reply, Write, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::{Command, Reply, Write};
 use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::LogIndex;
@@ -27,7 +30,7 @@ use crate::wire::format::FORMAT_OLDEST;
 const COMMAND_BYTES_PER_PAGE: usize = 128;
 
 /// The replies to each entry that wanted them: one for each of its commands.
-pub type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
+pub(crate) type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
 
 /// The reply to a command. The outer error means that the shard must stop.
 pub(super) type Answer = Result<Result<Reply, Error>, StoreError>;
@@ -36,15 +39,12 @@ pub(super) type Answer = Result<Result<Reply, Error>, StoreError>;
 type KeptAnswer = (u64, Result<Reply, Error>);
 
 impl Machine {
-    /// Applies entries in order. Returns the changes of the data and of the applied index as one
-    /// write set. Entries that were applied before are skipped without a reply, since a replayed
-    /// log has them. The write set can be of any size, whatever the size of the entries is.
-    ///
-    /// After an error of the store, the machine differs from the store: the shard must stop.
-    ///
-    /// # Panics
-    /// If an entry is missing.
-    pub fn apply(&mut self, reader: &dyn Read, entries: &[Committed]) -> Result<(WriteSet, Replies), StoreError> {
+    /// See [`Machine::apply`].
+    pub(crate) fn apply_in_memory(
+        &mut self,
+        reader: &dyn Read,
+        entries: &[Committed],
+    ) -> Result<(WriteSet, Replies), StoreError> {
         let bounds = MemoryBounds::default();
         let mut applier = Applier::new(self, Access::Read(reader), &bounds);
         let replies = applier.apply_entries(entries)?;
@@ -175,7 +175,7 @@ impl Applier<'_> {
             meta.stamp = commands.stamp;
         }
         // A leader's first entry has no payload. Without a stamp, no further key can expire.
-        let (expired, compacted) = match commands.size_hint().0 {
+        let (expired, compacted) = match commands.remaining() {
             _ if entry.commands.is_empty() => return Ok(Vec::new()),
             0 => (EXPIRED_PER_STAMP, COMPACTED_PER_STAMP),
             _ => (EXPIRED_PER_ENTRY, COMPACTED_PER_ENTRY),
@@ -186,13 +186,13 @@ impl Applier<'_> {
         }
         self.remove_expired(expired)?;
         self.expire_leases(expired)?;
-        let mut answers = Vec::with_capacity(if entry.wants_replies { commands.size_hint().0 } else { 0 });
+        let mut answers = Vec::with_capacity(if entry.wants_replies { commands.remaining() } else { 0 });
         // Bounded buckets are an exception: some earlier programs created them in entries of any
         // format.
         let is_misplaced = |command: &Command| {
             command.format() > format.max(FORMAT_OLDEST) && !matches!(command.write, Write::CreateBucket { .. })
         };
-        while let Some(command) = commands.next() {
+        while let Some(command) = commands.next_command() {
             let answer = match command {
                 // Older programs cannot read such a command either, and answer the same.
                 Ok(command) if is_misplaced(&command) => {
@@ -262,10 +262,8 @@ impl Applier<'_> {
             }
             Lookup::New if self.must_wait(command) => self.apply_write(command),
             Lookup::New => {
-                let answer = self.apply_write(command)?;
-                let mut bytes = Vec::new();
-                reply::encode(&answer, &mut bytes);
-                self.machine.sessions.keep_reply(id, bytes.into(), entry, &mut self.writes);
+                let (answer, bytes) = self.apply_to_keep(command)?;
+                self.machine.sessions.keep_reply(id, bytes, entry, &mut self.writes);
                 Ok(answer)
             }
         }
@@ -288,11 +286,20 @@ impl Applier<'_> {
             None => {}
         }
         let entry = self.applied_entry();
-        let answer = self.apply_write(command)?;
+        let (answer, bytes) = self.apply_to_keep(command)?;
+        self.machine.idempotency.keep_reply(id, tenant, bytes, entry, &mut self.writes);
+        Ok(answer)
+    }
+
+    /// Applies a write. Returns its reply, and the bytes that all replicas keep of it.
+    fn apply_to_keep(&mut self, command: &Command) -> Result<(Result<Reply, Error>, Bytes), StoreError> {
+        let mut answer = self.apply_write(command)?;
+        if !self.has_bounds() {
+            answer.iter_mut().for_each(Reply::for_older_member);
+        }
         let mut bytes = Vec::new();
         reply::encode(&answer, &mut bytes);
-        self.machine.idempotency.keep_reply(id, tenant, bytes.into(), entry, &mut self.writes);
-        Ok(answer)
+        Ok((answer, bytes.into()))
     }
 
     /// Returns what the group remembers about an idempotency key.

@@ -6,7 +6,8 @@
 use crate::machine::entry::EntryCommands;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Write, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::{Command, Write};
 use crate::storage_jobs::Committed;
 
 impl Machine {
@@ -16,10 +17,10 @@ impl Machine {
     }
 
     fn is_blind_entry(&self, entry: &Committed) -> bool {
-        let Ok(mut commands) = EntryCommands::new(entry.commands.clone()) else { return false };
+        let Ok(commands) = EntryCommands::new(entry.commands.clone()) else { return false };
         let clock_ms = commands.stamp.clock_ms.max(self.clock_ms());
         self.clock().next_due_ms.is_none_or(|due_ms| due_ms > clock_ms)
-            && commands.all(|command| command.is_ok_and(|command| self.is_blind_put(&command)))
+            && commands.are_puts(|command| self.is_blind_put(command))
     }
 
     fn is_blind_put(&self, command: &Command) -> bool {
@@ -27,7 +28,6 @@ impl Machine {
         // That may also be a collection.
         let bucket = self.buckets.get(&command.bucket);
         matches!(command.write, Write::Put { ttl_ms: None, condition: None, return_previous: false, .. })
-            && command.write.carried().is_none()
             && !self.histories.contains_key(&command.bucket)
             && bucket.is_some_and(|bucket| !self.heaps.contains_key(&bucket.data_version()))
             && bucket.is_some_and(|bucket| bucket.default_ttl_ms.is_none() && bucket.max_bytes.is_none())

@@ -18,11 +18,12 @@
 
 use bytes::Bytes;
 
+use crate::codec::{Cursor, DecodeError};
+#[cfg(doc)]
 use crate::limits::ENTRY_BYTES_MAX;
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::receipts::{self, Receipt};
-use crate::machine::writes::may_be_extended;
-use crate::operation::Command;
+use crate::machine::writes::{is_of_collections, is_put};
+use crate::operation::typed::Command;
 use crate::types::Term;
 use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_TASKS};
 
@@ -76,17 +77,6 @@ impl EntryBuilder {
         let mut bytes = vec![0; ENTRY_HEADER_BYTES];
         bytes[0] = FORMAT;
         EntryBuilder { bytes, count: 0, flags: 0 }
-    }
-
-    /// Returns whether the entry stays within [`ENTRY_BYTES_MAX`] with this command. An empty entry
-    /// has space for any valid command.
-    pub fn fits(&self, command: &Command) -> bool {
-        self.len() + COMMAND_HEADER_BYTES + command.encoded_len() <= ENTRY_BYTES_MAX
-    }
-
-    /// Adds a command, which must be valid.
-    pub fn push(&mut self, command: &Command) {
-        self.push_with_receipts(command, &[]);
     }
 
     pub(crate) fn push_with_receipts(&mut self, command: &Command, receipts: &[Receipt]) {
@@ -216,13 +206,36 @@ impl EntryCommands {
         Ok(EntryCommands { epoch, stamp, ends_outage, receipts, format, input, remaining })
     }
 
-    /// Returns whether a command changes collections. It decodes no plain write.
+    /// Returns whether a command changes collections. It decodes none.
     pub(crate) fn has_collections(mut self) -> bool {
-        let is_of_collections = |bytes: Bytes| {
-            may_be_extended(&bytes) && Command::decode(bytes).is_ok_and(|command| command.write.is_of_collections())
-        };
         u16::from(self.format) >= FORMAT_WITH_COLLECTIONS
-            && (0..self.remaining).any(|_| self.command_bytes().is_ok_and(is_of_collections))
+            && (0..self.remaining).any(|_| self.command_bytes().is_ok_and(|bytes| is_of_collections(&bytes)))
+    }
+
+    /// Returns whether all commands are puts that pass a test. It decodes no other write.
+    pub(crate) fn are_puts(mut self, test: impl Fn(&Command) -> bool) -> bool {
+        let passes = |bytes: Bytes| is_put(&bytes) && Command::decode(bytes).is_ok_and(|command| test(&command));
+        (0..self.remaining).all(|_| self.command_bytes().is_ok_and(passes)) && self.input.remaining() == 0
+    }
+
+    /// Returns how many commands are left.
+    pub(crate) fn remaining(&self) -> usize {
+        self.remaining as usize
+    }
+
+    pub(crate) fn next_command(&mut self) -> Option<Result<Command, DecodeError>> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        let command = self.command_bytes().and_then(Command::decode);
+        if self.remaining == 0 && self.input.remaining() > 0 {
+            return Some(Err(DecodeError("an entry with bytes behind its end")));
+        }
+        Some(command)
+    }
+
+    /// Returns the commands of a payload that can be read.
+    pub(crate) fn readable(payload: Bytes) -> impl Iterator<Item = Command> {
+        let mut commands = EntryCommands::new(payload).ok();
+        std::iter::from_fn(move || commands.as_mut()?.next_command()).flatten()
     }
 
     fn command_bytes(&mut self) -> Result<Bytes, DecodeError> {
@@ -237,22 +250,5 @@ impl EntryCommands {
             (self.receipts, bytes) = receipts::split_off(bytes)?;
         }
         Ok(bytes)
-    }
-}
-
-impl Iterator for EntryCommands {
-    type Item = Result<Command, DecodeError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.remaining = self.remaining.checked_sub(1)?;
-        let command = self.command_bytes().and_then(Command::decode);
-        if self.remaining == 0 && self.input.remaining() > 0 {
-            return Some(Err(DecodeError("an entry with bytes behind its end")));
-        }
-        Some(command)
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.remaining as usize, Some(self.remaining as usize))
     }
 }

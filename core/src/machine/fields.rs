@@ -3,7 +3,6 @@
 //! ```text
 //! optional  present u8: 0 or 1 | [number u64]
 //! keys      count u16 | count x (key length u16 | key)
-//! entry     present u8: 0 or 1 | [key length u16 | key | value length u32 | value | version u64 | optional ttl]
 //! bucket    name length u8 | name | group u32 | keys estimate u64 | bytes estimate u64
 //!           | optional default ttl | optional max bytes | created ms u64 | created version u64
 //! ```
@@ -11,12 +10,12 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Codec, codec};
+use crate::codec::{Cursor, DecodeError};
 use crate::limits::{BUCKET_NAME_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::machine::cursor::{Cursor, DecodeError};
-use crate::name::{BucketName, Key};
-use crate::operation::codec::Codec;
-use crate::operation::{BucketInfo, Entry};
-use crate::types::{GroupId, Version};
+use crate::name::{BucketName, Key, KeyRange};
+use crate::operation::{BucketInfo, ChangesRead, Entry as PlainEntry, OpResult};
+use crate::types::{GroupId, Term, Version};
 
 pub(crate) fn put_key(key: &Key, out: &mut Vec<u8>) {
     out.put_u16_le(key.as_bytes().len() as u16);
@@ -48,6 +47,42 @@ pub(crate) fn take_bucket(input: &mut Cursor) -> Result<BucketName, DecodeError>
     BucketName::new(input.take(len)?).map_err(|_| DecodeError("a bad bucket name"))
 }
 
+impl Codec for Key {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_key(self, out);
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<Key, DecodeError> {
+        take_key(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        2 + self.as_bytes().len()
+    }
+}
+
+impl Codec for BucketName {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.as_bytes().len() as u8);
+        out.put_slice(self.as_bytes());
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<BucketName, DecodeError> {
+        take_bucket(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        1 + self.as_bytes().len()
+    }
+}
+
+codec! { struct Version { 0 } }
+codec! { struct Term { 0 } }
+codec! { struct KeyRange { start, end } }
+codec! { struct PlainEntry { key, value, version, ttl_ms } }
+codec! { struct OpResult { affected, entry, keys } }
+codec! { struct ChangesRead { bucket, range, from, waits, with_previous, bytes_max } }
+
 pub(super) fn put_optional(number: Option<u64>, out: &mut Vec<u8>) {
     out.put_u8(u8::from(number.is_some()));
     if let Some(number) = number {
@@ -77,35 +112,6 @@ pub(super) fn take_keys(input: &mut Cursor) -> Result<Vec<Bytes>, DecodeError> {
         keys.push(key.as_bytes().clone());
     }
     Ok(keys)
-}
-
-pub(super) fn put_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
-    out.put_u8(u8::from(entry.is_some()));
-    if let Some(Entry { key, value, version, ttl_ms }) = entry {
-        out.put_u16_le(u16::try_from(key.len()).expect("keys are short"));
-        out.put_slice(key);
-        out.put_u32_le(u32::try_from(value.len()).expect("values are bounded"));
-        out.put_slice(value);
-        out.put_u64_le(version.0);
-        put_optional(*ttl_ms, out);
-    }
-}
-
-pub(super) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeError> {
-    if !input.bool()? {
-        return Ok(None);
-    }
-    let key_len = usize::from(input.u16()?);
-    if key_len > KEY_BYTES_MAX {
-        return Err(DecodeError("a key of a bad length"));
-    }
-    Ok(Some(Entry {
-        key: input.take(key_len)?,
-        // The empty key carries an extended reply, which can have many values.
-        value: if key_len == 0 { Codec::take(input, 0)? } else { take_value(input)? },
-        version: Version(input.u64()?),
-        ttl_ms: take_optional(input)?,
-    }))
 }
 
 pub(super) fn put_bucket_info(bucket: &BucketInfo, out: &mut Vec<u8>) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::machine::cursor::DecodeError;
+use crate::codec::DecodeError;
 use crate::machine::keys::Generation;
 use crate::machine::record::damaged;
 use crate::store::{Read, StoreError};

@@ -14,7 +14,8 @@ use crate::machine::record::{Bucket, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::{BucketInfo, Entry, Reply};
+use crate::operation::BucketInfo;
+use crate::operation::typed::{Entry, Reply};
 use crate::store::{Read, StoreError};
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
@@ -57,34 +58,6 @@ impl Machine {
             sizes: self.sizes.counted(),
             members: self.members.clone(),
         }
-    }
-
-    /// Reads one key. `clock_ms` is an estimate of the group's clock, used only to compute the
-    /// remaining time to live. Whether a key has expired is decided by the applied clock.
-    pub fn get(&self, reader: &dyn Read, bucket: &BucketName, key: &Key, clock_ms: u64) -> Answer {
-        self.catalog().get(reader, bucket, key, clock_ms)
-    }
-
-    /// Reads several keys, in the order of `keys`. `clock_ms` is as in [`Machine::get`].
-    pub fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
-        self.catalog().get_many(reader, bucket, keys, clock_ms)
-    }
-
-    /// Describes the buckets whose names begin with `prefix`. They share the limits of counting
-    /// that [`Machine::describe_bucket`] has for one bucket.
-    pub fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
-        self.catalog().list_buckets(reader, prefix)
-    }
-
-    /// Describes one bucket. `keys_estimate` is exact up to [`KEYS_COUNTED_MAX`] keys and
-    /// [`BYTES_COUNTED_MAX`] bytes, and a lower bound beyond.
-    pub fn describe_bucket(&self, reader: &dyn Read, name: &BucketName) -> Answer {
-        self.catalog().describe_bucket(reader, name)
-    }
-
-    /// Returns the members of the cluster. Only the system group has them.
-    pub fn read_members(&self) -> Result<Reply, Error> {
-        self.catalog().read_members()
     }
 }
 

@@ -7,15 +7,16 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::Applier;
 use crate::machine::apply::Answer;
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_value;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, OpResult, Reply, WriteId};
+use crate::operation::typed::{Command, Reply};
+use crate::operation::{OpResult, WriteId};
 
 /// A command without receipts begins with 1.
 const FORMAT: u8 = 2;
@@ -92,7 +93,7 @@ impl Applier<'_> {
         for Receipt { id, reply } in receipts {
             // Only a faulty peer uses an id twice.
             if !self.machine.sessions.has_reply(*id) {
-                let kept = reply.clone().map(Reply::of_task).ok_or_else(|| Error::DataLoss(REPLY_LOST.into()));
+                let kept = reply.clone().map(Reply::Task).ok_or_else(|| Error::DataLoss(REPLY_LOST.into()));
                 let mut bytes = Vec::new();
                 reply::encode(&kept, &mut bytes);
                 self.machine.sessions.keep_reply(*id, bytes.into(), entry, &mut self.writes);

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::size_of;
+use std::num::NonZeroU64;
 
 use bytes::Bytes;
 
@@ -15,7 +16,8 @@ use crate::limits::{BUCKETS_PER_GROUP_MAX, CHANGES_EXAMINED_MAX};
 use crate::machine::record::{Lineage, ValueRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::{Change, ChangeKind, Changes, ChangesRead};
+use crate::operation::ChangesRead;
+use crate::operation::typed::{Change, ChangeKind, Changes, Content, Entry};
 use crate::types::Version;
 
 /// How many changes keep their previous values after a watcher has asked for them.
@@ -59,11 +61,19 @@ pub(crate) struct RecentChange {
 /// See [`ChangeKind`].
 #[derive(Clone, Debug)]
 pub(crate) enum RecentKind {
-    Put { key: Bytes, value: Bytes, expiry_ms: Option<u64> },
+    Put { key: Bytes, value: Bytes, expiry_ms: Option<NonZeroU64>, content: Content },
     Delete(Bytes),
     Expire(Bytes),
     Clear,
     Drop,
+}
+
+impl RecentKind {
+    /// No key expires at 0. So the time needs no tag, whose place the content takes.
+    pub(super) fn put(key: Bytes, value: Bytes, expiry_ms: Option<u64>, content: Content) -> RecentKind {
+        let expiry_ms = expiry_ms.map(|expiry_ms| NonZeroU64::new(expiry_ms).unwrap_or(NonZeroU64::MIN));
+        RecentKind::Put { key, value, expiry_ms, content }
+    }
 }
 
 impl RecentChange {
@@ -84,9 +94,9 @@ impl RecentChange {
         let previous = self.previous.as_ref().filter(|_| with_previous);
         let previous = previous.map(|record| ValueRecord::clone(record).entry(&key, clock_ms));
         let kind = match &self.kind {
-            RecentKind::Put { value, expiry_ms, .. } => {
-                let record = ValueRecord::plain(self.version, *expiry_ms, value.clone());
-                ChangeKind::Put(record.entry(&key, clock_ms))
+            RecentKind::Put { value, expiry_ms, content, .. } => {
+                let record = ValueRecord::plain(self.version, expiry_ms.map(NonZeroU64::get), value.clone());
+                ChangeKind::Put(Entry { content: *content, ..record.entry(&key, clock_ms) })
             }
             RecentKind::Delete(_) => ChangeKind::Delete(key),
             RecentKind::Expire(_) => ChangeKind::Expire(key),
@@ -255,7 +265,12 @@ mod tests {
     fn a_value_counts_even_if_its_log_entry_is_small() {
         let mut recent = RecentChanges::default();
         for version in 1..=3 {
-            let kind = RecentKind::Put { key: "k".into(), value: vec![0; 1_000_000].into(), expiry_ms: None };
+            let kind = RecentKind::Put {
+                key: "k".into(),
+                value: vec![0; 1_000_000].into(),
+                expiry_ms: None,
+                content: Content::Value,
+            };
             let change = RecentChange {
                 bucket: BucketName::DEFAULT,
                 version: Version(version),

@@ -15,12 +15,13 @@ use std::ops::ControlFlow;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError, TRUNCATED, known_flags};
 use crate::collection::Summary;
-use crate::machine::cursor::{Cursor, DecodeError, TRUNCATED, known_flags};
 use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
 use crate::name::BucketName;
-use crate::operation::{BucketInfo, Entry, KeyValue};
+use crate::operation::typed::{Content, Entry};
+use crate::operation::{BucketInfo, KeyValue};
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, LogIndex, Term, Version};
 
@@ -209,7 +210,7 @@ impl ValueRecord {
     }
 
     /// Returns the value as a user sees it.
-    pub(super) fn shown(&self) -> Bytes {
+    pub(super) fn shown(&self) -> (Bytes, Content) {
         self.header().shown(self.value.clone())
     }
 
@@ -260,7 +261,7 @@ impl StoredRecord {
 
     pub(super) fn key_value(self, key: Bytes, clock_ms: u64) -> KeyValue {
         let Lineage { created, puts, lease } = self.header.lineage;
-        KeyValue { entry: self.entry(key, clock_ms), created, puts, lease }
+        KeyValue { entry: self.entry(key, clock_ms).into(), created, puts, lease }
     }
 
     /// See [`ValueHeader::entry`].
@@ -358,11 +359,12 @@ impl ValueHeader {
     /// Returns the entry at this time of the group's clock. It has at least 1 ms left.
     pub(super) fn entry(self, key: Bytes, value: Bytes, clock_ms: u64) -> Entry {
         let ttl_ms = self.expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(clock_ms).max(1));
-        Entry { key, value: self.shown(value), version: self.version, ttl_ms }
+        let (value, content) = self.shown(value);
+        Entry { key, value, version: self.version, ttl_ms, content }
     }
 
-    fn shown(self, value: Bytes) -> Bytes {
-        self.summary(&value).map_or(value, |summary| summary.to_value())
+    fn shown(self, value: Bytes) -> (Bytes, Content) {
+        self.summary(&value).map_or((value, Content::Value), |summary| (summary.to_value(), Content::Collection))
     }
 
     /// Returns the size of a value, with the elements of its collection.

@@ -11,18 +11,21 @@
 //! 255  an error: code u8 | text length u16 | text
 //! any other kind: the reply to a write, see `machine::writes`
 //! ```
-//! `machine::fields` describes an entry, a bucket and an optional number.
+//! `machine::reply_entries` describes an entry, and `machine::fields` a bucket and an optional number.
+//!
+//! Kind 8 also has the later replies, in an entry of version 0: that of a task under the key `-`, and
+//! the others under the empty key, as `codec` describes.
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError, Tagged, tagged};
 use crate::error::Error;
 use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
-use crate::machine::cursor::{Cursor, DecodeError};
-use crate::machine::fields::{
-    put_bucket_info, put_entry, put_optional, take_bucket_info, take_count, take_entry, take_optional,
-};
+use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
+use crate::machine::reply_entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
-use crate::operation::{Page, Reply};
+use crate::operation::Entry as PlainEntry;
+use crate::operation::typed::{Page, Reply};
 use crate::types::{Version, ViewId};
 
 const FORMAT: u8 = 1;
@@ -34,6 +37,40 @@ const PAGE: u8 = 10;
 const BUCKETS: u8 = 11;
 const DONE: u8 = 12;
 const ERROR: u8 = 255;
+
+pub(crate) const TASK_KEY: &[u8] = b"-";
+
+tagged! {
+    Reply {
+        0: EntriesAt { version, entries },
+        1: KeyHistory(history),
+        2: Histories(histories),
+        3: Transaction { version, branch },
+        4: Keyspace { header, outcome },
+        128: HistoryAwaited { next },
+        129: ChangesOnDisk(read),
+    }
+}
+
+impl Reply {
+    /// Returns the entry that carries a later reply.
+    pub(crate) fn to_entry(&self) -> PlainEntry {
+        let (key, value) = match self {
+            Reply::Task(reply) => (TASK_KEY, reply.clone()),
+            reply => (&[][..], reply.to_tagged()),
+        };
+        PlainEntry { key: Bytes::from_static(key), value, version: Version(0), ttl_ms: None }
+    }
+
+    /// Returns the reply that an entry carries, if it is no user's.
+    pub(crate) fn in_entry(key: &[u8], value: &Bytes, version: Version) -> Option<Result<Reply, DecodeError>> {
+        match (key, version) {
+            ([], _) => Some(Reply::from_tagged(value.clone())),
+            (TASK_KEY, Version(0)) => Some(Ok(Reply::Task(value.clone()))),
+            _ => None,
+        }
+    }
+}
 
 /// Appends the bytes of a reply. The text of an error is cut at [`ERROR_TEXT_BYTES_MAX`].
 ///
@@ -64,6 +101,17 @@ pub(crate) fn encode(reply: &Result<Reply, Error>, out: &mut Vec<u8>) {
             out.put_u16_le(u16::try_from(buckets.len()).expect("as many as a group has"));
             buckets.iter().for_each(|bucket| put_bucket_info(bucket, out));
         }
+        Ok(
+            reply @ (Reply::EntriesAt { .. }
+            | Reply::KeyHistory(_)
+            | Reply::Histories(_)
+            | Reply::Transaction { .. }
+            | Reply::Keyspace { .. }
+            | Reply::Task(_)),
+        ) => {
+            out.put_u8(ENTRY);
+            put_plain_entry(Some(&reply.to_entry()), out);
+        }
         Ok(Reply::Done) => out.put_u8(DONE),
         Ok(reply) => encode_reply(reply, out),
         Err(error) => {
@@ -80,7 +128,17 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Result<Reply, Error>, DecodeError> 
         return Err(DecodeError("unknown format of an answer"));
     }
     let reply = match input.u8()? {
-        ENTRY => Ok(Reply::Entry(take_entry(&mut input)?)),
+        ENTRY => {
+            let entry = take_entry(&mut input)?;
+            match entry.as_ref().and_then(|entry| Reply::in_entry(&entry.key, &entry.value, entry.version)) {
+                Some(Ok(Reply::HistoryAwaited { .. } | Reply::ChangesOnDisk(_))) => {
+                    return Err(DecodeError("the reply stays on its node"));
+                }
+                // Its lists can be longer than a reader takes. That must end neither a link nor a node.
+                Some(reply) => reply.map_err(|error| Error::DataLoss(format!("the reply cannot be read: {error}"))),
+                None => Ok(Reply::Entry(entry)),
+            }
+        }
         ENTRIES => {
             let count = take_count(&mut input, GET_MANY_KEYS_MAX, 1)?;
             Ok(Reply::Entries((0..count).map(|_| take_entry(&mut input)).collect::<Result<_, _>>()?))

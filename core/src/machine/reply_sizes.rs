@@ -7,7 +7,8 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{APPLIED_REPLY_BYTES_MAX, ENTRY_REPLY_BYTES_MAX};
 use crate::name::BucketName;
-use crate::operation::{Entry, OpResult, Reply};
+use crate::operation::OpResult;
+use crate::operation::typed::{Entry, Reply};
 
 /// Smaller replies do not count: the number of pending requests bounds their sum.
 const LARGE_BYTES_MIN: usize = 4 << 10;
@@ -61,16 +62,15 @@ impl ReplySizes {
 
 /// Returns the size of the keys and values in a reply, if it is large. It is a part of the format.
 fn large_bytes(answer: &Result<Reply, Error>) -> Option<usize> {
-    let of_entry = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len());
     let of_keys = |keys: &[Bytes]| keys.iter().map(Bytes::len).sum::<usize>();
-    let of_result = |result: &OpResult| of_entry(&result.entry) + of_keys(&result.keys);
+    let of_result = |result: &OpResult| {
+        result.entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len()) + of_keys(&result.keys)
+    };
     let bytes = match answer.as_ref().ok()? {
-        Reply::Put { previous: entry, .. } | Reply::Delete { previous: entry, .. } | Reply::Entry(entry) => {
-            of_entry(entry)
-        }
+        Reply::Put { previous, .. } | Reply::Delete { previous, .. } => previous.as_ref().map_or(0, Entry::size),
         Reply::Batch { results, .. } | Reply::Txn { results, .. } => results.iter().map(of_result).sum(),
         Reply::DeleteRange { keys, .. } => of_keys(keys),
-        _ => 0,
+        reply => reply.single_bytes(),
     };
     (bytes >= LARGE_BYTES_MIN).then_some(bytes)
 }

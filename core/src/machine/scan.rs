@@ -13,7 +13,7 @@ use crate::machine::record::{ValueHeader, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::Entry;
+use crate::operation::typed::Entry;
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, Version};
 
@@ -137,10 +137,8 @@ impl Scan {
         self.version
     }
 
-    /// Reads the next page. `reader` must show the same state for all pages. If all keys that one
-    /// page may read have expired, the page is empty and another one follows. `clock_ms` is an
-    /// estimate of the group's clock, used to compute the remaining times to live.
-    pub fn page(&mut self, reader: &dyn Read, clock_ms: u64) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
+    /// See [`Scan::page`].
+    pub(crate) fn next_page(&mut self, reader: &dyn Read, clock_ms: u64) -> Result<(Vec<Entry>, ScanEnd), StoreError> {
         self.page_of(reader, clock_ms, SCAN_PAGE_ENTRIES_MAX)
     }
 

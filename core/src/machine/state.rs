@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::collections::{Heap, Prepared};
-use crate::machine::cursor::DecodeError;
 use crate::machine::history::{Histories, History};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP,

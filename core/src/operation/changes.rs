@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Entry;
+use super::typed::Entry;
 use crate::name::{BucketName, KeyRange};
 use crate::types::Version;
 
@@ -63,12 +63,11 @@ pub enum ChangeKind {
 impl Change {
     /// Returns the approximate size of the change, for the limits of a reply.
     pub fn size(&self) -> usize {
-        let of_entry = |entry: &Entry| entry.key.len() + entry.value.len();
         let new = match &self.kind {
-            ChangeKind::Put(entry) => of_entry(entry),
+            ChangeKind::Put(entry) => entry.size(),
             _ => self.key().map_or(0, Bytes::len),
         };
-        16 + new + self.previous.as_ref().map_or(0, of_entry)
+        16 + new + self.previous.as_ref().map_or(0, Entry::size)
     }
 
     /// Returns the changed key. None: the change is of the whole bucket.

@@ -1,8 +1,8 @@
 //! The terms of buckets with history.
 
-use super::codec::{Codec, codec};
 use super::{ChangeKind, Entry};
-use crate::machine::{Cursor, DecodeError};
+use crate::codec::{Codec, codec};
+use crate::codec::{Cursor, DecodeError};
 use crate::types::Version;
 
 /// Names a state of a bucket with history.
@@ -113,6 +113,10 @@ impl Codec for KeyValue {
         let (entry, created, puts) = (Entry::take(input, depth)?, Version(input.u64()?), input.u64()?);
         let lease = if puts & HAS_LEASE == 0 { 0 } else { input.u64()? };
         Ok(KeyValue { entry, created, puts: puts & !HAS_LEASE, lease })
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.entry.encoded_len() + if self.lease == 0 { 16 } else { 24 }
     }
 }
 

@@ -6,7 +6,8 @@
 use sha2::{Digest, Sha256};
 
 use crate::name::BucketName;
-use crate::operation::{Command, Write, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::{Command, Write};
 use crate::system::Identity;
 
 /// An identity, as the owner of something that callers name.

@@ -4,15 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Changes, ReadOp};
+use super::keyspace::{Header, Outcome};
+use super::typed::{Changes, Entry, ReadOp};
 #[cfg(doc)]
-use super::{Operation, Write};
+use super::typed::{Operation, Write};
+use super::{Branch, ChangesRead, HistoryInfo, KeyHistory};
+use crate::codec::Tagged;
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::name::BucketName;
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, ShardId, Term, Version, ViewId};
 
-/// The reply to an operation.
+/// All replies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Reply {
     /// The reply to [`Write::Put`].
@@ -107,7 +110,7 @@ pub enum Reply {
         /// The size of the keys and values.
         bytes: usize,
         /// The read, so that the caller can repeat it with a higher maximum.
-        read: ReadOp,
+        read: Box<ReadOp>,
     },
     /// The reply to [`ReadOp::GetMany`] and [`ReadOp::GetManyUpTo`], in the order of the requested
     /// keys.
@@ -132,21 +135,51 @@ pub enum Reply {
     },
     /// The reply to [`ReadOp::ScanEnd`] and [`Operation::Transfer`].
     Done,
+    /// The reply to [`ReadOp::GetAt`].
+    EntriesAt {
+        /// The version of the state.
+        version: Version,
+        /// The entries, in the order of the requested keys.
+        entries: Vec<Option<Entry>>,
+    },
+    /// The reply to [`ReadOp::KeyHistory`].
+    KeyHistory(KeyHistory),
+    /// The history of each bucket. None: it has none.
+    Histories(Vec<Option<HistoryInfo>>),
+    /// The reply to [`Write::Transaction`].
+    Transaction {
+        /// The bucket's version after the write.
+        version: Version,
+        /// The list that was applied.
+        branch: Branch,
+    },
+    /// The reply to an operation on a keyspace.
+    Keyspace {
+        /// The position of the keyspace.
+        header: Header,
+        /// The result.
+        outcome: Outcome,
+    },
+    /// The reply to a [task](crate::executor).
+    Task(Bytes),
+    /// Like [`Reply::ChangesAwaited`], with a version of a bucket with history.
+    HistoryAwaited {
+        /// The version from which the read waits.
+        next: Version,
+    },
+    /// The changes are not in memory, so this read must go to the store. It never leaves the shard.
+    ChangesOnDisk(Box<ChangesRead>),
 }
 
-/// A key with its value.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Entry {
-    /// The key.
-    pub key: Bytes,
-    /// The value. Empty if only keys were requested. It may stand for a [collection](Entry::collection).
-    pub value: Bytes,
-    /// The version of the write that set it.
-    pub version: Version,
-    /// The remaining time to live, at least 1. None: the key does not expire. In the reply to a
-    /// write it is exact. In the reply to a read it depends on this node's estimate of the group's
-    /// clock.
-    pub ttl_ms: Option<u64>,
+impl Reply {
+    /// Returns the size of a reply that is one entry, or that nodes exchange as one. Other replies have 0.
+    pub(crate) fn single_bytes(&self) -> usize {
+        match self {
+            Reply::Entry(entry) => entry.as_ref().map_or(0, Entry::size),
+            Reply::Task(reply) => crate::machine::reply::TASK_KEY.len() + reply.len(),
+            reply => reply.tagged_len(),
+        }
+    }
 }
 
 /// The result of one operation of a batch.
@@ -154,8 +187,8 @@ pub struct Entry {
 pub struct OpResult {
     /// The number of keys that were set or removed.
     pub affected: u64,
-    /// The entry that a get found, or that an increment set.
-    pub entry: Option<Entry>,
+    /// The entry that a get found, or that an increment set. It is never a collection.
+    pub entry: Option<super::Entry>,
     /// The keys that a range delete removed, if they were requested.
     pub keys: Vec<Bytes>,
 }

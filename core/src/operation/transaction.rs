@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::codec::codec;
 use super::keyspace::{Found, Query};
 use super::{BatchOp, Condition, KeyValue, OpResult};
+use crate::codec::codec;
 use crate::name::{Key, KeyRange};
 use crate::types::Version;
 

@@ -3,8 +3,11 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::keyspace::KeyspaceWrite;
 #[cfg(doc)]
-use super::Reply;
+use super::typed::{ReadOp, Reply};
+use super::{Moment, Transaction};
+use crate::collection::{Edits, Part};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::system::SystemWrite;
@@ -83,7 +86,7 @@ impl WriteId {
     }
 }
 
-/// The kinds of writes.
+/// All writes. `needs.rs` says what each needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Write {
     /// Creates a bucket. Returns [`Reply::Created`].
@@ -192,42 +195,53 @@ pub enum Write {
     /// Changes the members of the cluster. It goes to the system group, and its bucket has no
     /// meaning. Returns [`Reply::Members`].
     System(SystemWrite),
-}
-
-impl Write {
-    /// The names of all writes, the most frequent first.
-    pub const NAMES: [&str; 12] = [
-        "put",
-        "delete",
-        "expire",
-        "batch",
-        "txn",
-        "delete_range",
-        "open_session",
-        "create_bucket",
-        "drop_bucket",
-        "rename_bucket",
-        "skip_versions",
-        "change_members",
-    ];
-
-    /// Returns the name of the write for metrics and logs.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Write::Put { .. } => self.extended_name().unwrap_or("put"),
-            Write::Delete { .. } => "delete",
-            Write::Expire { .. } => "expire",
-            Write::Batch { .. } => "batch",
-            Write::Txn { .. } => "txn",
-            Write::DeleteRange { .. } => "delete_range",
-            Write::OpenSession => "open_session",
-            Write::CreateBucket { .. } => "create_bucket",
-            Write::DropBucket { .. } => "drop_bucket",
-            Write::RenameBucket { .. } => "rename_bucket",
-            Write::SkipVersions { .. } => "skip_versions",
-            Write::System(_) => "change_members",
-        }
-    }
+    /// Like [`Write::CreateBucket`], for a bucket with history. An existing bucket does not change.
+    CreateWithHistory {
+        /// The time to live of keys that are written without one.
+        default_ttl_ms: Option<u64>,
+        /// The maximum size of all keys and values, with their history.
+        max_bytes: Option<u64>,
+        /// Whether to return an existing bucket instead of an error.
+        if_not_exists: bool,
+        /// The wall clock of the node that received the request.
+        created_ms: u64,
+        /// How long to keep changes.
+        keep_ms: u64,
+    },
+    /// Begins, changes or ends a history. Returns [`Reply::Histories`] with one element.
+    SetHistory {
+        /// How long to keep changes. None: the bucket loses its history.
+        keep_ms: Option<u64>,
+    },
+    /// Removes the states before a moment. Returns the same as [`Write::SetHistory`].
+    Compact {
+        /// The first state to keep. If it is a version, watches can still start from it.
+        to: Moment,
+    },
+    /// Rebuilds a history in a new bucket. Can be repeated. Returns [`Reply::Created`]: the last
+    /// part can change the version of the bucket's creation.
+    Replay {
+        /// The number of the part, from 0.
+        part: u64,
+        /// The part, from [`ReadOp::Export`].
+        steps: Bytes,
+        /// Whether the bucket gets another name than it had. Watchers of that name have followed
+        /// another bucket, so they must not get these changes.
+        is_copy: bool,
+    },
+    /// Applies a transaction under one version. Returns [`Reply::Transaction`].
+    Transaction(Transaction),
+    /// A write of a keyspace. Returns [`Reply::Keyspace`].
+    Keyspace(KeyspaceWrite),
+    /// The write of a round that uses collections. Returns [`Reply::Txn`] without results.
+    Edits(Edits),
+    /// Builds collections from their parts, in order. Can be repeated. Returns [`Reply::Batch`] without results.
+    Load {
+        /// The parts.
+        parts: Vec<Part>,
+        /// Otherwise, a first part replaces the value of its key, and the bucket's default time to live applies.
+        is_restore: bool,
+    },
 }
 
 /// An operation of a batch. It sees the changes of the operations before it.

@@ -5,7 +5,8 @@ use std::fmt::{self, Display};
 use bytes::Bytes;
 
 use super::keyspace::KeyspaceWrite;
-use super::{BatchOp, Command, Condition, ExtendedWrite, Write};
+use super::typed::{Command, Write};
+use super::{BatchOp, Condition};
 use crate::name::{Key, KeyRange};
 use crate::system::SystemWrite;
 
@@ -18,35 +19,21 @@ impl Display for Command {
             Write::DropBucket { .. } => write!(f, "drop bucket {bucket}"),
             Write::RenameBucket { to, .. } => write!(f, "rename bucket {bucket} to {to}"),
             Write::SkipVersions { last } => write!(f, "skip versions of {bucket} up to {last}"),
-            write if write.carried().is_some() => match write.extended() {
-                Some(Ok(ExtendedWrite::CreateBucket { .. })) => write!(f, "create bucket {bucket} with history"),
-                Some(Ok(ExtendedWrite::SetHistory { keep_ms })) => {
-                    write!(f, "keep the history of {bucket} for {} ms", keep_ms.unwrap_or_default())
-                }
-                Some(Ok(ExtendedWrite::Compact { to })) => write!(f, "compact {bucket} to {to:?}"),
-                Some(Ok(ExtendedWrite::Edits(edits))) => {
-                    write!(f, "{} changes of keys and collections in {bucket}", edits.steps.len())
-                }
-                Some(Ok(ExtendedWrite::Load { parts, .. })) => {
-                    write!(f, "load {} parts of collections into {bucket}", parts.len())
-                }
-                Some(Ok(ExtendedWrite::Replay { part, .. })) => {
-                    write!(f, "restore part {part} of the history of {bucket}")
-                }
-                Some(Ok(
-                    ExtendedWrite::Transaction(transaction)
-                    | ExtendedWrite::Keyspace(KeyspaceWrite::Transaction { transaction, .. }),
-                )) => {
-                    write!(f, "transaction in {bucket} with ")?;
-                    list(f, &transaction.batch_ops())
-                }
-                Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Import { .. }))) => write!(f, "import into {bucket}"),
-                Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Renew { ids }))) => {
-                    write!(f, "renew {} leases of {bucket}", ids.len())
-                }
-                Some(Ok(ExtendedWrite::Keyspace(write))) => write!(f, "keyspace {bucket}: {write:?}"),
-                _ => write!(f, "an unreadable write to {bucket}"),
-            },
+            Write::CreateWithHistory { .. } => write!(f, "create bucket {bucket} with history"),
+            Write::SetHistory { keep_ms } => {
+                write!(f, "keep the history of {bucket} for {} ms", keep_ms.unwrap_or_default())
+            }
+            Write::Compact { to } => write!(f, "compact {bucket} to {to:?}"),
+            Write::Edits(edits) => write!(f, "{} changes of keys and collections in {bucket}", edits.steps.len()),
+            Write::Load { parts, .. } => write!(f, "load {} parts of collections into {bucket}", parts.len()),
+            Write::Replay { part, .. } => write!(f, "restore part {part} of the history of {bucket}"),
+            Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
+                write!(f, "transaction in {bucket} with ")?;
+                list(f, &transaction.batch_ops())
+            }
+            Write::Keyspace(KeyspaceWrite::Import { .. }) => write!(f, "import into {bucket}"),
+            Write::Keyspace(KeyspaceWrite::Renew { ids }) => write!(f, "renew {} leases of {bucket}", ids.len()),
+            Write::Keyspace(write) => write!(f, "keyspace {bucket}: {write:?}"),
             Write::Put { key, value, ttl_ms, condition, .. } => {
                 write!(f, "put {bucket}/{}: {} bytes", Escaped(key), value.len())?;
                 time_to_live(f, *ttl_ms)?;

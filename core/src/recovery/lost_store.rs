@@ -22,7 +22,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::placement::{SYSTEM_GROUP, all_groups};
 use crate::raft::Configuration;
 use crate::replica::INITIAL_LOG_POSITION;
-use crate::storage_jobs::{SnapshotMeta, StorageDone};
+use crate::storage_jobs::SnapshotMeta;
+use crate::storage_jobs::job::StorageDone;
 use crate::store::{Store, WriteSet};
 use crate::system::Members;
 use crate::types::{GroupId, NodeId};
@@ -43,7 +44,8 @@ pub struct Positions {
 
 impl Positions {
     /// Whether they may have changed, and a log may be truncated next.
-    pub fn are_due(done: &StorageDone) -> bool {
+    #[doc(hidden)]
+    pub fn are_due_after(done: &StorageDone) -> bool {
         matches!(done, StorageDone::Persisted { .. } | StorageDone::SnapshotInstalled { .. })
     }
 

@@ -77,7 +77,7 @@ pub fn replay<S: Store>(store: &mut S, machine: &mut Machine, log: &GroupLog, no
     let committed = if alone && !changes { log.last() } else { log.hard_state.commit.max(machine.applied()) };
     // Members that stop together leave the first entries of a new leader, which hold no data.
     let mut uncommitted = log.entries.iter().filter(|entry| entry.index > committed && entry.kind == NORMAL);
-    let is_whole = uncommitted.all(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.count() == 0));
+    let is_whole = uncommitted.all(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.remaining() == 0));
     match apply_up_to(store, machine, log, committed) {
         Err((index, error)) => Replayed::Failed(index, error),
         Ok(()) if is_whole => Replayed::Whole,
@@ -155,7 +155,7 @@ pub fn salvage_history(
 ) -> Result<bool, StoreError> {
     let (catalog, mut export) = (machine.catalog(), Export::new(name.clone()));
     while let Ok((entries, end)) = Failure::split(export.page(&catalog, reader, machine.clock_ms()))? {
-        visit(entries);
+        visit(entries.into_iter().map(Entry::from).collect());
         if end != ScanEnd::More {
             return Ok(true);
         }
@@ -210,7 +210,7 @@ impl Reading<'_> {
                 (self.visit)(Part { ttl_ms: entry.ttl_ms, ..part }.to_entry())
             })?;
         } else {
-            (self.visit)(entry);
+            (self.visit)(entry.into());
         }
         self.salvaged.keys += 1;
         self.salvaged.bytes += bytes;

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::machine::BucketBounds;
 use crate::machine::receipts::Receipt;
-use crate::operation::Command;
+use crate::operation::typed::Command;
 use crate::replica::proposals::Waiter;
 use crate::replica::{Replica, Turn};
 

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
-use crate::operation::Reply;
+use crate::operation::typed::Reply;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::{AppliedClock, Committed, StorageJob};
+use crate::storage_jobs::job::StorageJob;
+use crate::storage_jobs::{AppliedClock, Committed};
 use crate::types::{LogIndex, Version};
 
 /// How far the store is with the committed entries.

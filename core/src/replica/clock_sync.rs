@@ -13,7 +13,7 @@ use crate::placement::{SYSTEM_GROUP, shard_of};
 use crate::replica::group_clock::{PATIENCE_TICKS, SURVEY_WANTED, is_wall_change};
 use crate::replica::{Replica, Turn};
 use crate::types::{LogIndex, NodeId, Term, Tick};
-use crate::wire::Body;
+use crate::wire::envelope::Body;
 use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS};
 
 /// How long a key may have expired and still be read: see [`Replica::is_stamp_overdue`].

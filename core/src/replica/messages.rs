@@ -5,7 +5,7 @@ use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
 use crate::replica::{Replica, Turn};
 use crate::types::NodeId;
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
 
 impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::receipts::{self, Receipt};
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Reply};
+use crate::operation::typed::{Command, Reply};
 use crate::raft::ProposeError;
 use crate::replica::{Replica, Turn};
 use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term};

@@ -2,7 +2,7 @@
 //! in small steps between other jobs of the store.
 
 use crate::output::Output;
-use crate::storage_jobs::StorageJob;
+use crate::storage_jobs::job::StorageJob;
 use crate::types::GroupId;
 
 /// The maximum number of keys that one job removes. Other jobs wait meanwhile.

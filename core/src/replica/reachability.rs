@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::Timing;
 use crate::replica::{Replica, Turn};
 use crate::types::NodeId;
-use crate::wire::Body;
+use crate::wire::envelope::Body;
 
 /// How many heartbeats of a leader may be missing before it gets no more requests.
 const HEARTBEATS_MISSED: u64 = 3;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::mutation::{Mutation, is_on};
-use crate::operation::ReadOp;
+use crate::operation::typed::ReadOp;
 use crate::types::{GroupId, LogIndex, RequestId, Term};
 
 /// A linearizable read that waits for its answer.

@@ -2,12 +2,12 @@
 //! reads that this index allows. It leaves reads that would wait for too long to its leader.
 
 use crate::mutation::{Mutation, is_on};
-use crate::operation::ReadOp;
+use crate::operation::typed::ReadOp;
 use crate::output::{Output, ReadRound};
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::StorageJob;
+use crate::storage_jobs::job::StorageJob;
 use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {

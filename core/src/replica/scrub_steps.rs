@@ -12,9 +12,9 @@ use crate::machine::entry::EntryBuilder;
 use crate::output::{Event, Output};
 use crate::replica::scrub::Part;
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::StorageJob;
+use crate::storage_jobs::job::StorageJob;
 use crate::types::{LogIndex, NodeId, Term};
-use crate::wire::Body;
+use crate::wire::envelope::Body;
 
 /// How long a leader waits for hashes, in election timeouts. A replica first has to apply the
 /// entries before the part's entry.

@@ -1,10 +1,10 @@
 //! The results of storage jobs.
 
-use crate::operation::Reply;
+use crate::operation::typed::Reply;
 use crate::output::{Event, Output};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::storage_jobs::StorageDone;
+use crate::storage_jobs::job::StorageDone;
 use crate::store::StoreError;
 use crate::types::{RequestId, Tick};
 
@@ -32,10 +32,14 @@ impl Shard {
                     let id = RequestId(ticket.0);
                     match result {
                         Ok(Reply::ChangesAwaited { next }) => self.change_awaited(id, next),
-                        Ok(reply) => match reply.carried() {
-                            Some(step) => self.continue_watch(id, step),
-                            None => self.answers.push((Waiter::Local(id), Ok(reply))),
-                        },
+                        Ok(Reply::HistoryAwaited { next }) => {
+                            self.watch_history(id);
+                            self.change_awaited(id, next);
+                        }
+                        Ok(Reply::ChangesOnDisk(read)) => {
+                            self.watch_history(id);
+                            self.read_stored_changes(id, read);
+                        }
                         result => self.answers.push((Waiter::Local(id), result)),
                     }
                 }

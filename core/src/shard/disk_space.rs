@@ -5,7 +5,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::shard::Shard;
 use crate::types::Tick;
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
 
 /// How many ticks a new leader waits before it transfers its leadership. By then, the other members
 /// have reported their disk space.

@@ -6,14 +6,16 @@ use crate::disk_space::Verdict;
 use crate::error::Error;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Operation, ReadOp, Reply, Request, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::{Command, Operation, ReadOp, Reply, Request};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::execution::Work;
 use crate::shard::requests::{Forwarder, Pending, Stage};
 use crate::types::{GroupId, NodeId, RequestId, Tick};
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 impl Shard {
     /// Takes a request of this node.
@@ -244,7 +246,7 @@ impl Shard {
                 Waiter::Local(id) => {
                     match self.requests.remove(id) {
                         Some(Pending { forwarder: Some(Forwarder { peer, group, forward }), .. }) => {
-                            out.push(reply_to(peer, group, forward, answer));
+                            out.push(self.reply_to(peer, group, forward, answer));
                         }
                         Some(_) if id >= RequestId::OWN => self.execution.answers.push((id, answer)),
                         Some(_) => out.push(Output::Reply(id, answer)),
@@ -252,15 +254,18 @@ impl Shard {
                         None => self.close_view(id, &answer, out),
                     }
                 }
-                Waiter::Peer(group, peer, forward) => out.push(reply_to(peer, group, forward, answer)),
+                Waiter::Peer(group, peer, forward) => out.push(self.reply_to(peer, group, forward, answer)),
                 Waiter::Nobody => {}
             }
         }
         // This reuses the memory.
         self.answers = answers;
     }
-}
 
-fn reply_to(peer: NodeId, group: GroupId, forward: u64, reply: Result<Reply, Error>) -> Output {
-    Output::Send(peer, Envelope { group, body: Body::ForwardReply { id: forward, reply } })
+    fn reply_to(&self, peer: NodeId, group: GroupId, forward: u64, mut reply: Result<Reply, Error>) -> Output {
+        if self.formats.get(&peer).is_none_or(|format| *format < FORMAT_WITH_BOUNDS) {
+            reply.iter_mut().for_each(Reply::for_older_member);
+        }
+        Output::Send(peer, Envelope { group, body: Body::ForwardReply { id: forward, reply } })
+    }
 }

@@ -5,13 +5,13 @@
 
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
-use crate::operation::Reply;
+use crate::operation::typed::Reply;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LED_MS_MIN, LeadershipOffer};
 use crate::types::{GroupId, NodeId, Tick};
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
 
 /// The memory of a shard for balancing leaders.
 pub(super) struct LeaderBalance {

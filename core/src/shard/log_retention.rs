@@ -21,7 +21,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
-use crate::storage_jobs::StorageJob;
+use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
 
 /// The time until the next try if most of the log is still needed. A try may persist the store.

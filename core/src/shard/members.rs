@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::operation::Command;
+use crate::operation::typed::Command;
 use crate::output::Output;
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::system::Members;
 use crate::types::Tick;
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
 
 impl Shard {
     /// Takes the members from the system group's state on this node, if they have changed.

@@ -119,8 +119,9 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Takes one input. Outputs may follow now or at [`Self::finish`].
-    pub fn step(&mut self, now: Tick, input: Input, out: &mut Vec<Output>) {
+    /// Takes one input. Outputs may follow now or at [`Self::end_turn`].
+    #[doc(hidden)]
+    pub fn receive(&mut self, now: Tick, input: Input, out: &mut Vec<Output>) {
         if self.failed.is_some() {
             return self.step_failed(input, out);
         }
@@ -157,7 +158,8 @@ impl Shard {
 
     /// Ends a turn: lets time pass, proposes the new writes, and starts what is to be written,
     /// sent, applied and read.
-    pub fn finish(&mut self, now: Tick, out: &mut Vec<Output>) {
+    #[doc(hidden)]
+    pub fn end_turn(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.failed.is_some() {
             return;
         }

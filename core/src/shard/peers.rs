@@ -10,7 +10,7 @@ use crate::replica::scrub::Part;
 use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Stage};
 use crate::types::{NodeId, Tick};
-use crate::wire::{Body, Envelope};
+use crate::wire::envelope::{Body, Envelope};
 
 impl Shard {
     /// Passes a message on to the replica or the part of the shard that it is for.

@@ -11,18 +11,19 @@ use std::ops::ControlFlow;
 use crate::error::Error;
 use crate::limits::WATCHES_WAITING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::name::{BucketName, KeyRange};
-use crate::operation::keyspace::EVENTS;
-use crate::operation::{ExtendedRead, ExtendedReply, Page, ReadMode, ReadOp, Reply};
+use crate::name::KeyRange;
+use crate::operation::ReadMode;
+use crate::operation::typed::{Page, ReadOp, Reply};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Pending, Progress, Stage};
-use crate::storage_jobs::StorageJob;
+use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
-use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
-use crate::wire::{Body, Envelope, can_carry};
+use crate::wire::can_carry;
+use crate::wire::envelope::{Body, Envelope};
+use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
 
 impl ReadOp {
     /// The peer that has the view of this scan.
@@ -56,7 +57,7 @@ impl Shard {
             .replicas
             .get_mut(&group)
             .ok_or_else(|| Error::NotReady(format!("group {group} is not on shard {shard}")))?;
-        let is_watch = matches!(op, ReadOp::Changes(_)) || op.keyspace_tag() == Some(EVENTS);
+        let is_watch = op.is_watch();
         if is_watch && self.requests.watching() >= WATCHES_WAITING_MAX {
             return Err(Error::Overloaded(format!("{WATCHES_WAITING_MAX} watches are waiting, the maximum")));
         }
@@ -108,16 +109,10 @@ impl Shard {
                 let why = format!("group {group}: node {} is behind: ask another node", self.config.node);
                 self.answers.push((Waiter::Local(read.id), Err(Error::NotReady(why))));
             } else if let Some(leader) = leader {
-                let needed = match read.op.extended() {
-                    Some(Ok(ExtendedRead::Elements { .. })) => FORMAT_WITH_COLLECTIONS,
-                    Some(Ok(ExtendedRead::Keyspace(_))) => FORMAT_WITH_KEYSPACES,
-                    _ => FORMAT_WITH_HISTORY,
-                };
-                let is_older = self.formats.get(&leader).is_some_and(|format| *format < needed);
-                match read.op.carried().filter(|_| is_older).map(|(bucket, _)| without_history(bucket, &read.op)) {
-                    Some(ControlFlow::Break(answer)) => self.answers.push((Waiter::Local(read.id), answer)),
-                    Some(ControlFlow::Continue(op)) => self.read_at(now, leader, group, read.id, op, out),
-                    None => self.read_at(now, leader, group, read.id, read.op, out),
+                let is_older = self.formats.get(&leader).is_some_and(|format| *format < format_of(&read.op));
+                match if is_older { for_older_leader(read.op) } else { ControlFlow::Continue(read.op) } {
+                    ControlFlow::Break(answer) => self.answers.push((Waiter::Local(read.id), answer)),
+                    ControlFlow::Continue(op) => self.read_at(now, leader, group, read.id, op, out),
                 }
             } else {
                 replica.read_linearizable(read);
@@ -240,26 +235,47 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
     }
 }
 
-/// Answers an extended read, or replaces it, for a leader whose version does not know it.
-fn without_history(bucket: &BucketName, read: &ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
-    let scan = |range| {
-        ControlFlow::Continue(ReadOp::Scan {
-            bucket: bucket.clone(),
-            range,
-            limit: 0,
-            reverse: false,
-            keys_only: false,
-        })
+/// Returns the format that a leader needs to answer a read.
+fn format_of(read: &ReadOp) -> u16 {
+    match read {
+        ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
+        ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
+        ReadOp::GetAt { .. }
+        | ReadOp::ScanAt { .. }
+        | ReadOp::KeyHistory { .. }
+        | ReadOp::Histories { .. }
+        | ReadOp::Export { .. }
+        | ReadOp::StoredChanges(_) => FORMAT_WITH_HISTORY,
+        ReadOp::Get { .. }
+        | ReadOp::GetUpTo { .. }
+        | ReadOp::GetMany { .. }
+        | ReadOp::GetManyUpTo { .. }
+        | ReadOp::Scan { .. }
+        | ReadOp::ScanNext { .. }
+        | ReadOp::ScanEnd { .. }
+        | ReadOp::ListBuckets { .. }
+        | ReadOp::DescribeBucket { .. }
+        | ReadOp::Members
+        | ReadOp::Changes(_)
+        | ReadOp::ChangesEnd => FORMAT_OLDEST,
+    }
+}
+
+/// Answers a read, or replaces it, for a leader whose version does not know it.
+fn for_older_leader(read: ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
+    let scan = |bucket, range| {
+        ControlFlow::Continue(ReadOp::Scan { bucket, range, limit: 0, reverse: false, keys_only: false })
     };
-    match read.extended() {
-        Some(Ok(ExtendedRead::Export)) => scan(KeyRange::default()),
-        Some(Ok(ExtendedRead::Elements { range, .. })) => scan(range),
-        Some(Ok(ExtendedRead::Histories { buckets })) => {
-            ControlFlow::Break(Ok(Reply::carrying(&ExtendedReply::Histories(vec![None; buckets.len()]))))
-        }
-        Some(Ok(ExtendedRead::Keyspace(_))) => {
+    match read {
+        ReadOp::Export { bucket } => scan(bucket, KeyRange::default()),
+        ReadOp::Elements { bucket, range, .. } => scan(bucket, range),
+        ReadOp::Histories { buckets, .. } => ControlFlow::Break(Ok(Reply::Histories(vec![None; buckets.len()]))),
+        ReadOp::Keyspace { .. } => {
             ControlFlow::Break(Err(Error::NotReady("the leader has an older version, without keyspaces".to_owned())))
         }
-        _ => ControlFlow::Break(Err(Error::no_history(bucket))),
+        ReadOp::GetAt { bucket, .. } | ReadOp::ScanAt { bucket, .. } | ReadOp::KeyHistory { bucket, .. } => {
+            ControlFlow::Break(Err(Error::no_history(&bucket)))
+        }
+        read => ControlFlow::Continue(read),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::operation::{Command, ReadOp};
+use crate::operation::typed::{Command, ReadOp};
 use crate::types::{GroupId, NodeId, RequestId, Version};
 
 /// An unanswered request.

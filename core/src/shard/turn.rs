@@ -8,7 +8,7 @@ use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::Request;
+use crate::operation::typed::Request;
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
 use crate::shard::execution::TaskInput;
@@ -27,12 +27,14 @@ pub struct Inbox {
 
 impl Inbox {
     /// Adds an input that is no request.
-    pub fn push(&mut self, input: Input) {
+    #[doc(hidden)]
+    pub fn add(&mut self, input: Input) {
         self.inputs.push_back(input);
     }
 
     /// Adds a request, or refuses it if there are too many.
-    pub fn request(&mut self, id: RequestId, request: Request) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn add_request(&mut self, id: RequestId, request: Request) -> Result<(), Error> {
         self.count_request()?;
         self.inputs.push_back(Input::Request(id, request));
         Ok(())
@@ -83,7 +85,7 @@ impl Inbox {
 /// Runs one turn. `out` is a reusable buffer. It is empty before and after.
 pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Output>, effects: &mut impl Effects) {
     for input in inbox.inputs.drain(..) {
-        shard.step(now, input, out);
+        shard.receive(now, input, out);
     }
     for input in inbox.of_tasks.drain(..) {
         shard.step_task(now, input, out);
@@ -94,7 +96,7 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     if !is_on(Mutation::InboxCountsOn) {
         inbox.requests = 0;
     }
-    shard.finish(now, out);
+    shard.end_turn(now, out);
     shard.read_rounds.drain(..).for_each(|round| effects.observe(round));
     shard.perform_copy_outputs(effects);
     for output in out.drain(..) {

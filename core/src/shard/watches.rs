@@ -5,7 +5,8 @@
 //! last one.
 
 use crate::error::Error;
-use crate::operation::{Changes, ExtendedRead, ReadOp, Reply, WatchStep};
+use crate::operation::ChangesRead;
+use crate::operation::typed::{Changes, ReadOp, Reply};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::requests::{Pending, Progress, Stage};
@@ -19,30 +20,29 @@ impl Shard {
         }
     }
 
-    /// The store has no change in memory for a read of a bucket with history.
-    pub(super) fn continue_watch(&mut self, id: RequestId, step: WatchStep) {
-        let Some(Pending { deadline_ms, stage: Stage::Watching { group, next, progress }, .. }) =
-            self.requests.get_mut(id)
-        else {
-            return;
-        };
-        if *progress == Progress::OfGroup {
+    /// A read is of a bucket with history, whose version only the store knows. So it ends a tick earlier.
+    pub(super) fn watch_history(&mut self, id: RequestId) {
+        if let Some(Pending { deadline_ms, stage: Stage::Watching { progress, .. }, .. }) = self.requests.get_mut(id)
+            && *progress == Progress::OfGroup
+        {
             *progress = Progress::OfBucket;
             *deadline_ms = deadline_ms.saturating_sub(self.config.timing.tick_ms);
         }
-        match step {
-            WatchStep::Awaited(from) => *next = Some(from),
-            WatchStep::OnDisk(read) => {
-                // A read that does not wait returns no changes only if there are none.
-                *next = read.from.filter(|_| read.waits);
-                if !read.waits {
-                    *deadline_ms = deadline_ms.saturating_add(self.config.timing.tick_ms);
-                }
-                let bucket = read.bucket.clone();
-                if let Some(replica) = self.replicas.get_mut(group) {
-                    replica.read_stale(id, ExtendedRead::Changes { read }.of(bucket));
-                }
-            }
+    }
+
+    /// The changes that a read wants are not in memory.
+    pub(super) fn read_stored_changes(&mut self, id: RequestId, read: Box<ChangesRead>) {
+        let Some(Pending { deadline_ms, stage: Stage::Watching { group, next, .. }, .. }) = self.requests.get_mut(id)
+        else {
+            return;
+        };
+        // A read that does not wait returns no changes only if there are none.
+        *next = read.from.filter(|_| read.waits);
+        if !read.waits {
+            *deadline_ms = deadline_ms.saturating_add(self.config.timing.tick_ms);
+        }
+        if let Some(replica) = self.replicas.get_mut(group) {
+            replica.read_stale(id, ReadOp::StoredChanges(read));
         }
     }
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 
-use crate::storage_jobs::{StorageDone, StorageJob, StorageWorker};
+use crate::storage_jobs::StorageWorker;
+use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::store::{Store, StoreError};
 use crate::types::{GroupId, LogIndex, Ticket};
 
@@ -14,7 +15,8 @@ pub struct BackgroundRead(Box<dyn FnOnce() -> Result<StorageDone, StoreError> + 
 
 impl BackgroundRead {
     /// Returns the result of the job.
-    pub fn run(self) -> StorageDone {
+    #[doc(hidden)]
+    pub fn perform(self) -> StorageDone {
         self.try_run().unwrap_or_else(StorageDone::Failed)
     }
 
@@ -25,8 +27,9 @@ impl BackgroundRead {
 
 impl<S: Store> StorageWorker<S> {
     /// Begins a job in its turn, if it can end in the background. Any other job is for
-    /// [`StorageWorker::run`].
-    pub fn begin_in_background(&self, job: &StorageJob) -> Option<BackgroundRead> {
+    /// [`StorageWorker::perform`].
+    #[doc(hidden)]
+    pub fn background_read(&self, job: &StorageJob) -> Option<BackgroundRead> {
         match job {
             _ if self.is_broken => None,
             StorageJob::SnapshotRead { ticket, bytes_max } => self.snapshot_read(*ticket, *bytes_max).ok(),

@@ -11,10 +11,11 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError};
 use crate::limits::{BATCH_OPS_MAX, MEMBER_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::machine::Meta;
 use crate::machine::entry::Stamp;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
-use crate::machine::{Cursor, DecodeError, Meta};
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, Term, Version};
 

@@ -18,16 +18,18 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError};
 use crate::collection::Part;
 use crate::limits::{DIVERGENT_DATA_BYTES_MAX, EXPIRED_PER_STAMP};
 use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DATA, take_number};
-use crate::machine::{Bucket, Cursor, DecodeError, Machine, StoredPages, ValueRecord, visit_parts};
+use crate::machine::{Bucket, Machine, StoredPages, ValueRecord, visit_parts};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
-use crate::operation::codec::Codec;
+use crate::storage_jobs::job::StorageDone;
 use crate::storage_jobs::staging::Staging;
-use crate::storage_jobs::{Committed, StorageDone, StorageWorker};
+use crate::storage_jobs::{Committed, StorageWorker};
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::{GroupId, Version};
 

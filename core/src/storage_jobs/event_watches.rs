@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use crate::error::Error;
 use crate::machine::{Histories, History, Machine};
 use crate::name::BucketName;
+use crate::operation::ChangesRead;
 use crate::operation::keyspace::{EventsEnd, EventsRead, KeyspaceRead, Outcome};
-use crate::operation::{Changes, ChangesRead, ExtendedRead, ReadOp, Reply, WatchStep};
+use crate::operation::typed::{Changes, ReadOp, Reply};
 use crate::storage_jobs::watches::Watches;
 use crate::types::{GroupId, Ticket, Version};
 
@@ -30,18 +31,17 @@ impl EventWatches {
     }
 
     /// Does a [`KeyspaceRead::Events`] or a [`KeyspaceRead::Wake`].
-    pub fn read(&mut self, machine: &mut Machine, ticket: Ticket, op: &ReadOp, answers: &mut Answers) {
-        let answer = match op.carried().zip(op.extended()) {
-            Some(((name, _), Ok(ExtendedRead::Keyspace(KeyspaceRead::Events(read))))) => {
-                self.read_or_wait(machine, ticket, name, read)
-            }
-            Some(((name, _), Ok(ExtendedRead::Keyspace(KeyspaceRead::Wake(watcher))))) => {
+    pub fn read(&mut self, machine: &mut Machine, ticket: Ticket, op: ReadOp, answers: &mut Answers) {
+        let ReadOp::Keyspace { bucket, read, .. } = op else { unreachable!("the worker reads changes itself") };
+        let answer = match *read {
+            KeyspaceRead::Events(read) => self.read_or_wait(machine, ticket, &bucket, read),
+            KeyspaceRead::Wake(watcher) => {
                 if let Some(&woken) = self.by_watcher.get(&(machine.group(), watcher)) {
                     answers.extend(self.end(machine, woken).map(|reply| (woken, Ok(reply))));
                 }
-                Ok(machine.keyspace_header(name).reply(Outcome::Done))
+                Ok(machine.keyspace_header(&bucket).reply(Outcome::Done))
             }
-            _ => Err(Error::invalid("the request cannot be read")),
+            _ => unreachable!("a view answers the other reads"),
         };
         answers.push((ticket, answer));
     }
@@ -65,7 +65,7 @@ impl EventWatches {
         self.ranges.insert(ticket, machine.group(), keys);
         self.by_watcher.insert((machine.group(), read.watcher), ticket);
         self.reads.insert(ticket, EventsRead { from: events.next, ..read });
-        Ok(Reply::carrying(&WatchStep::Awaited(events.next)))
+        Ok(Reply::HistoryAwaited { next: events.next })
     }
 
     /// Ends the wait of a read, and returns its reply.

@@ -6,7 +6,8 @@
 
 use crate::machine::{Histories, History, Machine};
 use crate::mutation::{Mutation, is_on};
-use crate::operation::{Changes, ChangesRead, Reply, WatchStep};
+use crate::operation::ChangesRead;
+use crate::operation::typed::{Changes, Reply};
 use crate::storage_jobs::watches::Watches;
 use crate::types::{Ticket, Version};
 
@@ -38,18 +39,18 @@ impl Watches {
             return Some(Reply::ChangesForgotten { first });
         }
         if from < recent.first_known(&read.bucket) && !is_on(Mutation::HistoryOnlyFromMemory) {
-            return Some(Reply::carrying(&WatchStep::OnDisk(ChangesRead { from: Some(from), ..read.clone() })));
+            return Some(Reply::ChangesOnDisk(Box::new(ChangesRead { from: Some(from), ..read.clone() })));
         }
         let changes = recent.read(read, from, history.version(), clock_ms);
         let rest = || ChangesRead { from: Some(changes.next), ..read.clone() };
         if changes.changes.is_empty() && changes.next < next {
-            return Some(Reply::carrying(&WatchStep::OnDisk(rest())));
+            return Some(Reply::ChangesOnDisk(Box::new(rest())));
         }
         if !changes.changes.is_empty() || !read.waits {
             return Some(Reply::Changes(changes));
         }
         self.insert(ticket, machine.group(), rest());
-        Some(Reply::carrying(&WatchStep::Awaited(changes.next)))
+        Some(Reply::HistoryAwaited { next: changes.next })
     }
 
     /// Ends the wait of a read. Returns its reply if the bucket has history, because then the shard

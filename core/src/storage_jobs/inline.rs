@@ -2,7 +2,8 @@
 //! waking the storage thread and being woken by it.
 
 use crate::machine::entry::EntryCommands;
-use crate::storage_jobs::{Committed, StorageDone, StorageJob, StorageWorker};
+use crate::storage_jobs::job::{StorageDone, StorageJob};
+use crate::storage_jobs::{Committed, StorageWorker};
 use crate::store::Store;
 
 /// The approximate time of applying one command, in microseconds.
@@ -24,27 +25,22 @@ impl StorageJob {
 }
 
 fn entry_cost_us(entry: &Committed) -> Option<usize> {
-    let (commands, _) = EntryCommands::new(entry.commands.clone()).ok()?.size_hint();
+    let commands = EntryCommands::new(entry.commands.clone()).ok()?.remaining();
     Some(COMMAND_US * commands.max(1) + entry.commands.len() / BYTES_PER_US)
 }
 
 impl<S: Store> StorageWorker<S> {
-    /// Does a small job with the same result as [`StorageWorker::run`], if that needs no disk.
+    /// Does a small job with the same result as [`StorageWorker::perform`], if that needs no disk.
     /// Otherwise, returns the job, and has changed nothing.
-    pub fn run_inline(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
+    #[doc(hidden)]
+    pub fn perform_inline(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         match &job {
             _ if self.is_broken => Err(job),
             StorageJob::Apply { group, entries } if self.watches.len() <= WATCHES_MAX => {
                 let is_blind = self.group(*group).is_some_and(|machine| machine.applies_blindly(entries));
-                if is_blind && self.store.writes_at_once() { Ok(self.run(job)) } else { Err(job) }
+                if is_blind && self.store.writes_at_once() { Ok(self.perform(job)) } else { Err(job) }
             }
             _ => Err(job),
         }
-    }
-
-    /// The former name of [`StorageWorker::run_inline`].
-    #[doc(hidden)]
-    pub fn run_at_once(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
-        self.run_inline(job)
     }
 }

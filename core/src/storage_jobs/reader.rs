@@ -1,8 +1,8 @@
 //! Answers the reads that a shard has admitted, from views.
 //!
-//! [`Reader::start`] answers a read if all its keys are in memory. Any other read becomes a
+//! [`Reader::begin`] answers a read if all its keys are in memory. Any other read becomes a
 //! [`SlowRead`], which can run on any thread, at any later time, and in any order with others.
-//! [`Reader::finish`] takes its result.
+//! [`Reader::complete`] takes its result.
 //!
 //! A read may use any view that has the applied index at which it was admitted.
 
@@ -14,34 +14,26 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::machine::{Catalog, ElementScan, Export, Failure, PastScan};
 use crate::name::KeyRange;
-use crate::operation::keyspace::{EVENTS, WAKE};
-use crate::operation::{ExtendedRead, Moment, ReadOp, Reply};
+use crate::operation::Moment;
+use crate::operation::typed::{ReadOp, Reply};
+use crate::storage_jobs::StateView;
+use crate::storage_jobs::job::{StorageDone, TicketedRead};
 use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
-use crate::storage_jobs::{StateView, StorageDone, TicketedRead};
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, Ticket, ViewId};
 
-/// The most keys of a read that [`Reader::start`] looks up. More would hold up the shard.
+/// The most keys of a read that [`Reader::begin`] looks up. More would hold up the shard.
 const KEYS_AT_START_MAX: usize = 256;
 
 /// The reply to a read. The outer error means that the shard must stop.
 type Answer = Result<Result<Reply, Error>, StoreError>;
-
-impl ReadOp {
-    /// Returns whether only the [`StorageWorker`](super::StorageWorker) can answer this read, in
-    /// the order of its jobs. A view has no recent changes.
-    pub fn needs_worker(&self) -> bool {
-        matches!(self, ReadOp::Changes(_) | ReadOp::ChangesEnd) || matches!(self.keyspace_tag(), Some(EVENTS | WAKE))
-    }
-}
 
 /// The reading side of a shard. It has the scans in progress.
 pub struct Reader {
     scans: Scans,
 }
 
-/// The result of [`Reader::start`].
-#[non_exhaustive]
+/// The result of [`Reader::begin`].
 #[derive(Default)]
 pub struct Started {
     /// The reads that are answered.
@@ -81,9 +73,10 @@ impl Reader {
         Reader { scans: Scans::new(epoch) }
     }
 
-    /// Starts the reads of a [`StorageJob::Read`](super::StorageJob::Read), of which none may
+    /// Starts the reads of a [`StorageJob::Read`](super::job::StorageJob::Read), of which none may
     /// [need the worker](ReadOp::needs_worker). Never waits for a disk.
-    pub fn start(
+    #[doc(hidden)]
+    pub fn begin(
         &mut self,
         view: &StateView,
         group: GroupId,
@@ -118,7 +111,8 @@ impl Reader {
     }
 
     /// Returns the reply to a slow read.
-    pub fn finish(&mut self, read: FinishedRead, now_ms: u64) -> Result<(Ticket, Result<Reply, Error>), StoreError> {
+    #[doc(hidden)]
+    pub fn complete(&mut self, read: FinishedRead, now_ms: u64) -> Result<(Ticket, Result<Reply, Error>), StoreError> {
         let answer = match read.outcome? {
             Outcome::Answer(answer) => answer,
             Outcome::FirstPage(page) => self.scans.open(page, now_ms),
@@ -128,13 +122,15 @@ impl Reader {
     }
 
     /// Returns the shard's input for these replies.
-    pub fn done(&self, results: Vec<(Ticket, Result<Reply, Error>)>) -> StorageDone {
+    #[doc(hidden)]
+    pub fn report(&self, results: Vec<(Ticket, Result<Reply, Error>)>) -> StorageDone {
         StorageDone::Read { results, views: self.scans.counts() }
     }
 
     /// Must see each result of the worker before the shard does. Ends the scans of a state that
     /// was replaced.
-    pub fn follow(&mut self, done: &mut StorageDone) {
+    #[doc(hidden)]
+    pub fn observe(&mut self, done: &mut StorageDone) {
         match done {
             StorageDone::Read { views, .. } => *views = self.scans.counts(),
             StorageDone::SnapshotInstalled { group, .. } => self.close_group(*group),
@@ -187,29 +183,28 @@ impl SlowRead {
 /// Answers a read, or reads the first page of a scan.
 fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64) -> Result<Outcome, Failure> {
     let catalog = view.catalog(group)?;
-    let extended = read.carried().map(|(bucket, _)| bucket).zip(read.extended().transpose()?);
-    let position = match (read, extended) {
-        (ReadOp::Scan { bucket, range, limit, reverse, keys_only }, _) if catalog.has_history(bucket) => {
+    let position = match read {
+        ReadOp::Scan { bucket, range, limit, reverse, keys_only } if catalog.has_history(bucket) => {
             Position::Past(PastScan::new(bucket, range.clone(), *limit, *reverse, *keys_only, Moment::Now).into())
         }
-        (ReadOp::Scan { bucket, range, limit, reverse, keys_only }, _) => {
+        ReadOp::Scan { bucket, range, limit, reverse, keys_only } => {
             Position::Keys(Arc::clone(view), catalog.scan(bucket, range, *limit, *reverse, *keys_only)?)
         }
-        (_, Some((bucket, ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }))) => {
-            Position::Past(PastScan::new(bucket, range, limit, reverse, keys_only, at).into())
+        ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at } => {
+            Position::Past(PastScan::new(bucket, range.clone(), *limit, *reverse, *keys_only, *at).into())
         }
-        (_, Some((bucket, ExtendedRead::Export))) if catalog.has_history(bucket) => {
+        ReadOp::Export { bucket } if catalog.has_history(bucket) => {
             Position::Export(Arc::clone(view), Export::new(bucket.clone()).into())
         }
-        (_, Some((bucket, ExtendedRead::Export))) => {
+        ReadOp::Export { bucket } => {
             Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, &KeyRange::default(), 0)?.into())
         }
-        (_, Some((bucket, ExtendedRead::Elements { range, .. }))) if catalog.has_history(bucket) => {
-            Position::Past(PastScan::new(bucket, range, 0, false, false, Moment::Now).into())
+        ReadOp::Elements { bucket, range, .. } if catalog.has_history(bucket) => {
+            Position::Past(PastScan::new(bucket, range.clone(), 0, false, false, Moment::Now).into())
         }
-        (_, Some((bucket, ExtendedRead::Elements { range, position }))) => {
+        ReadOp::Elements { bucket, range, position } => {
             range.check()?;
-            Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, &range, position)?.into())
+            Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, range, *position)?.into())
         }
         _ => return Ok(Outcome::Answer(answer(catalog, &*view.store, read, clock_ms)?)),
     };
@@ -218,9 +213,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
 
 fn is_small(read: &ReadOp) -> bool {
     match read {
-        _ if read.carried().is_some() => {
-            matches!(read.extended(), Some(Ok(ExtendedRead::Keyspace(read))) if read.is_small())
-        }
+        ReadOp::Keyspace { read, .. } => read.is_small(),
         ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
@@ -229,9 +222,6 @@ fn is_small(read: &ReadOp) -> bool {
 
 /// Answers a read that has a single reply.
 fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> Answer {
-    if let Some(((bucket, _), Ok(extended))) = read.carried().zip(read.extended()) {
-        return Failure::split(catalog.read_extended(store, bucket, extended, clock_ms).map(|reply| read.bound(reply)));
-    }
     let answer = match read {
         ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
             catalog.get(store, bucket, key, clock_ms)?
@@ -242,7 +232,17 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
         ReadOp::Members => catalog.read_members(),
+        ReadOp::GetAt { bucket, keys, at, .. } => Failure::split(catalog.get_at(store, bucket, keys, *at, clock_ms))?,
+        ReadOp::KeyHistory { bucket, key, before, limit, .. } => {
+            Failure::split(catalog.key_history(store, bucket, key, (*before, *limit), clock_ms))?
+        }
+        ReadOp::Histories { buckets, .. } => Failure::split(catalog.describe_histories(buckets))?,
+        ReadOp::StoredChanges(read) => Failure::split(catalog.stored_changes(store, read, clock_ms))?,
+        ReadOp::Keyspace { bucket, read, .. } => Failure::split(catalog.read_keyspace(store, bucket, read, clock_ms))?,
         ReadOp::Scan { .. }
+        | ReadOp::ScanAt { .. }
+        | ReadOp::Export { .. }
+        | ReadOp::Elements { .. }
         | ReadOp::ScanNext { .. }
         | ReadOp::ScanEnd { .. }
         | ReadOp::Changes(_)

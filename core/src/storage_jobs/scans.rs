@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
-use crate::operation::{Page, Reply};
+use crate::operation::typed::{Page, Reply};
 use crate::storage_jobs::StateView;
 use crate::types::{GroupId, ViewId};
 
@@ -42,7 +42,7 @@ impl Cursor {
     pub(super) fn page(mut self, latest: &StateView, clock_ms: u64) -> Result<ReadPage, Failure> {
         let group = self.group;
         let ((entries, end), version) = match &mut self.position {
-            Position::Keys(view, scan) => (scan.page(&*view.store, clock_ms)?, scan.version()),
+            Position::Keys(view, scan) => (scan.next_page(&*view.store, clock_ms)?, scan.version()),
             Position::Export(view, export) => {
                 (export.page(view.catalog(group)?, &*view.store, clock_ms)?, export.version())
             }

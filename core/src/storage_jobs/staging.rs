@@ -16,14 +16,15 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError};
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
     KIND_LEASES, KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, take_number,
 };
 use crate::machine::{
-    Bucket, Cursor, DecodeError, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record,
-    check_heap_record, check_lease_record, check_replaced_record, keys,
+    Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_heap_record,
+    check_lease_record, check_replaced_record, keys,
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;

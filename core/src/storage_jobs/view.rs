@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use crate::machine::{Catalog, Machine};
 use crate::mutation::{Mutation, is_on};
-use crate::storage_jobs::{StorageDone, StorageWorker};
+use crate::storage_jobs::StorageWorker;
+use crate::storage_jobs::job::StorageDone;
 use crate::store::{Read, Store, StoreError};
 use crate::types::{GroupId, LogIndex};
 

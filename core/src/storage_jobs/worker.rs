@@ -16,15 +16,16 @@ use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::ReadOp;
+use crate::operation::typed::ReadOp;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::event_watches::EventWatches;
+use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::watches::{Before, Watches};
-use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged, StorageDone, StorageJob, TicketedRead};
+use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
 
@@ -103,12 +104,14 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
-    pub fn run(&mut self, job: StorageJob) -> StorageDone {
+    #[doc(hidden)]
+    pub fn perform(&mut self, job: StorageJob) -> StorageDone {
         self.guarded(|worker| worker.dispatch(job)).unwrap_or_else(StorageDone::Failed)
     }
 
     /// Like the job [`StorageJob::Persist`], but waits until all changes so far are durable.
-    pub fn persist_and_wait(&mut self) -> StorageDone {
+    #[doc(hidden)]
+    pub fn persist_all(&mut self) -> StorageDone {
         let persisted = self.guarded(StorageWorker::persist_now);
         persisted.map_or_else(StorageDone::Failed, |()| StorageDone::Persisted { applied: self.applied() })
     }
@@ -287,21 +290,21 @@ impl<S: Store> StorageWorker<S> {
                     results.extend(reply.map(|reply| (ticket, Ok(reply))));
                 }
                 read if read.needs_worker() => match self.machines.get_mut(&group) {
-                    Some(machine) => self.event_watches.read(machine, ticket, &read, &mut results),
+                    Some(machine) => self.event_watches.read(machine, ticket, read, &mut results),
                     None => return Err(StoreError::Failed(format!("group {group} is not on this shard"))),
                 },
                 read => {
                     let view = view.get_or_insert_with(|| Arc::new(self.own_view()));
-                    let started = self.reader.start(view, group, vec![(ticket, read)], (now_ms, clock_ms))?;
+                    let started = self.reader.begin(view, group, vec![(ticket, read)], (now_ms, clock_ms))?;
                     results.extend(started.results);
                     for slow in started.slow {
-                        results.push(self.reader.finish(slow.run(view), now_ms)?);
+                        results.push(self.reader.complete(slow.run(view), now_ms)?);
                     }
                 }
             }
         }
         self.close_idle_views(now_ms);
-        Ok(self.reader.done(results))
+        Ok(self.reader.report(results))
     }
 
     /// Forgets the oldest changes of the groups that have most of them, if there are too many.

@@ -23,8 +23,8 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::limits::{GROUPS_MAX, MEMBERS_MAX, REMOVED_MEMBERS_MAX};
-use crate::machine::{Cursor, DecodeError, known_flags};
 use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};

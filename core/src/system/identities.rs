@@ -14,9 +14,9 @@ use std::str::FromStr;
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::limits::{BUCKET_NAME_BYTES_MAX, GRANTS_MAX, IDENTITIES_BYTES_MAX, IDENTITY_NAME_BYTES_MAX};
-use crate::machine::{Cursor, DecodeError, known_flags};
 use crate::system::encoding::text;
 
 const HAS_TOKEN: u8 = 1;

@@ -10,8 +10,8 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
-use crate::machine::{Cursor, DecodeError};
 use crate::system::{Identities, Identity};
 
 /// The maximum number of names that certificates have or had. None of them is ever forgotten.

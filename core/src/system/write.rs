@@ -15,9 +15,9 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::limits::IDENTITY_NAME_BYTES_MAX;
-use crate::machine::{Cursor, DecodeError, known_flags};
 use crate::system::encoding::text;
 use crate::system::{Identity, SystemWrite, check_address, check_name};
 use crate::types::{GroupId, Incarnation, NodeId};

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::Notice;
 use super::format::{FORMAT_OLDEST, FORMAT_WITH_TASKS};
 use super::read;
-use super::{Body, Notice};
 use crate::clock_report::{ClockReading, ClockReport};
+use crate::codec::DecodeError;
 use crate::disk_space::DiskSpaceLevel;
 use crate::limits::SCRUB_PART_BYTES_MAX;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
-use crate::machine::{DecodeError, reply};
+use crate::machine::reply;
 use crate::raft::{Message, NUMBER_MAX};
 use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;
 use crate::types::{LogIndex, NodeId, Term};
+use crate::wire::envelope::Body;
 
 const RAFT: u8 = 1;
 const FORWARD: u8 = 2;
@@ -154,7 +156,8 @@ pub(super) fn decode(kind: u8, mut bytes: Bytes) -> Result<Body, &'static str> {
         FORWARD => {
             let id = number(&mut bytes)?;
             let deadline_in_ms = number(&mut bytes)?;
-            let command = crate::operation::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
+            let command =
+                crate::operation::typed::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
             Ok(Body::Forward { id, deadline_in_ms, command })
         }
         READ => {

@@ -11,11 +11,14 @@
 use bytes::{Buf, Bytes};
 use thiserror::Error;
 
+use super::Notice;
 use super::body;
 use super::format::FORMAT;
-use super::{Body, Envelope, Notice};
+pub use crate::released::{encode, encode_envelope};
+
 use crate::limits::FRAME_BYTES_MAX;
 use crate::types::GroupId;
+use crate::wire::envelope::{Body, Envelope};
 
 /// The first bytes of a frame.
 pub const MAGIC: &[u8; 4] = b"DRYF";
@@ -29,16 +32,9 @@ const ENVELOPE_HEADER_BYTES: usize = 9;
 #[error("invalid frame from a peer: {0}")]
 pub struct FrameError(pub &'static str);
 
-/// Appends a frame with these envelopes.
-pub fn encode(link: u64, sequence: u64, envelopes: &[Envelope], out: &mut Vec<u8>) {
-    let open = begin(link, sequence, out);
-    envelopes.iter().for_each(|envelope| encode_envelope(envelope, out));
-    finish(open, out);
-}
-
 /// The position of a frame that accepts more envelopes.
 #[derive(Debug)]
-pub(super) struct OpenFrame(usize);
+pub(crate) struct OpenFrame(usize);
 
 impl OpenFrame {
     pub fn start(&self) -> usize {
@@ -46,8 +42,8 @@ impl OpenFrame {
     }
 }
 
-/// Begins a frame at the end of `out`. [`encode_envelope`] adds to it, [`finish`] ends it.
-pub(super) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
+/// Begins a frame at the end of `out`. [`put_envelope`] adds to it, [`finish`] ends it.
+pub(crate) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
     let start = out.len();
     out.extend_from_slice(MAGIC);
     out.extend_from_slice(&[0; 4]);
@@ -58,7 +54,7 @@ pub(super) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
 }
 
 /// Appends an envelope as a part of a frame.
-pub fn encode_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
+pub(crate) fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
     encode_part((envelope.group, body::kind(&envelope.body)), |out| body::encode(&envelope.body, out), out);
 }
 
@@ -76,7 +72,7 @@ fn encode_part((group, kind): (GroupId, u8), encode_body: impl FnOnce(&mut Vec<u
     out[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-pub(super) fn finish(open: OpenFrame, out: &mut [u8]) {
+pub(crate) fn finish(open: OpenFrame, out: &mut [u8]) {
     let frame = &mut out[open.0..];
     let length = (frame.len() - HEADER_BYTES) as u32;
     frame[4..8].copy_from_slice(&length.to_le_bytes());
@@ -125,17 +121,10 @@ impl FrameReader {
         FrameReader { format, link: 0, sequence: 0 }
     }
 
-    /// Reads a complete frame with its header. None: it arrived twice or late, and must be ignored.
-    pub fn read(&mut self, frame: Bytes) -> Result<Option<Vec<Envelope>>, FrameError> {
-        self.read_with_notices(frame, &mut Vec::new())
-    }
-
-    /// Like [`FrameReader::read`], and appends the frame's notices.
-    pub fn read_with_notices(
-        &mut self,
-        frame: Bytes,
-        notices: &mut Vec<Notice>,
-    ) -> Result<Option<Vec<Envelope>>, FrameError> {
+    /// Reads a complete frame with its header, and appends its notices. None: it arrived twice or late,
+    /// and must be ignored.
+    #[doc(hidden)]
+    pub fn receive(&mut self, frame: Bytes, notices: &mut Vec<Notice>) -> Result<Option<Vec<Envelope>>, FrameError> {
         let header = frame.first_chunk::<HEADER_BYTES>().ok_or(FrameError("cut short"))?;
         if frame.len() != HEADER_BYTES + length(header)? {
             return Err(FrameError("wrong length"));
@@ -195,6 +184,7 @@ fn envelopes(mut rest: Bytes, format: u16, notices: &mut Vec<Notice>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{Body, Envelope};
 
     fn ack(transfer: u64) -> Envelope {
         Envelope { group: GroupId(3), body: Body::SnapshotAck { transfer, chunk: 1, accepted: true } }

@@ -9,8 +9,8 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError};
 use crate::executor::Message;
-use crate::machine::{Cursor, DecodeError};
 use crate::placement::SYSTEM_GROUP;
 use crate::types::GroupId;
 

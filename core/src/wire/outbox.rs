@@ -4,8 +4,9 @@
 
 use super::format::FORMAT_WITH_TASKS;
 use super::read::READ_BYTES_MAX;
-use super::{Body, Envelope, Notice, body, frame};
+use super::{Notice, body, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
+use crate::wire::envelope::{Body, Envelope};
 
 /// The maximum size of the waiting frames, in bytes.
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
@@ -80,14 +81,15 @@ impl Outbox {
 
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
     /// and the encoded envelope.
-    pub fn push(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
+    #[doc(hidden)]
+    pub fn add(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
         // The receiver keeps entries for long, and each of them keeps the memory of its whole
         // frame.
         let is_alone = matches!(envelope.body, Body::SnapshotChunk { .. });
         self.open_frame(body::format(&envelope.body), is_alone || self.has_notices)?;
         self.has_notices = false;
         let start = self.bytes.len();
-        frame::encode_envelope(envelope, &mut self.bytes);
+        frame::put_envelope(envelope, &mut self.bytes);
         if is_alone {
             self.close();
         }
@@ -152,6 +154,7 @@ mod tests {
     use crate::types::{GroupId, NodeId};
     use crate::wire::format::{FORMAT, FORMAT_OLDEST};
     use crate::wire::frame::FrameReader;
+    use crate::wire::{Body, Envelope};
 
     fn envelope(number: u32) -> Envelope {
         Envelope { group: GroupId(number), body: Body::Transfer { to: NodeId(7) } }

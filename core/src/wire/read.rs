@@ -9,7 +9,7 @@
 //! end       view u64
 //! list      prefix, to the end
 //! describe  bucket
-//! extended  bucket | the read, as `operation::codec` describes
+//! extended  bucket | the read, as `codec` describes
 //! members   nothing
 //! bucket: length u8 | name; key: length u16 | key
 //! ```
@@ -18,12 +18,14 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::limits::GET_MANY_KEYS_MAX;
-use crate::machine::{Cursor, DecodeError, known_flags, put_key, take_bucket, take_key};
+use crate::machine::{put_key, take_bucket, take_key};
 use crate::name::{Key, KeyRange};
-use crate::operation::codec::Codec;
-use crate::operation::keyspace::{EVENTS, KeyspaceRead, STORED_EVENTS};
-use crate::operation::{ExtendedRead, ReadOp};
+use crate::operation::ExtendedRead;
+use crate::operation::keyspace::KeyspaceRead;
+use crate::operation::typed::ReadOp;
 use crate::types::ViewId;
 
 const GET: u8 = 0;
@@ -41,6 +43,8 @@ const HAS_END: u8 = 1 << 1;
 const REVERSE: u8 = 1 << 2;
 const KEYS_ONLY: u8 = 1 << 3;
 
+const STAYS: DecodeError = DecodeError("changes stay on their node");
+
 /// The maximum size of a read that is sent to another node, in bytes. Servers accept no larger
 /// ones.
 pub(super) const READ_BYTES_MAX: usize = 4 << 20;
@@ -49,25 +53,26 @@ pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 pub(crate) fn can_carry(op: &ReadOp) -> bool {
     let bytes = |key: &Key| 2 + key.as_bytes().len();
     match op {
-        _ if matches!(op.keyspace_tag(), Some(EVENTS..=STORED_EVENTS)) => false,
-        _ if matches!(op.extended(), Some(Err(_) | Ok(ExtendedRead::Changes { .. }))) => false,
+        ReadOp::Keyspace { read, .. } if stays(read) => false,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => {
             keys.len() <= GET_MANY_KEYS_MAX && keys.iter().map(bytes).sum::<usize>() < READ_BYTES_MAX - 256
         }
         ReadOp::ListBuckets { prefix } => prefix.len() < READ_BYTES_MAX,
         // Every node has the changes itself.
-        ReadOp::Changes(_) | ReadOp::ChangesEnd => false,
-        _ => true,
+        ReadOp::Changes(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
+        // Only a decoder knows all its limits, such as the depth of a transaction.
+        op => ExtendedRead::split(op).is_none_or(|(_, read)| {
+            read.encoded_len() < READ_BYTES_MAX - 260 && ExtendedRead::from_bytes(read.to_bytes()).is_ok()
+        }),
     }
 }
 
-/// Appends the encoding of a read. The read was validated when it came in.
+fn stays(read: &KeyspaceRead) -> bool {
+    matches!(read, KeyspaceRead::Events(_) | KeyspaceRead::Wake(_) | KeyspaceRead::StoredEvents(_))
+}
+
+/// Appends the encoding of a read that [`can_carry`] accepts.
 pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
-    if let Some((bucket, read)) = op.carried() {
-        out.put_u8(EXTENDED);
-        bucket.put(out);
-        return out.put_slice(read);
-    }
     match op {
         // The limit protects the memory of the requesting node. Links have a limit of their own.
         ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
@@ -114,7 +119,19 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
             bucket.put(out);
         }
         ReadOp::Members => out.put_u8(MEMBERS),
-        ReadOp::Changes(_) | ReadOp::ChangesEnd => unreachable!("`can_carry` excludes them"),
+        ReadOp::GetAt { .. }
+        | ReadOp::ScanAt { .. }
+        | ReadOp::KeyHistory { .. }
+        | ReadOp::Histories { .. }
+        | ReadOp::Export { .. }
+        | ReadOp::Elements { .. }
+        | ReadOp::Keyspace { .. } => {
+            let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");
+            out.put_u8(EXTENDED);
+            bucket.put(out);
+            read.put(out);
+        }
+        ReadOp::Changes(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => unreachable!("`can_carry` excludes them"),
     }
 }
 
@@ -150,12 +167,9 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
         }
         DESCRIBE => ReadOp::DescribeBucket { bucket: take_bucket(&mut input)? },
         EXTENDED => match (take_bucket(&mut input)?, ExtendedRead::take(&mut input, 0)?) {
-            (
-                _,
-                ExtendedRead::Changes { .. }
-                | ExtendedRead::Keyspace(KeyspaceRead::Events(_) | KeyspaceRead::Wake(_) | KeyspaceRead::StoredEvents(_)),
-            ) => return Err(DecodeError("changes stay on their node")),
-            (bucket, read) => read.of(bucket),
+            (_, ExtendedRead::Changes { .. }) => return Err(STAYS),
+            (_, ExtendedRead::Keyspace(read)) if stays(&read) => return Err(STAYS),
+            (bucket, read) => read.typed(bucket),
         },
         MEMBERS => ReadOp::Members,
         _ => return Err(DecodeError("unknown kind of read")),

@@ -18,8 +18,9 @@ use drey_core::archive::{
     restoring_batches, unfinished_names,
 };
 use drey_core::collection;
+use drey_core::internal::{Command, Operation};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, Command, Operation};
+use drey_core::operation::BucketInfo;
 use drey_core::wire::format::FORMAT_WITH_RENAMES;
 use drey_core::{Error, Version};
 use futures_lite::future::block_on;
@@ -401,7 +402,7 @@ async fn load(
         .flat_map(|part| &mut part.ttl_ms)
         .for_each(|ttl_ms| *ttl_ms = ttl_ms.saturating_sub(elapsed_ms).max(1));
     for write in loading_writes(parts, true)? {
-        let load = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
+        let load = Operation::Write(Command { bucket: bucket.clone(), id: None, write: write.into() });
         repeat(PATIENCE, is_temporary, || node.perform(load.clone())).await?;
     }
     Ok(keys as u64)

@@ -98,7 +98,7 @@ async fn write(
         send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
         while let Some(entries) = page {
             let started = Instant::now();
-            send(archive.entries(runtime::now().wall_ms, &entries))?;
+            send(archive.page(runtime::now().wall_ms, &entries))?;
             let waited = started.elapsed();
             page = scan.next_page().await.map_err(|error| explain(error, waited))?;
         }

@@ -7,12 +7,13 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
+use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, Command, ExtendedWrite, Operation, ReadMode, ReadOp, Reply, Write, WriteId};
+use drey_core::operation::{BucketInfo, ReadMode, WriteId};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::{Ask, unexpected};
+use super::{Ask, wrong_reply};
 use crate::runtime;
 
 /// The maximum number of buckets in one list. Their descriptions fit into a gRPC message of the
@@ -79,13 +80,14 @@ pub(crate) async fn create_any<A: Ask>(
     let BucketOptions { default_ttl_ms, max_bytes, if_not_exists } = options;
     let created_ms = runtime::now().wall_ms;
     let write = match keep_ms {
-        Some(keep_ms) => ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms }
-            .into_write()?,
+        Some(keep_ms) => {
+            Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms }.checked()?
+        }
         None => Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms },
     };
-    match node.ask(Operation::Write(Command { bucket, id, write })).await? {
+    match node.request(Operation::Write(Command { bucket, id, write })).await? {
         Reply::Created { bucket, created } => Ok((bucket, created)),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -98,9 +100,9 @@ pub async fn drop<A: Ask>(
     created_version: Option<Version>,
 ) -> Result<bool, Error> {
     let write = Write::DropBucket { created_version };
-    match node.ask(Operation::Write(Command { bucket: given_name(name)?, id, write })).await? {
+    match node.request(Operation::Write(Command { bucket: given_name(name)?, id, write })).await? {
         Reply::Dropped { existed } => Ok(existed),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -113,19 +115,19 @@ pub async fn rename<A: Ask>(
     replace: bool,
 ) -> Result<BucketInfo, Error> {
     let write = Write::RenameBucket { to, created_version, replace };
-    match node.ask(Operation::Write(Command { bucket, id: None, write })).await? {
+    match node.request(Operation::Write(Command { bucket, id: None, write })).await? {
         Reply::Created { bucket, .. } => Ok(bucket),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
 /// Lets all later writes to a bucket have higher versions than `last`. Can be repeated.
 pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Version) -> Result<(), Error> {
     let command = Command { bucket, id: None, write: Write::SkipVersions { last } };
-    node.ask(Operation::Write(command)).await.map(|_| ())
+    node.request(Operation::Write(command)).await.map(|_| ())
 }
 
-/// Rebuilds a part of a history. Can be repeated: see [`ExtendedWrite::Replay`].
+/// Rebuilds a part of a history. Can be repeated: see [`Write::Replay`].
 pub(crate) async fn replay<A: Ask>(
     node: &A,
     bucket: BucketName,
@@ -133,10 +135,10 @@ pub(crate) async fn replay<A: Ask>(
     steps: Bytes,
     is_copy: bool,
 ) -> Result<BucketInfo, Error> {
-    let write = ExtendedWrite::Replay { part, steps, is_copy }.into_write()?;
-    match node.ask(Operation::Write(Command { bucket, id: None, write })).await? {
+    let write = Write::Replay { part, steps, is_copy };
+    match node.request(Operation::Write(Command { bucket, id: None, write })).await? {
         Reply::Created { bucket, .. } => Ok(bucket),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -144,9 +146,9 @@ pub(crate) async fn replay<A: Ask>(
 pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<BucketInfo, Error> {
     let group = group_of(&bucket, node.groups());
     let read = Operation::Read(group, ReadMode::Linearizable, ReadOp::DescribeBucket { bucket });
-    match node.ask(read).await? {
+    match node.request(read).await? {
         Reply::Buckets(mut buckets) if buckets.len() == 1 => Ok(buckets.remove(0)),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -155,13 +157,13 @@ pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<BucketInfo
 pub async fn list<A: Ask>(node: &A, prefix: &str) -> Result<Vec<BucketInfo>, Error> {
     let answers = (1..=node.groups()).map(|group| {
         let op = ReadOp::ListBuckets { prefix: prefix.to_owned() };
-        node.ask(Operation::Read(GroupId(group), ReadMode::Linearizable, op))
+        node.request(Operation::Read(GroupId(group), ReadMode::Linearizable, op))
     });
     let mut buckets: Vec<BucketInfo> = Vec::new();
     for answer in join_all(answers).await {
         match answer? {
             Reply::Buckets(found) => buckets.extend(found),
-            other => return Err(unexpected(&other)),
+            other => return Err(wrong_reply(&other)),
         }
         if buckets.len() > BUCKETS_LISTED_MAX {
             return Err(Error::invalid(format!("more than {BUCKETS_LISTED_MAX} buckets match: use longer prefixes")));

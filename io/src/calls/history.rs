@@ -2,31 +2,37 @@
 
 use std::collections::BTreeMap;
 
+use drey_core::internal::{Command, Entry, Operation, ReadOp, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{
-    BucketInfo, Command, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, HistoryInfo, KeyHistory, Moment, Operation,
-    ReadMode, Reply, WriteId,
-};
+use drey_core::operation::{BucketInfo, HistoryInfo, KeyHistory, Moment, ReadMode, WriteId};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::buckets::join_all;
-use super::{Ask, unexpected};
+pub use crate::released::get_at;
 
-async fn read<A: Ask>(node: &A, mode: ReadMode, bucket: BucketName, read: ExtendedRead) -> Result<Reply, Error> {
-    node.ask(Operation::Read(group_of(&bucket, node.groups()), mode, read.of(bucket))).await
+use super::buckets::join_all;
+use super::{Ask, wrong_reply};
+
+async fn read<A: Ask>(node: &A, mode: ReadMode, read: ReadOp) -> Result<Reply, Error> {
+    let bucket = read.bucket().expect("each read of a history has its bucket");
+    node.request(Operation::Read(group_of(bucket, node.groups()), mode, read)).await
 }
 
-fn histories(reply: &Reply) -> Result<Vec<Option<HistoryInfo>>, Error> {
-    match reply.extended() {
-        Some(ExtendedReply::Histories(histories)) => Ok(histories),
-        _ => Err(unexpected(reply)),
+fn histories(reply: Reply) -> Result<Vec<Option<HistoryInfo>>, Error> {
+    match reply {
+        Reply::Histories(histories) => Ok(histories),
+        other => Err(wrong_reply(&other)),
     }
 }
 
+fn read_histories(buckets: Vec<BucketName>) -> ReadOp {
+    ReadOp::Histories { bucket: buckets[0].clone(), buckets, bytes_max: usize::MAX }
+}
+
 /// Reads keys of a past state. Returns its version, and their entries in the same order.
-pub async fn get_at<A: Ask>(
+#[doc(hidden)]
+pub async fn entries_at<A: Ask>(
     node: &A,
     mode: ReadMode,
     bucket: BucketName,
@@ -37,19 +43,18 @@ pub async fn get_at<A: Ask>(
     if count > GET_MANY_KEYS_MAX {
         return Err(Error::invalid(format!("{count} keys were requested; the maximum is {GET_MANY_KEYS_MAX}")));
     }
-    let reply = read(node, mode, bucket, ExtendedRead::GetAt { keys, at }).await?;
-    match reply.extended() {
-        Some(ExtendedReply::Entries { version, entries }) => Ok((version, entries)),
-        _ => Err(unexpected(&reply)),
+    match read(node, mode, ReadOp::GetAt { bucket, keys, at, bytes_max: usize::MAX }).await? {
+        Reply::EntriesAt { version, entries } => Ok((version, entries)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
 /// Returns the version of a moment, if it can be read.
 pub async fn version_at<A: Ask>(node: &A, mode: ReadMode, bucket: BucketName, at: Moment) -> Result<Version, Error> {
-    get_at(node, mode, bucket, Vec::new(), at).await.map(|(version, _)| version)
+    entries_at(node, mode, bucket, Vec::new(), at).await.map(|(version, _)| version)
 }
 
-/// Reads a page of the versions of a key: see [`ExtendedRead::KeyHistory`].
+/// Reads a page of the versions of a key, below `before`. With `limit` 0, the page is as large as it can be.
 pub async fn of_key<A: Ask>(
     node: &A,
     mode: ReadMode,
@@ -57,17 +62,15 @@ pub async fn of_key<A: Ask>(
     before: Option<Version>,
     limit: u64,
 ) -> Result<KeyHistory, Error> {
-    let reply = read(node, mode, bucket, ExtendedRead::KeyHistory { key, before, limit }).await?;
-    match reply.extended() {
-        Some(ExtendedReply::KeyHistory(history)) => Ok(history),
-        _ => Err(unexpected(&reply)),
+    match read(node, mode, ReadOp::KeyHistory { bucket, key, before, limit, bytes_max: usize::MAX }).await? {
+        Reply::KeyHistory(history) => Ok(history),
+        other => Err(wrong_reply(&other)),
     }
 }
 
 /// Describes the history of a bucket. None: it has none, or does not exist.
 pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<Option<HistoryInfo>, Error> {
-    let describe = ExtendedRead::Histories { buckets: vec![bucket.clone()] };
-    Ok(histories(&read(node, ReadMode::Linearizable, bucket, describe).await?)?.pop().flatten())
+    Ok(histories(read(node, ReadMode::Linearizable, read_histories(vec![bucket])).await?)?.pop().flatten())
 }
 
 /// Describes the history of a bucket for the reply to its creation. The write has succeeded, so this
@@ -106,12 +109,10 @@ pub async fn describe_all_in<A: Ask>(
     for bucket in &buckets {
         names.entry(bucket.group).or_default().push(bucket.name.clone());
     }
-    let reads = names
-        .values()
-        .map(|names| read(node, mode, names[0].clone(), ExtendedRead::Histories { buckets: names.clone() }));
+    let reads = names.values().map(|names| read(node, mode, read_histories(names.clone())));
     let mut found = BTreeMap::new();
     for (reply, group) in join_all(reads).await.into_iter().zip(names.keys()) {
-        found.insert(*group, histories(&reply?)?.into_iter());
+        found.insert(*group, histories(reply?)?.into_iter());
     }
     let with_history = |bucket: BucketInfo| {
         let history = found.get_mut(&bucket.group).and_then(Iterator::next).flatten();
@@ -127,8 +128,8 @@ pub async fn set<A: Ask>(
     id: Option<WriteId>,
     keep_ms: Option<u64>,
 ) -> Result<Option<HistoryInfo>, Error> {
-    let write = ExtendedWrite::SetHistory { keep_ms }.into_write()?;
-    Ok(histories(&node.ask(Operation::Write(Command { bucket, id, write })).await?)?.pop().flatten())
+    let write = Write::SetHistory { keep_ms }.checked()?;
+    Ok(histories(node.request(Operation::Write(Command { bucket, id, write })).await?)?.pop().flatten())
 }
 
 /// Removes the states before a moment.
@@ -138,7 +139,7 @@ pub async fn compact<A: Ask>(
     id: Option<WriteId>,
     to: Moment,
 ) -> Result<HistoryInfo, Error> {
-    let write = ExtendedWrite::Compact { to }.into_write()?;
-    let reply = node.ask(Operation::Write(Command { bucket, id, write })).await?;
-    histories(&reply)?.pop().flatten().ok_or_else(|| unexpected(&reply))
+    let write = Write::Compact { to };
+    let reply = node.request(Operation::Write(Command { bucket, id, write })).await?;
+    histories(reply)?.pop().flatten().ok_or_else(|| wrong_reply(&Reply::Histories(Vec::new())))
 }

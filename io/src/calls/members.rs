@@ -3,14 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
+use drey_core::internal::{Command, Operation, ReadOp, Reply};
 use drey_core::limits::NODE_NAME_BYTES_MAX;
-use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply};
+use drey_core::operation::ReadMode;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::printable::printable;
 use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, GroupId, NodeId};
 
-use super::{Ask, unexpected};
+use super::{Ask, wrong_reply};
 #[cfg(feature = "join")]
 pub use crate::membership::add_member::{Joined, NewMember, join};
 
@@ -40,9 +41,9 @@ pub async fn remove<A: Ask>(node: &A, member: MemberRef) -> Result<(NodeId, Arc<
         MemberRef::Name(name) => find(node, &name).await?,
     };
     let write = SystemWrite::Leave { member };
-    match node.ask(Operation::Write(Command::system(write))).await? {
+    match node.request(Operation::Write(Command::system(write))).await? {
         Reply::Members { id, members } => Ok((id, members)),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -61,9 +62,9 @@ pub async fn find<A: Ask>(node: &A, name: &str) -> Result<NodeId, Error> {
 /// Reads the current members from the system group, which needs a quorum.
 pub(crate) async fn members_now<A: Ask>(node: &A) -> Result<Arc<Members>, Error> {
     let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
-    match node.ask(read).await? {
+    match node.request(read).await? {
         Reply::Members { members, .. } => Ok(members),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
@@ -81,7 +82,7 @@ pub async fn transfer_leader<A: Ask>(node: &A, to: NodeId, group: Option<GroupId
         None => all_groups(node.groups()).collect(),
     };
     for group in groups {
-        node.ask(Operation::Transfer(group, to)).await?;
+        node.request(Operation::Transfer(group, to)).await?;
     }
     Ok(())
 }

@@ -10,8 +10,11 @@ pub mod history;
 pub mod members;
 pub mod watch;
 
+pub use crate::released::unexpected;
+
 use drey_core::Error;
-use drey_core::operation::{Operation, Reply};
+use drey_core::internal::{Operation, Reply};
+use drey_core::operation as released;
 
 use crate::node::handle::NodeHandle;
 use crate::status::NodeStatus;
@@ -22,7 +25,13 @@ pub trait Ask {
     fn groups(&self) -> u32;
 
     /// Sends an operation to the shard that owns its group, and returns the reply.
-    fn ask(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>>;
+    fn ask(&self, operation: released::Operation) -> impl Future<Output = Result<released::Reply, Error>>;
+
+    /// Like [`Ask::ask`], with the engine's types.
+    #[doc(hidden)]
+    fn request(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> {
+        async { self.ask(operation.into()).await.map(Reply::from) }
+    }
 
     /// Returns the node's view of itself and its cluster. Never waits for another node.
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>>;
@@ -37,7 +46,11 @@ impl Ask for NodeHandle {
         NodeHandle::groups(self)
     }
 
-    fn ask(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> {
+    async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
+        self.perform(operation.into()).await.map(Into::into)
+    }
+
+    fn request(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> {
         self.perform(operation)
     }
 
@@ -53,7 +66,8 @@ impl Ask for NodeHandle {
 
 /// Returns the error for a reply of the wrong type. That is a bug in drey, but must not stop the
 /// node.
-pub fn unexpected(reply: &Reply) -> Error {
+#[doc(hidden)]
+pub fn wrong_reply(reply: &Reply) -> Error {
     tracing::error!(?reply, "a shard sent a reply of the wrong type");
     Error::NotReady("a shard sent a reply of the wrong type".to_owned())
 }

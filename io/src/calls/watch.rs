@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use drey_core::internal::{ChangeKind, Changes, Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{ChangeKind, Changes, ChangesRead, Operation, ReadMode, ReadOp, Reply};
+use drey_core::operation::{ChangesRead, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::unexpected;
+use super::wrong_reply;
 
 /// How long a read waits for a change. After that, the watcher learns that it has missed nothing.
 pub const WAIT: Duration = Duration::from_secs(20);
@@ -59,7 +60,8 @@ impl Watcher {
     }
 
     /// Returns the next read. Fails after the bucket was dropped.
-    pub fn next(&self) -> Result<Operation, Error> {
+    #[doc(hidden)]
+    pub fn next_read(&self) -> Result<Operation, Error> {
         if self.is_dropped {
             return Err(Error::BucketNotFound(self.read.bucket.to_string()));
         }
@@ -78,12 +80,14 @@ impl Watcher {
     }
 
     /// Returns no changes, from the same position.
-    pub fn nothing(&self) -> Changes {
+    #[doc(hidden)]
+    pub fn no_changes(&self) -> Changes {
         Changes { changes: Vec::new(), next: self.read.from.unwrap_or_default() }
     }
 
     /// Takes the reply to a read, and returns its changes.
-    pub fn take(&mut self, reply: Reply) -> Result<Changes, Error> {
+    #[doc(hidden)]
+    pub fn take_reply(&mut self, reply: Reply) -> Result<Changes, Error> {
         match reply {
             Reply::Changes(mut changes) => {
                 if let Some(place) = changes.changes.iter().position(|change| change.kind == ChangeKind::Drop) {
@@ -98,15 +102,16 @@ impl Watcher {
                 self.read.bytes_max = if is_full { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
                 Ok(changes)
             }
-            Reply::TooLarge { bytes, read: ReadOp::Changes(read) } => {
+            Reply::TooLarge { bytes, read } => {
+                let ReadOp::Changes(read) = *read else { return Err(wrong_reply(&Reply::TooLarge { bytes, read })) };
                 self.read = ChangesRead { bytes_max: bytes, ..*read };
-                Ok(self.nothing())
+                Ok(self.no_changes())
             }
             Reply::ChangesForgotten { first } => Err(Error::Compacted(format!(
                 "this node no longer has the changes before version {first}: read the keys again, and watch from the \
                  version after that of the read"
             ))),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         }
     }
 }

@@ -4,11 +4,9 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::internal::{Command, Entry, Operation, ReadOp, Reply, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{
-    Branch, Command, Condition, Entry, ExtendedReply, ExtendedWrite, Operation, ReadMode, ReadOp, Reply, Transaction,
-    Write,
-};
+use drey_core::operation::{Branch, Condition, ReadMode, Transaction};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 
@@ -17,7 +15,7 @@ use super::{
     Batch, BatchReply, DeleteOptions, DeleteRangeOptions, DeleteRangeReply, DeleteReply, Entries, IntoBytes,
     PutOptions, PutReply, Scan, Txn, TxnReply, Watch, WatchStream,
 };
-use crate::calls::unexpected;
+use crate::calls::wrong_reply;
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 
@@ -42,11 +40,11 @@ impl Bucket {
     ///
     /// # Errors
     /// As described for [`Bucket`], like those of all calls.
-    pub async fn get(&self, key: impl IntoBytes, read: ReadMode) -> Result<Option<Entry>, Error> {
+    pub async fn get(&self, key: impl IntoBytes, read: ReadMode) -> Result<Option<crate::Entry>, Error> {
         let key = Key::new(key.into_bytes())?;
         match self.read(read, |bucket| ReadOp::Get { bucket, key }).await? {
-            Reply::Entry(entry) => entry.iter().try_for_each(Entry::check_plain).map(|()| entry),
-            other => Err(unexpected(&other)),
+            Reply::Entry(entry) => entry.iter().try_for_each(Entry::check_plain).map(|()| entry.map(Into::into)),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -58,11 +56,11 @@ impl Bucket {
         &self,
         keys: impl IntoIterator<Item = K>,
         read: ReadMode,
-    ) -> Result<Vec<Option<Entry>>, Error> {
+    ) -> Result<Vec<Option<crate::Entry>>, Error> {
         let keys = all_keys(keys)?;
         match self.read(read, |bucket| ReadOp::GetMany { bucket, keys }).await? {
-            Reply::Entries(entries) => Ok(entries),
-            other => Err(unexpected(&other)),
+            Reply::Entries(entries) => Ok(entries.into_iter().map(|entry| entry.map(Into::into)).collect()),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -70,7 +68,7 @@ impl Bucket {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for more than 64 MiB: use [`Bucket::scan`].
-    pub async fn get_prefix(&self, prefix: impl IntoBytes, read: ReadMode) -> Result<Vec<Entry>, Error> {
+    pub async fn get_prefix(&self, prefix: impl IntoBytes, read: ReadMode) -> Result<Vec<crate::Entry>, Error> {
         self.scan(Scan::prefix(prefix).read(read)).collect().await
     }
 
@@ -82,7 +80,7 @@ impl Bucket {
         &self,
         range: impl RangeBounds<K>,
         read: ReadMode,
-    ) -> Result<Vec<Entry>, Error> {
+    ) -> Result<Vec<crate::Entry>, Error> {
         self.scan(Scan::range(range).read(read)).collect().await
     }
 
@@ -164,8 +162,10 @@ impl Bucket {
         let PutOptions { ttl, condition, return_previous } = options;
         let (key, value, ttl_ms) = (Key::new(key.into_bytes())?, value.into_bytes(), ttl.map(whole_ms));
         match self.write(Write::Put { key, value, ttl_ms, condition, return_previous }).await? {
-            Reply::Put { applied, version, previous } => Ok(PutReply { applied, version, previous }),
-            other => Err(unexpected(&other)),
+            Reply::Put { applied, version, previous } => {
+                Ok(PutReply { applied, version, previous: previous.map(Into::into) })
+            }
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -205,8 +205,10 @@ impl Bucket {
         let DeleteOptions { condition, return_previous } = options;
         let key = Key::new(key.into_bytes())?;
         match self.write(Write::Delete { key, condition, return_previous }).await? {
-            Reply::Delete { applied, existed, previous, .. } => Ok(DeleteReply { applied, existed, previous }),
-            other => Err(unexpected(&other)),
+            Reply::Delete { applied, existed, previous, .. } => {
+                Ok(DeleteReply { applied, existed, previous: previous.map(Into::into) })
+            }
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -262,7 +264,7 @@ impl Bucket {
         let DeleteRangeOptions { return_keys, in_steps } = options;
         match self.write(Write::DeleteRange { range, return_keys, in_steps }).await? {
             Reply::DeleteRange { deleted, keys, more, .. } => Ok(DeleteRangeReply { deleted, keys, more }),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -275,7 +277,7 @@ impl Bucket {
         let (key, ttl_ms) = (Key::new(key.into_bytes())?, ttl.map(whole_ms));
         match self.write(Write::Expire { key, ttl_ms, condition: None }).await? {
             Reply::Expire { existed, .. } => Ok(existed),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -306,7 +308,7 @@ impl Bucket {
         let ops = batch.into_ops()?;
         match self.write(Write::Batch { ops }).await? {
             Reply::Batch { version, results } => Ok(BatchReply { version, results }),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -318,7 +320,7 @@ impl Bucket {
         let (compare, success, failure) = txn.into_parts()?;
         match self.write(Write::Txn { compare, success, failure }).await? {
             Reply::Txn { succeeded, version, results } => Ok(TxnReply { succeeded, version, results }),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         }
     }
 
@@ -327,10 +329,9 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::batch`].
     pub async fn transaction(&self, transaction: Transaction) -> Result<(Branch, Version), Error> {
-        let reply = self.write(ExtendedWrite::Transaction(transaction).into_write()?).await?;
-        match reply.extended() {
-            Some(ExtendedReply::Transaction { version, branch }) => Ok((branch, version)),
-            _ => Err(unexpected(&reply)),
+        match self.write(Write::Transaction(transaction).checked()?).await? {
+            Reply::Transaction { version, branch } => Ok((branch, version)),
+            other => Err(wrong_reply(&other)),
         }
     }
 

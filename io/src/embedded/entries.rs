@@ -6,14 +6,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
+use drey_core::internal::{Entry, Operation, Page, ReadOp, Reply};
 use drey_core::name::BucketName;
-use drey_core::operation::{Entry, ExtendedRead, Operation, Page, ReadMode, ReadOp, Reply};
+use drey_core::operation::ReadMode;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, GroupId, Version, ViewId};
 use futures_lite::Stream;
 
 use super::Scan;
-use crate::calls::unexpected;
+use crate::calls::wrong_reply;
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 use crate::threads::mailbox::reply;
@@ -45,14 +46,14 @@ impl Entries {
     pub(super) fn new(node: NodeHandle, bucket: Result<BucketName, Error>, scan: Scan) -> Entries {
         let Scan { range, read, limit, reverse, keys_only, at, error } = scan;
         Entries::start(node, error.map_or(bucket, Err), read, |bucket| match at {
-            Some(at) => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket),
+            Some(at) => ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at },
             None => ReadOp::Scan { bucket, range, limit, reverse, keys_only },
         })
     }
 
-    /// See [`ExtendedRead::Export`].
+    /// See [`ReadOp::Export`].
     pub(crate) fn export(node: NodeHandle, bucket: BucketName) -> Entries {
-        Entries::start(node, Ok(bucket), ReadMode::Linearizable, |bucket| ExtendedRead::Export.of(bucket))
+        Entries::start(node, Ok(bucket), ReadMode::Linearizable, |bucket| ReadOp::Export { bucket })
     }
 
     fn start(
@@ -76,19 +77,19 @@ impl Entries {
         self.fetching = Some(Box::pin(async move {
             match node.perform(operation).await? {
                 Reply::Page(page) => Ok(page),
-                other => Err(unexpected(&other)),
+                other => Err(wrong_reply(&other)),
             }
         }));
     }
 
     /// Returns the next entry, or `None` after the last one. After an error there are none.
-    pub async fn next(&mut self) -> Option<Result<Entry, Error>> {
-        poll_fn(|context| self.poll_entry(context)).await
+    pub async fn next(&mut self) -> Option<Result<crate::Entry, Error>> {
+        poll_fn(|context| self.poll_entry(context)).await.map(|entry| entry.map(Into::into))
     }
 
     /// Returns the next page of entries, or `None` after the last one.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
-        let Some(first) = self.next().await.transpose()? else { return Ok(None) };
+        let Some(first) = poll_fn(|context| self.poll_entry(context)).await.transpose()? else { return Ok(None) };
         Ok(Some(iter::once(first).chain(std::mem::take(&mut self.page)).collect()))
     }
 
@@ -101,12 +102,12 @@ impl Entries {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if there are more, and the errors of any read.
-    pub async fn collect(mut self) -> Result<Vec<Entry>, Error> {
+    pub async fn collect(mut self) -> Result<Vec<crate::Entry>, Error> {
         let mut bytes = 0;
         let mut entries = Vec::new();
         while let Some(entry) = self.next().await {
             let entry = entry?;
-            bytes += size_of::<Entry>() + entry.key.len() + entry.value.len();
+            bytes += size_of::<crate::Entry>() + entry.key.len() + entry.value.len();
             if bytes > COLLECTED_BYTES_MAX {
                 return Err(Error::invalid(format!(
                     "the range has more than {} MiB: read it entry by entry with a scan",
@@ -145,10 +146,10 @@ impl Entries {
 }
 
 impl Stream for Entries {
-    type Item = Result<Entry, Error>;
+    type Item = Result<crate::Entry, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_entry(context)
+        self.poll_entry(context).map_ok(Into::into)
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Condition, Entry, Moment, OpResult, ReadMode};
+use drey_core::operation::Entry;
+use drey_core::operation::{BatchOp, Condition, Moment, OpResult, ReadMode};
 use drey_core::{Error, Version};
 
 use super::IntoBytes;

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use std::vec;
 
 use bytes::Bytes;
+use drey_core::internal::{Change, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Change, Reply};
 use drey_core::{Error, Version};
 use futures_lite::Stream;
 
@@ -94,8 +94,8 @@ impl WatchStream {
         let Watch { watch, error } = watch;
         error.map_or(Ok(()), Err)?;
         let mut watcher = Watcher::new(bucket, watch, node.groups());
-        let reply = node.call(watcher.next()?, whole_ms(node.timeout())).await?;
-        let first = watcher.take(reply)?;
+        let reply = node.request(watcher.next_read()?, whole_ms(node.timeout())).await?;
+        let first = watcher.take_reply(reply)?;
         let (changes, next) = (first.changes.into_iter(), first.next);
         Ok(WatchStream { node, watcher, changes, next, reading: None, end: None })
     }
@@ -106,7 +106,7 @@ impl WatchStream {
     /// [`Error::Compacted`] if the node no longer has the next changes: read the keys again.
     /// [`Error::BucketNotFound`] after the bucket was dropped. After an error, the watch has ended.
     /// Another one can continue from the version after [`WatchStream::version`].
-    pub async fn next(&mut self) -> Result<Change, Error> {
+    pub async fn next(&mut self) -> Result<crate::Change, Error> {
         poll_fn(|context| self.poll_change(context)).await
     }
 
@@ -116,21 +116,21 @@ impl WatchStream {
         Version(next.0.saturating_sub(1))
     }
 
-    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Change, Error>> {
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<crate::Change, Error>> {
         loop {
             if let Some(change) = self.changes.next() {
-                return Poll::Ready(Ok(change));
+                return Poll::Ready(Ok(change.into()));
             }
             if let Some(error) = &self.end {
                 return Poll::Ready(Err(error.clone()));
             }
             let reading = self.reading.get_or_insert_with(|| {
-                let (node, operation) = (self.node.clone(), self.watcher.next());
-                Box::pin(async move { node.call(operation?, whole_ms(WAIT)).await })
+                let (node, operation) = (self.node.clone(), self.watcher.next_read());
+                Box::pin(async move { node.request(operation?, whole_ms(WAIT)).await })
             });
             let reply = ready!(reading.as_mut().poll(context));
             self.reading = None;
-            match reply.and_then(|reply| self.watcher.take(reply)) {
+            match reply.and_then(|reply| self.watcher.take_reply(reply)) {
                 Ok(read) => (self.changes, self.next) = (read.changes.into_iter(), read.next),
                 // The node may find a leader again. There is no pause, because it takes a while to
                 // report that there is none.
@@ -142,7 +142,7 @@ impl WatchStream {
 }
 
 impl Stream for WatchStream {
-    type Item = Result<Change, Error>;
+    type Item = Result<crate::Change, Error>;
 
     /// Returns `None` after an error.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -7,9 +7,9 @@
 use std::time::Instant;
 
 use drey_core::Error;
-use drey_core::operation::{Command, Operation, Reply, Write};
+use drey_core::internal::{Command, Operation, Reply, Write};
 
-use crate::calls::unexpected;
+use crate::calls::wrong_reply;
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 use crate::node::sessions::{NextStep, SessionWrite};
@@ -26,7 +26,7 @@ impl NodeHandle {
                 // Boxed, so that the futures of other operations stay small.
                 Box::pin(self.write_once(command)).await
             }
-            operation => self.call(operation, whole_ms(self.timeout())).await,
+            operation => self.request(operation, whole_ms(self.timeout())).await,
         }
     }
 
@@ -66,7 +66,7 @@ impl NodeHandle {
             *id = self.begin(&command, until).await?;
         }
         let id = id.as_ref().map(SessionWrite::id);
-        self.call(Operation::Write(Command { id, ..command }), left_ms(until)).await
+        self.request(Operation::Write(Command { id, ..command }), left_ms(until)).await
     }
 
     /// Gives the write an id in the session of its group, which is opened if necessary. Returns
@@ -80,9 +80,9 @@ impl NodeHandle {
                 NextStep::Wait(opened) => drop(opened.await),
                 NextStep::Open(opening) => {
                     let open = Command { bucket: command.bucket.clone(), id: None, write: Write::OpenSession };
-                    match self.call(Operation::Write(open), left_ms(until)).await {
+                    match self.request(Operation::Write(open), left_ms(until)).await {
                         Ok(Reply::SessionOpened { session }) => opening.opened(session),
-                        Ok(other) => return Err(unexpected(&other)),
+                        Ok(other) => return Err(wrong_reply(&other)),
                         // The write itself was not sent.
                         Err(Error::OutcomeUnknown) => return Err(Error::NoLeader),
                         Err(error) => return Err(error),

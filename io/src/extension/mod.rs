@@ -11,11 +11,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
+use drey_core::internal::Reply;
 use drey_core::limits::TASK_BYTES_MAX;
 use drey_core::operation::Owner;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};
 
+use crate::calls::wrong_reply;
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
 use crate::node::shared::Shared;
@@ -61,7 +63,8 @@ impl NodeHandle {
             None => self.send_mail(shard, Mail::Task(task, timeout_ms, sender))?,
         }
         match answer.await.unwrap_or_else(|_| Err(unanswered(true))) {
-            Ok(reply) => reply.into_task_reply(),
+            Ok(Reply::Task(reply)) => Ok(reply),
+            Ok(other) => Err(wrong_reply(&other)),
             Err(error) => {
                 let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
                 Err(Box::pin(quorum_error::explain(&self.shared, group, error, ask)).await)

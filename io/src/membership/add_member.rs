@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply};
+use drey_core::internal::{Command, Operation, ReadOp, Reply};
+use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Members, SystemWrite, check_address, check_name};
 use drey_core::{Error, Incarnation, NodeId};
@@ -10,7 +11,7 @@ use drey_core::{Error, Incarnation, NodeId};
 use super::invitee::Invitation;
 use super::inviter::InvitedMember;
 use crate::calls::members::members_now;
-use crate::calls::{Ask, unexpected};
+use crate::calls::{Ask, wrong_reply};
 use crate::node::handle::NodeHandle;
 use crate::status::NodeStatus;
 
@@ -101,7 +102,7 @@ pub async fn join<A: Ask>(node: &A, new: NewMember) -> Result<Joined, Error> {
             (Operation::Write(Command::system(write)), None)
         }
     };
-    match node.ask(operation).await? {
+    match node.request(operation).await? {
         Reply::Members { id, members } => Ok(Joined {
             id: invited.map_or(id, |invited| NodeId(invited.id)),
             cluster: status.cluster,
@@ -110,7 +111,7 @@ pub async fn join<A: Ask>(node: &A, new: NewMember) -> Result<Joined, Error> {
             epoch: status.epoch,
             already_member: invited.is_some_and(|invited| invited.already_member),
         }),
-        other => Err(unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 

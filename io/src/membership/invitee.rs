@@ -12,14 +12,16 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
+use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, ShardStatus};
+use drey_core::operation::{BucketInfo, ReadMode, ShardStatus};
 use drey_core::placement::all_groups;
 use drey_core::{Error, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::join::{JoinAttempt, JoinError};
 use super::rejoin::{RepairError, clear};
+use crate::ClientId;
 use crate::config::Config;
 use crate::files::damaged_store;
 use crate::files::identity::{BeforeJoin, INVITATION_FILE, IdentityError, StandaloneNode, json_file};
@@ -176,7 +178,7 @@ impl ShardHandle {
 
     async fn is_written_to(&self) -> Result<bool, Error> {
         for shard in (0..self.node.shared.shards).map(ShardId) {
-            if let Reply::Status(status) = self.call_shard(shard, Operation::Status, CALL_TIMEOUT_MS).await?
+            if let Reply::Status(status) = self.request_of_shard(shard, Operation::Status, CALL_TIMEOUT_MS).await?
                 && status.is_written_to == Some(true)
             {
                 return Ok(true);
@@ -204,7 +206,9 @@ impl ShardHandle {
         let mut buckets = Vec::new();
         for group in all_groups(self.groups()).skip(1) {
             let list = ReadOp::ListBuckets { prefix: String::new() };
-            let answer = self.call(Operation::Read(group, ReadMode::Local, list), CALL_TIMEOUT_MS).await?;
+            let answer = self
+                .request(ClientId::default(), Operation::Read(group, ReadMode::Local, list), CALL_TIMEOUT_MS)
+                .await?;
             if let Reply::Buckets(found) = answer {
                 buckets.extend(found);
             }

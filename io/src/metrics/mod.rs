@@ -22,7 +22,9 @@ use drey_core::{Event, GroupId, NodeId, ReadRound};
 pub(crate) use bucket_sizes::BucketSizes;
 pub use histogram::{Counter, Durations, Histogram};
 pub(crate) use requests::Totals;
-pub use requests::{RequestCount, Requests, Started, name_of};
+pub use requests::{RequestCount, Requests, Started, label_of};
+
+pub use crate::released::name_of;
 pub(crate) use round_trips::RoundTrips;
 pub use usage::cpu_times;
 

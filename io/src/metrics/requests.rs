@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::operation::{ExtendedRead, Operation, ReadOp, Write};
+use drey_core::internal::{Operation, ReadOp};
+use drey_core::operation::Write;
 
 use super::{Counter, Durations, Histogram, Protocol};
 
@@ -68,7 +69,8 @@ pub struct Started {
 
 impl Started {
     /// Returns an operation that starts now.
-    pub fn now(protocol: Protocol, operation: &Operation) -> Started {
+    #[doc(hidden)]
+    pub fn of(protocol: Protocol, operation: &Operation) -> Started {
         Started { protocol, operation: position_of(operation), began: Instant::now() }
     }
 }
@@ -151,7 +153,8 @@ fn operations() -> impl Iterator<Item = (usize, &'static str)> {
 }
 
 /// Returns the name of an operation in metrics.
-pub fn name_of(operation: &Operation) -> &'static str {
+#[doc(hidden)]
+pub fn label_of(operation: &Operation) -> &'static str {
     operations().nth(position_of(operation)).map_or("other", |(_, name)| name)
 }
 
@@ -163,16 +166,13 @@ fn position_of(operation: &Operation) -> usize {
             return Write::NAMES.iter().position(|known| *known == name).unwrap_or(OPERATIONS - 1);
         }
         Operation::Read(_, _, ReadOp::Get { .. } | ReadOp::GetUpTo { .. }) => 0,
-        Operation::Read(_, _, read @ (ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. })) => match read.extended() {
-            Some(Ok(ExtendedRead::ScanAt { .. })) => 2,
-            Some(Ok(ExtendedRead::Histories { .. })) => 4,
-            Some(Ok(ExtendedRead::Keyspace(read))) if read.is_small() => 0,
-            Some(Ok(ExtendedRead::Keyspace(_))) => 2,
-            _ => 1,
-        },
-        Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanNext { .. }) => 2,
+        Operation::Read(_, _, ReadOp::Keyspace { read, .. }) if read.is_small() => 0,
+        Operation::Read(_, _, ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. } | ReadOp::GetAt { .. }) => 1,
+        Operation::Read(_, _, ReadOp::KeyHistory { .. } | ReadOp::Export { .. } | ReadOp::Elements { .. }) => 1,
+        Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanAt { .. } | ReadOp::ScanNext { .. }) => 2,
+        Operation::Read(_, _, ReadOp::Keyspace { .. }) => 2,
         Operation::Read(_, _, ReadOp::ListBuckets { .. }) => 3,
-        Operation::Read(_, _, ReadOp::DescribeBucket { .. }) => 4,
+        Operation::Read(_, _, ReadOp::DescribeBucket { .. } | ReadOp::Histories { .. }) => 4,
         Operation::Status => 5,
         _ => 6,
     };
@@ -187,7 +187,7 @@ mod tests {
     fn executors_count_by_themselves_and_are_added_up() {
         let executors = [Requests::default(), Requests::default()];
         for requests in &executors {
-            let started = Started::now(Protocol::Redis, &Operation::Status);
+            let started = Started::of(Protocol::Redis, &Operation::Status);
             requests.ended(started, None);
             requests.ended(started, Some(&Error::NoLeader));
         }

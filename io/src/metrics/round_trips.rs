@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drey_core::internal::{Body, Envelope};
 use drey_core::raft::MessageKind;
-use drey_core::wire::{Body, Envelope};
 use drey_core::{GroupId, NodeId};
 
 use super::{ExecutorMetrics, Histogram};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
+use drey_core::internal::{Operation, Reply};
 use drey_core::placement::shard_of;
-use drey_core::{Error, GroupId, ShardId};
+use drey_core::{Error, ShardId};
 use futures_lite::future::poll_once;
 
 use super::quorum_error;
@@ -74,7 +74,7 @@ impl NodeHandle {
 
     /// Performs an operation on the shard of its group, within `timeout_ms`. If the group has no
     /// quorum, the error names the missing members ([`Error::Explained`]).
-    pub async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
+    pub(crate) async fn request(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
         let group = operation
             .group(self.groups())
             .ok_or_else(|| Error::invalid("ask for the status with NodeHandle::status"))?;
@@ -86,11 +86,6 @@ impl NodeHandle {
                 Err(quorum_error::explain(&self.shared, group, error, ask).await)
             }
         }
-    }
-
-    /// Reads from the bucket's group.
-    pub async fn read(&self, group: GroupId, mode: ReadMode, op: ReadOp, timeout_ms: u64) -> Result<Reply, Error> {
-        self.call(Operation::Read(group, mode, op), timeout_ms).await
     }
 
     /// Returns the current status of the node.

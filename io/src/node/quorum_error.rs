@@ -1,7 +1,8 @@
 //! Explains why a group cannot commit: names the voters that this node does not reach. Only used
 //! after a call has failed.
 
-use drey_core::operation::{GroupStatus, Operation, Reply};
+use drey_core::internal::{Operation, Reply};
+use drey_core::operation::GroupStatus;
 use drey_core::system::{Member, Members};
 use drey_core::{Error, GroupId, NodeId};
 

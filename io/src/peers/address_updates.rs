@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use drey_core::operation::{Command, Operation};
+use drey_core::internal::{Command, Operation};
 use drey_core::system::{Member, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_MOVES;
 
+use crate::ClientId;
 use crate::runtime;
 use crate::shard::handle::ShardHandle;
 
@@ -41,7 +42,7 @@ pub(crate) async fn update_address(handle: &ShardHandle, member: &Member, addres
             continue;
         }
         let write = SystemWrite::Move { member: member.id, address: address.to_owned() };
-        match handle.call(Operation::Write(Command::system(write)), WRITE_WITHIN_MS).await {
+        match handle.request(ClientId::default(), Operation::Write(Command::system(write)), WRITE_WITHIN_MS).await {
             Ok(_) => tracing::info!(member = member.name, from = member.address, to = address, "a member has moved"),
             Err(error) => tracing::debug!(%error, "cannot update the address of a member yet"),
         }

@@ -1,9 +1,10 @@
 //! Reads the frames of a link that a peer has opened, and passes their messages to the shards.
 
 use bytes::{Bytes, BytesMut};
+use drey_core::internal::Envelope;
 use drey_core::placement::shard_of;
+use drey_core::wire::Notice;
 use drey_core::wire::frame::{self, FrameReader};
-use drey_core::wire::{Envelope, Notice};
 use drey_core::{GroupId, NodeId};
 use futures_lite::AsyncReadExt;
 
@@ -33,7 +34,7 @@ pub(super) async fn read_frames(
     loop {
         while let Some(bytes) = next_frame(&mut buffer)? {
             let mut notices = Vec::new();
-            let envelopes = frames.read_with_notices(bytes, &mut notices).map_err(|error| error.to_string())?;
+            let envelopes = frames.receive(bytes, &mut notices).map_err(|error| error.to_string())?;
             let group = |envelope: &Envelope| envelope.group;
             deliver(handle, from, envelopes.unwrap_or_default(), group, ShardHandle::receive, Mail::Peer).await;
             deliver(handle, from, notices, Notice::group, ShardHandle::receive_notice, Mail::Notices).await;

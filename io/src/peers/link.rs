@@ -12,8 +12,9 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use drey_core::Input;
+use drey_core::internal::{Envelope, Input};
 use drey_core::system::Member;
+use drey_core::wire::Notice;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::handshake::{
     AnnouncedId, FIXED_BYTES, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration,
@@ -21,7 +22,6 @@ use drey_core::wire::handshake::{
 use drey_core::wire::known_peers::Origin;
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;
-use drey_core::wire::{Envelope, Notice};
 use drey_tls::Credentials;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use futures_rustls::{TlsConnector, TlsStream};
@@ -88,7 +88,7 @@ impl PeerLink {
 
     /// Adds a message to the frame of this turn. Returns whether there was a link with room for it.
     pub fn send(&self, envelope: &Envelope, urgency: Urgency, shared: &Shared) -> bool {
-        let sent = self.outbox.borrow_mut().push(envelope).map(drop);
+        let sent = self.outbox.borrow_mut().add(envelope).map(drop);
         self.note_sent(sent, urgency, shared)
     }
 

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
-use drey_core::internal::{CopyWarning, SpoolJob};
+use drey_core::internal::{Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
-use drey_core::operation::{Command, Operation};
 use drey_core::system::Members;
-use drey_core::wire::{Envelope, Notice};
-use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, GroupId, Input, NodeId, Output, ReadRound, Ticket};
+use drey_core::wire::Notice;
+use drey_core::{DiskSpace, DiskSpaceLevel, Event, GroupId, NodeId, ReadRound, Ticket};
 
 use super::catch_up::CatchUp;
 use super::handle::ShardHandle;
@@ -196,7 +195,9 @@ impl ShardEffects {
     fn submit(&self, command: Command) {
         let handle = Rc::clone(&self.handle);
         runtime::spawn_boxed(async move {
-            if let Err(error) = handle.call(Operation::Write(command), SUBMIT_TIMEOUT_MS).await {
+            if let Err(error) =
+                handle.request(crate::ClientId::default(), Operation::Write(command), SUBMIT_TIMEOUT_MS).await
+            {
                 tracing::debug!(%error, "an internal write failed, and will be retried");
             }
         });

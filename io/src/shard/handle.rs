@@ -9,11 +9,12 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use drey_core::executor::Task;
-use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, Request};
+use drey_core::internal::{Envelope, Input, Operation, ReadOp, Reply, Request};
+use drey_core::operation::{BucketInfo, ReadMode};
 use drey_core::placement::{SYSTEM_GROUP, shard_of};
 use drey_core::system::Members;
-use drey_core::wire::{Envelope, Notice};
-use drey_core::{Error, GroupId, Inbox, Input, NodeId, RequestId, ShardId};
+use drey_core::wire::Notice;
+use drey_core::{Error, GroupId, Inbox, NodeId, RequestId, ShardId};
 
 use super::storage_jobs::Stored;
 use super::waiting::Waiting;
@@ -85,13 +86,9 @@ impl ShardHandle {
     /// ([`Error::Explained`]).
     ///
     /// The operation is sent at once, so that the future does not have to hold it.
-    pub fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
-        self.call_for(ClientId::default(), operation, timeout_ms)
-    }
-
-    /// Like [`ShardHandle::call`], for a client whose reads of the disk take turns with those of
-    /// others.
-    pub fn call_for(
+    /// The client's reads of the disk take turns with those of others.
+    #[doc(hidden)]
+    pub fn request(
         &self,
         client: ClientId,
         operation: Operation,
@@ -105,7 +102,7 @@ impl ShardHandle {
                 (Err(error), Some(group)) => (error, group),
                 (answer, _) => return answer,
             };
-            let ask = |operation, timeout_ms| self.call_shard(shard, operation, timeout_ms);
+            let ask = |operation, timeout_ms| self.request_of_shard(shard, operation, timeout_ms);
             // Boxed, because it is rare, and would otherwise make the future of every call larger.
             Err(Box::pin(quorum_error::explain(&self.node.shared, group, error, ask)).await)
         }
@@ -167,12 +164,12 @@ impl ShardHandle {
     pub async fn largest_buckets(&self, status: &NodeStatus) -> Vec<BucketInfo> {
         let led = status.groups.iter().filter(|(_, group)| group.leader == Some(status.node));
         let groups = led.map(|(_, group)| group.group).filter(|group| *group != SYSTEM_GROUP);
-        let read = |group, op, timeout_ms| self.node.read(group, ReadMode::Local, op, timeout_ms);
+        let read = |group, op, timeout_ms| self.node.request(Operation::Read(group, ReadMode::Local, op), timeout_ms);
         self.node.shared.bucket_sizes.largest(groups, read).await
     }
 
     /// Sends an operation to a shard at once. The future completes with the reply.
-    pub fn call_shard(
+    pub(crate) fn request_of_shard(
         &self,
         shard: ShardId,
         operation: Operation,
@@ -212,7 +209,7 @@ impl ShardHandle {
             has_served.store(true, Ordering::Relaxed);
         }
         self.enqueue(client, timeout_ms, sender, |inbox, id, deadline_ms| {
-            inbox.request(id, Request { deadline_ms, operation })
+            inbox.add_request(id, Request { deadline_ms, operation })
         });
     }
 
@@ -231,7 +228,7 @@ impl ShardHandle {
         let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
         let operation = Operation::Read(group, ReadMode::Linearizable, nothing);
         self.enqueue(ClientId::default(), READ_INDEX_TIMEOUT_MS, reply().0, |inbox, id, deadline_ms| {
-            inbox.request(id, Request { deadline_ms, operation })
+            inbox.add_request(id, Request { deadline_ms, operation })
         });
     }
 
@@ -289,7 +286,7 @@ impl ShardHandle {
     }
 
     pub(crate) fn push(&self, input: Input) {
-        self.inbox.borrow_mut().push(input);
+        self.inbox.borrow_mut().add(input);
         self.arrived.notify();
     }
 }

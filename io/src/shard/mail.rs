@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::executor::{FinishedRound, Task};
-use drey_core::internal::SpoolDone;
-use drey_core::operation::{Operation, Reply};
+use drey_core::internal::{Envelope, Operation, Reply, SpoolDone};
 use drey_core::system::Members;
-use drey_core::wire::{Envelope, Notice};
+use drey_core::wire::Notice;
 use drey_core::{DiskSpace, Error, NodeId};
 
 use super::storage_jobs::Stored;

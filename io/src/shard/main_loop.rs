@@ -3,7 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use drey_core::{Inbox, Input, Shard, Tick, turn};
+use drey_core::internal::{Input, turn};
+use drey_core::{Inbox, Shard, Tick};
 
 use super::effects::ShardEffects;
 use super::handle::ShardHandle;

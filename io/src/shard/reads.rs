@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use drey_core::internal::{Input, StorageDone, TicketedRead};
 use drey_core::limits::REQUESTS_PENDING_MAX;
-use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead, StorageDone, TicketedRead};
+use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead};
 use drey_core::store::StoreError;
-use drey_core::{Error, GroupId, Input, RequestId};
+use drey_core::{Error, GroupId, RequestId};
 
 use super::handle::ShardHandle;
 use super::mail::Mail;
@@ -53,13 +54,13 @@ impl Reads {
     /// Starts reads on a view that was published after their admission, or was current at it.
     pub fn start(&mut self, latest: &Arc<Latest>, admitted: Admitted, now_ms: u64, handle: &ShardHandle) {
         let Admitted { group, reads, clock_ms } = admitted;
-        let started = without_panic(|| self.reader.start(&latest.view(), group, reads, (now_ms, clock_ms)));
+        let started = without_panic(|| self.reader.begin(&latest.view(), group, reads, (now_ms, clock_ms)));
         let started = match started.flatten() {
             Ok(started) => started,
             Err(error) => return handle.push(Input::Storage(StorageDone::Failed(error))),
         };
         if !started.results.is_empty() {
-            handle.push(Input::Storage(self.reader.done(started.results)));
+            handle.push(Input::Storage(self.reader.report(started.results)));
         }
         let mut jobs = Vec::with_capacity(started.slow.len());
         for read in started.slow {
@@ -80,7 +81,7 @@ impl Reads {
     /// Ends reads without starting them.
     pub fn refuse(&self, admitted: Admitted, handle: &ShardHandle) {
         let results = admitted.reads.into_iter().map(|(ticket, _)| (ticket, Err(too_many()))).collect();
-        handle.push(Input::Storage(self.reader.done(results)));
+        handle.push(Input::Storage(self.reader.report(results)));
     }
 
     fn job_of(&self, read: SlowRead, latest: Arc<Latest>) -> Job {
@@ -95,13 +96,13 @@ impl Reads {
     /// Takes the result of a read in the pool.
     pub fn finish(&mut self, read: Result<FinishedRead, StoreError>, now_ms: u64, handle: &ShardHandle) {
         self.in_pool -= 1;
-        let result = read.and_then(|read| self.reader.finish(read, now_ms));
-        handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.done(vec![result]))));
+        let result = read.and_then(|read| self.reader.complete(read, now_ms));
+        handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.report(vec![result]))));
     }
 
     /// See [`Reader::follow`].
     pub fn follow(&mut self, done: &mut StorageDone) {
-        self.reader.follow(done);
+        self.reader.observe(done);
     }
 
     /// Fetches the keys that the commands of an entry will read, many at once.
@@ -143,7 +144,7 @@ impl Reads {
         self.close_at_ms = now_ms + CLOSE_EVERY_MS;
         let views = self.reader.close_idle_views(now_ms);
         if !views.is_empty() {
-            handle.push(Input::Storage(self.reader.done(Vec::new())));
+            handle.push(Input::Storage(self.reader.report(Vec::new())));
             // The last view of a write buffer frees it.
             self.pool.submit([(Lane::Background, ClientId::default(), Box::new(move || drop(views)) as Job)]);
         }

@@ -10,10 +10,11 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::{Input, StorageDone, StorageJob};
 use drey_core::limits::REQUESTS_PENDING_MAX;
-use drey_core::storage_jobs::{FinishedRead, Preparation, StorageDone, StorageJob};
+use drey_core::storage_jobs::{FinishedRead, Preparation};
 use drey_core::store::StoreError;
-use drey_core::{GroupId, Input, Ticket};
+use drey_core::{GroupId, Ticket};
 
 use super::copies::Copies;
 use super::handle::ShardHandle;

@@ -10,8 +10,9 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use drey_core::internal::{StorageDone, StorageJob};
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
+use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{Store, StoreError};
 
 use super::copies::Copies;
@@ -109,7 +110,7 @@ impl<S: Store<View: Sync>> Storage<S> {
         self.published.withdraw();
         // The next start is faster with a synced store, because it applies fewer entries of the
         // log.
-        let persisted = without_panic(|| self.worker().persist_and_wait()).unwrap_or_else(StorageDone::Failed);
+        let persisted = without_panic(|| self.worker().persist_all()).unwrap_or_else(StorageDone::Failed);
         if let StorageDone::Failed(error) = self.keep_positions(persisted) {
             tracing::warn!(%error, "cannot sync the store at shutdown");
         }
@@ -155,10 +156,10 @@ impl<S: Store<View: Sync>> Storage<S> {
         let began = Instant::now();
         let done = without_panic(|| {
             let mut worker = self.worker();
-            if let Some(read) = worker.begin_in_background(&job) {
+            if let Some(read) = worker.background_read(&job) {
                 let mailbox = self.node.mailbox.clone();
                 let finish = move || {
-                    let done = without_panic(|| read.run()).unwrap_or_else(StorageDone::Failed);
+                    let done = without_panic(|| read.perform()).unwrap_or_else(StorageDone::Failed);
                     // A closed mailbox means that the node is stopping.
                     let _ = mailbox.send_blocking(Mail::Stored(Stored::Jobs(vec![done], 0)));
                 };
@@ -168,7 +169,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             let waits = worker.store().waits_for_disk();
             let is_short = worker.store().writes_at_once() && job.cost_us().is_some_and(|us| us <= PAUSE_US_MAX);
             let paused = is_short.then(|| self.published.pause()).flatten();
-            let done = worker.run(job);
+            let done = worker.perform(job);
             if worker.store().waits_for_disk() > waits {
                 self.prefetch_until_ms.store(runtime::now().mono_ms + PREFETCH_FOR_MS, Ordering::Relaxed);
             }
@@ -207,7 +208,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             StorageDone::SnapshotInstalled { group, meta, .. } => file.persisted(&[(*group, meta.index)]),
             _ => {}
         }
-        match Positions::are_due(&done).then(|| file.update(self.worker().positions())) {
+        match Positions::are_due_after(&done).then(|| file.update(self.worker().positions())) {
             Some(Err(error)) => StorageDone::Failed(StoreError::Failed(error.to_string())),
             _ => done,
         }
@@ -223,7 +224,7 @@ impl<S: Store<View: Sync>> InlineWorker for Storage<S> {
     fn run_inline(&self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         let Ok(mut worker) = self.worker.try_lock() else { return Err(job) };
         let began = Instant::now();
-        let done = match without_panic(|| worker.run_inline(job).map(|done| self.renew_view(&worker, done))) {
+        let done = match without_panic(|| worker.perform_inline(job).map(|done| self.renew_view(&worker, done))) {
             Ok(done) => Ok(done?),
             Err(panic) => Err(panic),
         };

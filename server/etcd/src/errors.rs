@@ -1,6 +1,7 @@
 //! etcd's errors. Clients match their whole texts.
 
 use drey_core::Error;
+use drey_core::internal::Reason;
 use drey_core::operation::keyspace::Refusal;
 use drey_service::Call;
 use drey_service::rpc::{Code, Status};
@@ -59,7 +60,7 @@ impl From<Error> for Failure {
             (Some(Refusal::LeaseExists), _) => Known(Code::FailedPrecondition, "lease already exists"),
             (Some(Refusal::TooManyKeys), _) => TOO_LARGE,
             (_, Error::Compacted(_)) => COMPACTED,
-            _ if error.code() == "future_version" => {
+            _ if Reason::of(&error) == Some(Reason::FutureVersion) => {
                 Known(Code::OutOfRange, "mvcc: required revision is a future revision")
             }
             (_, Error::QuotaExceeded(_)) => Known(Code::ResourceExhausted, "mvcc: database space exceeded"),

@@ -7,15 +7,17 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
+use drey_core::internal::{Command, Entry, Reply, Write};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Entry, Moment, Reply, Write};
+use drey_core::operation::Moment;
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
+use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
+use drey_service::internal::search::Search;
+use drey_service::internal::{kv, wrong_reply};
 use drey_service::live::activity;
-use drey_service::scan::{PageWithCall, Scan, scan_at, scan_elements};
-use drey_service::search::Search;
 use drey_service::status;
-use drey_service::{Call, collections, kv};
+use drey_service::{Call, collections};
 use futures_lite::{StreamExt, stream};
 use prost::Message;
 
@@ -104,8 +106,8 @@ pub(crate) trait WriteRequest: Message + Default {
     /// Converts the message into a command.
     fn into_command(self) -> Result<Command, Error>;
 
-    /// Converts the reply into a message. Returns a reply to another kind of write as the error.
-    fn response(reply: Reply) -> Result<Self::Response, Reply>;
+    /// Converts the reply into a message.
+    fn response(reply: Reply) -> Result<Self::Response, Error>;
 }
 
 impl WriteRequest for PutRequest {
@@ -125,12 +127,12 @@ impl WriteRequest for PutRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<PutResponse, Reply> {
+    fn response(reply: Reply) -> Result<PutResponse, Error> {
         match reply {
             Reply::Put { applied, version, previous } => {
                 Ok(PutResponse { applied, version: version.0, previous: previous.map(convert::entry) })
             }
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -150,12 +152,12 @@ impl WriteRequest for DeleteRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<DeleteResponse, Reply> {
+    fn response(reply: Reply) -> Result<DeleteResponse, Error> {
         match reply {
             Reply::Delete { applied, existed, version, previous } => {
                 Ok(DeleteResponse { applied, existed, version: version.0, previous: previous.map(convert::entry) })
             }
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -175,10 +177,10 @@ impl WriteRequest for ExpireRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<ExpireResponse, Reply> {
+    fn response(reply: Reply) -> Result<ExpireResponse, Error> {
         match reply {
             Reply::Expire { applied, existed, version } => Ok(ExpireResponse { applied, existed, version: version.0 }),
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -195,12 +197,12 @@ impl WriteRequest for DeleteRangeRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<DeleteRangeResponse, Reply> {
+    fn response(reply: Reply) -> Result<DeleteRangeResponse, Error> {
         match reply {
             Reply::DeleteRange { deleted, keys, more, version } => {
                 Ok(DeleteRangeResponse { deleted, keys, more, version: version.0 })
             }
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -216,12 +218,12 @@ impl WriteRequest for BatchRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
+    fn response(reply: Reply) -> Result<BatchResponse, Error> {
         match reply {
             Reply::Batch { version, results } => {
                 Ok(BatchResponse { version: version.0, results: convert::op_results(results) })
             }
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -241,12 +243,12 @@ impl WriteRequest for TxnRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<TxnResponse, Reply> {
+    fn response(reply: Reply) -> Result<TxnResponse, Error> {
         match reply {
             Reply::Txn { succeeded, version, results } => {
                 Ok(TxnResponse { succeeded, version: version.0, results: convert::op_results(results) })
             }
-            other => Err(other),
+            other => Err(wrong_reply(&other)),
         }
     }
 }
@@ -254,7 +256,7 @@ impl WriteRequest for TxnRequest {
 /// Any write.
 pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {
     let reply = kv::write(call, request.into_command()?).await?;
-    Q::response(reply).map_err(|reply| drey_service::unexpected(&reply))
+    Q::response(reply)
 }
 
 /// `Kv.Get`.
@@ -275,7 +277,7 @@ async fn get_many(call: &Call, request: GetManyRequest) -> Result<GetManyRespons
     let keys = request.keys.into_iter().map(Key::new).collect::<Result<_, _>>()?;
     let bucket = BucketName::new(request.bucket)?;
     let found = match request.at_version {
-        Some(version) => drey_service::history::get_at(call, mode, bucket, keys, Version(version).into()).await?.1,
+        Some(version) => drey_service::history::entries_at(call, mode, bucket, keys, Version(version).into()).await?.1,
         None => kv::get_many(call, mode, bucket, keys).await?,
     };
     let entries = found.into_iter().map(|found| GetResponse { entry: found.map(convert::entry) });
@@ -288,7 +290,7 @@ async fn open_session(call: &Call, request: OpenSessionRequest) -> Result<OpenSe
     let group = command.group(call.groups()).0;
     match kv::write(call, command).await? {
         Reply::SessionOpened { session } => Ok(OpenSessionResponse { session, group }),
-        other => Err(drey_service::unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 

@@ -4,7 +4,7 @@ use drey_client::proto::{self, condition::Test, op};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
-pub(crate) use drey_service::collections::entry_message as entry;
+pub(crate) use drey_service::internal::message_of_entry as entry;
 
 pub(crate) fn read_mode(mode: i32) -> Result<ReadMode, Error> {
     match proto::ReadMode::try_from(mode) {
@@ -71,7 +71,7 @@ pub(crate) fn key_range(range: Option<proto::KeyRange>) -> Result<KeyRange, Erro
 pub(crate) fn op_results(results: Vec<OpResult>) -> Vec<proto::OpResult> {
     let op_result = |result: OpResult| proto::OpResult {
         affected: result.affected,
-        entry: result.entry.map(entry),
+        entry: result.entry.map(|found| entry(found.into_plain())),
         keys: result.keys,
     };
     results.into_iter().map(op_result).collect()

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use drey_client::proto::import_request::{Key as ImportedKey, Lease as ImportedLease, Step};
 use drey_client::proto::{BatchRequest, BatchResponse, ImportRequest, ImportResponse, RequestId};
+use drey_core::internal::{Command, Reason, Reply, Write};
 use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
-use drey_core::operation::{Command, Entry, ExtendedWrite, KeyValue, ReadMode, Reply};
+use drey_core::operation::{Entry, KeyValue, ReadMode};
 use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
 use drey_io::runtime;
@@ -40,7 +41,7 @@ pub(crate) async fn import(call: &Call, request: ImportRequest) -> Result<Import
 
 async fn describe(keyspace: Keyspace<'_>, first_lease: u64) -> Result<ImportResponse, Error> {
     let described = match keyspace.describe(ReadMode::Linearizable, TIMEOUT_DEFAULT_MS).await {
-        Err(error) if error.code() == "no_history" => return Ok(ImportResponse::default()),
+        Err(error) if Reason::of(&error) == Some(Reason::NoHistory) => return Ok(ImportResponse::default()),
         described => described?,
     };
     let Some(import) = described.import else { return Ok(ImportResponse::default()) };
@@ -87,11 +88,11 @@ impl WriteRequest for UndecodedLoad {
         }
         let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
         let parts = self.parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<_, _>>()?;
-        let write = ExtendedWrite::Load { parts, is_restore: false }.into_write()?;
+        let write = Write::Load { parts, is_restore: false }.checked()?;
         Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
     }
 
-    fn response(reply: Reply) -> Result<BatchResponse, Reply> {
+    fn response(reply: Reply) -> Result<BatchResponse, Error> {
         BatchRequest::response(reply)
     }
 }

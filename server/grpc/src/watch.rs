@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use drey_client::proto::{self, Event, WatchEvents, WatchRequest, event::Kind};
 use drey_core::Version;
+use drey_core::internal::{Change, ChangeKind, Changes, Entry};
 use drey_core::name::BucketName;
-use drey_core::operation::{Change, ChangeKind, Changes, Entry};
 use drey_io::calls::watch::Watch;
 use drey_service::Call;
-use drey_service::watch::{ChangesWithCall, sent_until};
+use drey_service::internal::watch::{ChangesWithCall, sent_until};
 use futures_lite::{StreamExt, stream};
 
 use crate::body::Messages;
@@ -23,7 +23,7 @@ pub(crate) async fn watch(call: &Call, request: WatchRequest) -> Result<Messages
         with_previous: request.return_previous,
         ends: false,
     };
-    let (first, rest) = drey_service::watch::watch(call, BucketName::new(request.bucket)?, watch).await?;
+    let (first, rest) = drey_service::internal::watch::watch(call, BucketName::new(request.bucket)?, watch).await?;
     let message = |(changes, call): ChangesWithCall| Ok(call.reply_part(frame(&events(changes))?));
     let first = message(first)?;
     Ok(Box::pin(stream::iter([Ok(first)]).chain(rest.map(move |changes| message(changes?)))))
@@ -36,7 +36,7 @@ fn events(changes: Changes) -> WatchEvents {
 
 pub(crate) fn event(change: Change) -> Event {
     let version = change.version;
-    let without_value = |key: Bytes| Entry { key, value: Bytes::new(), version, ttl_ms: None };
+    let without_value = |key: Bytes| Entry::plain(key, Bytes::new(), version, None);
     let (kind, entry) = match change.kind {
         ChangeKind::Put(entry) => (Kind::Put, entry),
         ChangeKind::Delete(key) => (Kind::Delete, without_value(key)),

@@ -5,12 +5,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use drey_core::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX, VALUE_BYTES_MAX};
-use drey_core::operation::keyspace::KeyspaceWrite;
-use drey_core::operation::{BatchOp, ExtendedRead, ExtendedWrite, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::internal::{Operation, ReadOp, Reply, Write};
+use drey_core::operation::{self as released, ReadMode};
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
-use drey_io::metrics::{Started, name_of};
+use drey_io::metrics::{Started, label_of};
 use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
@@ -30,9 +29,6 @@ pub const TIMEOUT_MAX_MS: u64 = 300_000;
 /// An identity's writes up to this size need no place in a queue, because the number of its calls
 /// limits them enough.
 const SMALL_WRITE_BYTES_MAX: usize = 2 << 10;
-
-/// The maximum size of an entry.
-const ENTRY_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// A call of a client. It sends operations to the node's shards, within the budgets of its client.
 ///
@@ -194,7 +190,7 @@ impl<B: Backend> Call<B> {
             return Ok(());
         }
         self.caller.authorize(&rules, operation).inspect_err(|error| {
-            audit::denied(&self.caller, &rules, name_of(operation), error);
+            audit::denied(&self.caller, &rules, label_of(operation), error);
         })
     }
 
@@ -216,13 +212,13 @@ impl<B: Backend> Call<B> {
     /// Sends an operation to the shards, with the time limit of the call.
     pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
         let left_ms = self.left_ms.get();
-        let started = Started::now(self.protocol, &operation);
+        let started = Started::of(self.protocol, &operation);
         let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
         let authorized = self.authorize(&operation);
         let uncertain = self.bind(&mut operation);
         let (operation, target) = match operation {
             Operation::Read(group, mode, read) => {
-                (Operation::Read(group, mode, with_size_limit(read, self.client.reply_bytes())), Some((group, mode)))
+                (Operation::Read(group, mode, read.up_to(self.client.reply_bytes())), Some((group, mode)))
             }
             operation => {
                 self.has_changed.set(true);
@@ -232,7 +228,7 @@ impl<B: Backend> Call<B> {
         // Most calls reserve nothing. Their futures are small, because the operation is sent before
         // there is a future.
         let is_small = !self.has_request.get()
-            && reply_bytes_max(&operation) <= SMALL_REPLY_BYTES_MAX
+            && operation.reply_bytes_max() <= SMALL_REPLY_BYTES_MAX
             && self.medium_write_bytes(&operation).is_none();
         let asked = if !is_small || authorized.is_err() || self.client.is_behind() {
             Err(Box::pin(async move {
@@ -240,7 +236,7 @@ impl<B: Backend> Call<B> {
                 self.reserve_and_ask(operation, left_ms).await
             }))
         } else {
-            Ok(self.backend.call_for(self.client.id(), operation, left_ms))
+            Ok(self.backend.request(self.client.id(), operation, left_ms))
         };
         async move {
             let answer = match asked {
@@ -249,7 +245,7 @@ impl<B: Backend> Call<B> {
             };
             let answer = match (answer, target) {
                 (Ok(Reply::TooLarge { bytes, read }), Some(target)) => {
-                    Box::pin(self.read_larger(target, (bytes, read), left_ms)).await
+                    Box::pin(self.read_larger(target, (bytes, *read), left_ms)).await
                 }
                 (answer, _) => answer,
             };
@@ -331,9 +327,9 @@ impl<B: Backend> Call<B> {
     ) -> Result<Reply, Error> {
         loop {
             self.check_reply_size(needed)?;
-            let read_again = with_size_limit(read, self.client.expect_reply(needed));
+            let read_again = read.up_to(self.client.expect_reply(needed));
             match self.reserve_and_ask(Operation::Read(group, mode, read_again), left_ms).await? {
-                Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, larger),
+                Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, *larger),
                 reply => return Ok(reply),
             }
         }
@@ -365,7 +361,7 @@ impl<B: Backend> Call<B> {
         if self.client.is_behind() {
             Box::pin(self.client.catch_up(&mut left_ms)).await?;
         }
-        let reserved = match reply_bytes_max(&operation) {
+        let reserved = match operation.reply_bytes_max() {
             0..=SMALL_REPLY_BYTES_MAX => None,
             bytes => Some(self.client.reserve_reply(bytes, &mut left_ms).await?),
         };
@@ -407,7 +403,7 @@ impl<B: Backend> Call<B> {
         let (sender, answer) = mailbox::reply();
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {
-            let answer = backend.call_for(client, operation, left_ms).await;
+            let answer = backend.request(client, operation, left_ms).await;
             drop(queued);
             let kept = if keeps_request { request } else { None };
             // If the caller is gone, this drops the answer and then its reservation.
@@ -425,7 +421,11 @@ impl<B: Backend> Ask for Call<B> {
         Call::groups(self)
     }
 
-    async fn ask(&self, operation: Operation) -> Result<Reply, Error> {
+    async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
+        self.request(operation.into()).await.map(Into::into)
+    }
+
+    async fn request(&self, operation: Operation) -> Result<Reply, Error> {
         let action = match &operation {
             Operation::Write(command) if !matches!(command.write, Write::System(_)) => Some(command.to_string()),
             _ => None,
@@ -454,79 +454,5 @@ impl<B: Backend> Ask for Call<B> {
     fn invite(&self, offer: Invitation) -> impl Future<Output = Result<InvitedMember, Error>> {
         self.has_changed.set(true);
         self.backend.invite(offer, self.left_ms.get())
-    }
-}
-
-/// Limits the size of the reply to a read of keys.
-fn with_size_limit(read: ReadOp, bytes: usize) -> ReadOp {
-    match read {
-        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
-            ReadOp::GetUpTo { bucket, key, bytes_max: bytes }
-        }
-        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-            ReadOp::GetManyUpTo { bucket, keys, bytes_max: bytes }
-        }
-        read => read,
-    }
-}
-
-/// The cost of the search for a missing key, as the size of a reply that takes as long.
-const MISSING_KEY_BYTES: usize = 256;
-
-/// Returns the maximum size of the reply. A write is applied whatever the size of its reply, so the
-/// largest possible values count. Slow reads with small replies count like reads with large ones,
-/// because they delay the other reads of their shard.
-fn reply_bytes_max(operation: &Operation) -> usize {
-    let of_ops = |ops: &[BatchOp]| {
-        let reads = ops.iter().filter(|op| matches!(op, BatchOp::Get { .. })).count();
-        (reads * ENTRY_BYTES_MAX).min(REPLY_BYTES_MAX)
-    };
-    match operation {
-        Operation::Read(_, _, ReadOp::GetUpTo { bytes_max, .. }) => *bytes_max,
-        Operation::Read(_, _, read @ ReadOp::GetManyUpTo { keys, bytes_max, .. }) => {
-            (*bytes_max).max(match read.extended() {
-                None | Some(Ok(ExtendedRead::Histories { .. })) => keys.len() * MISSING_KEY_BYTES,
-                Some(Ok(ExtendedRead::GetAt { keys, .. })) => keys.len() * MISSING_KEY_BYTES,
-                Some(Ok(ExtendedRead::Keyspace(read))) if read.is_small() => 0,
-                Some(_) => SCAN_PAGE_BYTES_MAX,
-            })
-        }
-        Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanNext { .. }) => SCAN_PAGE_BYTES_MAX,
-        Operation::Read(_, _, ReadOp::Changes(read)) => read.bytes_max,
-        // These count keys, which is slow.
-        Operation::Read(_, _, ReadOp::ListBuckets { .. } | ReadOp::DescribeBucket { .. }) => REPLY_BYTES_MAX,
-        Operation::Write(command) => match &command.write {
-            Write::Put { return_previous: true, .. } | Write::Delete { return_previous: true, .. } => ENTRY_BYTES_MAX,
-            Write::Batch { ops } => of_ops(ops),
-            Write::Txn { success, failure, .. } => of_ops(success).max(of_ops(failure)),
-            write if write.is_transaction() => REPLY_BYTES_MAX,
-            write => match write.extended() {
-                Some(Ok(ExtendedWrite::Keyspace(KeyspaceWrite::Transaction { reply_bytes_max, .. }))) => {
-                    reply_bytes_max
-                }
-                _ => 0,
-            },
-        },
-        _ => 0,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use drey_core::limits::GET_MANY_KEYS_MAX;
-    use drey_core::name::{BucketName, Key};
-
-    #[test]
-    fn slow_reads_count_even_if_their_replies_are_small() {
-        let bytes = |op| reply_bytes_max(&Operation::Read(GroupId(1), ReadMode::Local, with_size_limit(op, 1)));
-        let bucket = BucketName::DEFAULT;
-        assert_eq!(bytes(ReadOp::DescribeBucket { bucket: bucket.clone() }), REPLY_BYTES_MAX);
-        assert_eq!(bytes(ReadOp::ListBuckets { prefix: String::new() }), REPLY_BYTES_MAX);
-        let keys = |count| vec![Key::new("missing").unwrap(); count];
-        let many = ReadOp::GetMany { bucket: bucket.clone(), keys: keys(GET_MANY_KEYS_MAX) };
-        assert!(bytes(many) > SMALL_REPLY_BYTES_MAX);
-        let few = ReadOp::GetMany { bucket, keys: keys(10) };
-        assert!(bytes(few) <= SMALL_REPLY_BYTES_MAX, "a few keys have no extra cost");
     }
 }

@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use drey_core::Error;
-use drey_core::operation::{Operation, Owner, ReadOp, Write};
+use drey_core::internal::{Operation, ReadOp};
+use drey_core::operation::Owner;
 use drey_core::system::{Grant, Identity, Permission, TokenHash};
 use drey_io::{AccessRules, Proof, Stream, runtime};
 use drey_tls::hash_token;
@@ -292,7 +293,8 @@ impl Caller {
         if matches!(operation, Operation::Read(_, _, ReadOp::ScanEnd { .. })) {
             return Ok(());
         }
-        self.check(rules, required_permission(operation))
+        // `Call::administration` has checked the permission for a write to the system group.
+        self.check(rules, operation.permission().map(|(permission, bucket)| (permission, bucket.as_str())))
     }
 
     /// Fails if the caller is not served, or lacks this permission for a bucket.
@@ -399,41 +401,4 @@ impl Caller {
 fn bearer(header: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = header.split_at_checked(b"bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
-}
-
-/// Returns the permission that an operation needs, and its bucket. `None` means that every
-/// authenticated caller may do it.
-fn required_permission(operation: &Operation) -> Option<(Permission, &str)> {
-    match operation {
-        Operation::Write(command) => {
-            let permission = match &command.write {
-                Write::CreateBucket { .. }
-                | Write::DropBucket { .. }
-                | Write::RenameBucket { .. }
-                | Write::SkipVersions { .. } => Permission::Admin,
-                write if write.administers_history() => Permission::Admin,
-                // `Call::administration` has checked the permission before.
-                Write::System(_) => return None,
-                _ => Permission::Write,
-            };
-            Some((permission, command.bucket.as_str()))
-        }
-        Operation::Read(_, _, read) => match read {
-            ReadOp::Get { bucket, .. }
-            | ReadOp::GetUpTo { bucket, .. }
-            | ReadOp::GetMany { bucket, .. }
-            | ReadOp::GetManyUpTo { bucket, .. }
-            | ReadOp::Scan { bucket, .. }
-            | ReadOp::DescribeBucket { bucket } => Some((Permission::Read, bucket.as_str())),
-            ReadOp::Changes(read) => Some((Permission::Read, read.bucket.as_str())),
-            // The permission was checked when the view was opened, and a list has only the buckets
-            // that its reader may see.
-            ReadOp::ScanNext { .. }
-            | ReadOp::ScanEnd { .. }
-            | ReadOp::ListBuckets { .. }
-            | ReadOp::Members
-            | ReadOp::ChangesEnd => None,
-        },
-        Operation::Transfer(..) | Operation::Status | Operation::PauseWrites(_) => None,
-    }
 }

@@ -4,13 +4,14 @@
 
 use drey_client::proto;
 pub use drey_core::collection::{Cell, Collection, Element, Failure, Kind, Part, Scored, Summary, check_count, stream};
+use drey_core::internal::Entry;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{Entry, ReadMode};
+use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
 use futures_lite::StreamExt;
 
 use crate::Call;
-use crate::scan::scan_elements;
+use crate::keys::scan::scan_elements;
 
 /// Reads the part of a collection that begins at a position.
 pub async fn read_part(
@@ -30,7 +31,13 @@ pub async fn read_part(
 }
 
 /// Returns the message for an entry, which may be a collection.
-pub fn entry_message(entry: Entry) -> proto::Entry {
+pub fn entry_message(entry: drey_core::operation::Entry) -> proto::Entry {
+    message_of_entry(entry.into())
+}
+
+/// Like [`entry_message`], with the engine's type.
+#[doc(hidden)]
+pub fn message_of_entry(entry: Entry) -> proto::Entry {
     let collection = entry.collection().map(summary_message);
     let value = if collection.is_some() { Default::default() } else { entry.value };
     proto::Entry { key: entry.key, value, version: entry.version.0, ttl_ms: entry.ttl_ms, collection }

@@ -1,13 +1,13 @@
 //! Identities, which are the users of a cluster: the calls that create and revoke them.
 
 use drey_core::Error;
-use drey_core::operation::{Command, Operation, Reply};
+use drey_core::internal::{Command, Operation, Reply};
 use drey_core::system::{Grant, Identity, SystemWrite};
 use drey_io::runtime;
 use drey_tls::{generate_token, hash_token};
 
 use crate::members::Administration;
-use crate::{Backend, unexpected};
+use crate::{Backend, wrong_reply};
 
 /// A new user of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl<B: Backend> Administration<'_, B> {
         let changed = self.call().ask(Operation::Write(Command::system(write))).await;
         let changed = changed.and_then(|reply| match reply {
             Reply::Members { .. } => Ok(()),
-            other => Err(unexpected(&other)),
+            other => Err(wrong_reply(&other)),
         });
         self.audit(action, changed)
     }

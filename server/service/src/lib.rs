@@ -34,8 +34,8 @@ pub mod collections;
 mod connection;
 pub mod identities;
 pub mod json;
+mod keys;
 pub mod keyspace;
-pub mod kv;
 pub mod large_json;
 pub mod live;
 pub mod logging;
@@ -43,15 +43,13 @@ pub mod members;
 pub mod metrics;
 mod ownership;
 pub mod pattern;
+mod released;
 mod reload;
 pub mod rpc;
-pub mod scan;
-pub mod search;
 pub mod status;
 mod tasks;
 pub mod text;
 mod time_slice;
-pub mod watch;
 
 pub use backend::{AnyBackend, Backend, Shards};
 pub use budgets::{Budgets, Client, Outgoing, Settings};
@@ -59,15 +57,21 @@ pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 pub use caller::{Caller, Permissions};
 pub use connection::{BoxedBody, Duplex, Socket};
 pub use drey_core::executor::{Overlay, overlay};
+use drey_io::calls::wrong_reply;
 pub use drey_io::calls::{buckets, history, unexpected};
 pub use drey_io::metrics::Protocol;
+pub use released::{kv, scan, search, watch};
 pub use reload::{Change, Reload};
 pub use time_slice::TimeSlice;
 
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use drey_io::calls::wrong_reply;
+
     pub use crate::budgets::script_time::{
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
+    pub use crate::collections::message_of_entry;
+    pub use crate::keys::{kv, scan, search, watch};
 }

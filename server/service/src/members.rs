@@ -6,15 +6,16 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::limits::MEMBERS_MAX;
-use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
+use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Identity, Members, check_address, check_name};
 use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::members;
 use drey_io::{AccessRules, Invitation};
 
-use crate::{Backend, Call, Change, audit, unexpected};
+use crate::{Backend, Call, Change, audit, wrong_reply};
 
 pub use drey_io::calls::members::{Joined, MemberRef, NewMember};
 
@@ -37,7 +38,7 @@ impl<B: Backend> Call<B> {
             let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
             rules = match self.ask(read).await? {
                 Reply::Members { members, .. } => Rc::new(self.backend().access_with(members)),
-                other => return Err(unexpected(&other)),
+                other => return Err(wrong_reply(&other)),
             };
             self.require_administrator(&rules)?;
         }

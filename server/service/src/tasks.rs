@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Task, Waiter};
+use drey_core::internal::{Command, Operation, Write};
 use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BatchOp, Command, Operation, Write};
+use drey_core::operation::BatchOp;
 use drey_core::system::Permission;
 use drey_io::metrics::Started;
 
@@ -32,7 +33,7 @@ impl<B: Backend> Call<B> {
             let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
             let write = Write::Txn { compare: Vec::new(), success, failure: Vec::new() };
             let shown = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
-            (Started::now(self.protocol, &shown), NotedCall::of(&shown, self.protocol, self.caller().address()))
+            (Started::of(self.protocol, &shown), NotedCall::of(&shown, self.protocol, self.caller().address()))
         };
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;

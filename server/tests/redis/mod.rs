@@ -5,6 +5,7 @@ mod collections;
 mod commands;
 mod hostile;
 mod limits;
+mod lookalikes;
 mod notifications;
 mod scripts;
 mod server;

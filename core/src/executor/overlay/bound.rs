@@ -7,7 +7,7 @@ use super::{Overlay, Pending};
 use crate::collection::head::Head;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::name::Key;
-use crate::operation::Entry;
+use crate::operation::typed::Entry;
 
 /// A bucket that has reached its maximum size.
 #[derive(Clone, Copy, Debug)]

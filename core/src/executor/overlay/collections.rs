@@ -15,7 +15,8 @@ use crate::executor::{Task, ViewPages, Waiter};
 use crate::knobs::Knob;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key};
-use crate::operation::{Entry, Owner};
+use crate::operation::Owner;
+use crate::operation::typed::Entry;
 use crate::store::StoreError;
 use crate::types::Version;
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS};
@@ -26,7 +27,7 @@ const BUFFERED_BYTES_MAX: usize = 64 << 10;
 impl Overlay {
     /// Returns a copy of the collection at a key, if there is one. See [`Overlay::save`].
     pub fn collection(&mut self, key: &Key) -> Result<Option<Collection<ViewPages>>, Unread> {
-        let head = if self.get(key)?.is_some() { self.head(key).cloned() } else { None };
+        let head = if self.entry(key)?.is_some() { self.head(key).cloned() } else { None };
         self.uses_collections |= head.is_some();
         let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
         if let Some(found) = &mut found {
@@ -61,7 +62,7 @@ impl Overlay {
         let (head, bytes) = (collection.head.clone(), collection.head.user_bytes());
         let before = mem::replace(&mut collection.bytes_before, head.exists().then_some(bytes));
         let ttl_ms =
-            if before.is_some() { self.get(key)?.and_then(|entry| entry.ttl_ms) } else { self.default_ttl_ms() };
+            if before.is_some() { self.entry(key)?.and_then(|entry| entry.ttl_ms) } else { self.default_ttl_ms() };
         if !self.waiters.is_empty()
             && (before.is_none() || self.head(key).is_none_or(|former| former.len() < head.len()))
         {
@@ -76,7 +77,7 @@ impl Overlay {
 
     /// Moves a collection to another key. Returns whether `from` has one.
     pub fn rename_collection(&mut self, from: &Key, to: &Key) -> Result<bool, Unread> {
-        let ttl_ms = self.get(from)?.and_then(|entry| entry.ttl_ms);
+        let ttl_ms = self.entry(from)?.and_then(|entry| entry.ttl_ms);
         let Some(head) = self.head(from).cloned() else { return Ok(false) };
         self.wake(to, head.kind);
         self.set_head(from, None, None);
@@ -136,7 +137,7 @@ impl Overlay {
     pub(in crate::executor) fn take_woken(&mut self) -> Vec<Waiter> {
         let mut woken = Vec::new();
         for queue in mem::take(&mut self.waiters.touched).into_iter().filter(|_| !is_on(Mutation::WaitersNotWoken)) {
-            let found = self.get(&queue.0).ok().flatten().and_then(Entry::collection);
+            let found = self.entry(&queue.0).ok().flatten().and_then(Entry::collection);
             let count = found.filter(|found| found.kind == queue.1).map_or(0, |found| found.len as usize);
             self.waiters.wake(&queue, if queue.1 == Kind::Stream { usize::MAX } else { count }, &mut woken);
         }
@@ -152,12 +153,7 @@ impl Overlay {
     fn set_head(&mut self, key: &Key, head: Option<Head>, ttl_ms: Option<u64>) {
         let earlier = self.pending.by_key.get(key).map(|pending| self.operations_on(key, pending));
         earlier.into_iter().flatten().for_each(|operation| self.push_step(Step::Op(operation)));
-        let entry = |head: &Head| Entry {
-            key: key.as_bytes().clone(),
-            value: head.summary().to_value(),
-            version: Version(0),
-            ttl_ms,
-        };
+        let entry = |head: &Head| Entry::of_collection(key.as_bytes().clone(), &head.summary(), Version(0), ttl_ms);
         self.write(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
     }
 

@@ -78,7 +78,7 @@ impl TaskView for Overlay {
         let is_known = self.written.contains_key(key) || self.read.contains_key(key);
         let source = match &mut self.source {
             Some(source) if !is_known => source,
-            _ => return Ok(self.get(key)?.map_or(Version(0), |entry| entry.version)),
+            _ => return Ok(self.entry(key)?.map_or(Version(0), |entry| entry.version)),
         };
         let version = match self.probed.get(key) {
             Some(version) => *version,

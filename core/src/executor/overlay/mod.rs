@@ -21,7 +21,8 @@ use crate::collection::head::Head;
 use crate::collection::write::{Expected, Step};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::name::{Key, KeyRange};
-use crate::operation::{BatchOp, Condition, Entry, Owner};
+use crate::operation::typed::{Content, Entry};
+use crate::operation::{BatchOp, Condition, Owner};
 use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 use bound::FullBucket;
 use limits::{Savepoint, TaskView};
@@ -77,6 +78,8 @@ pub struct Overlay {
     /// Those of the current task.
     owner: Option<Owner>,
     waiter: Option<Waiter>,
+    /// The entry to which [`Overlay::get`] has returned a reference.
+    pub(crate) lent: Option<crate::released::Entry>,
 }
 
 /// A pending write of a key.
@@ -113,7 +116,8 @@ impl Overlay {
 
     /// Returns the value and the time to live of a key, including the writes so far. The version is
     /// meaningful only for a key that was not written.
-    pub fn get(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
+    #[doc(hidden)]
+    pub fn entry(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
         // A key that was written is known, even if it was not read.
         if let Some(pending) = self.pending.by_key.get(key) {
             return Ok(pending.entry.as_ref());
@@ -145,7 +149,8 @@ impl Overlay {
     ///
     /// An entry may expire before the round is applied. Comparing it would starve the task in a
     /// bucket whose keys expire all the time.
-    pub fn scan(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
+    #[doc(hidden)]
+    pub fn entries(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
         let pending = self.pending.by_key.iter().map(|(key, pending)| (key, &pending.entry));
         let changes = self.written.iter().chain(pending).filter(|(key, _)| range.contains(key.as_bytes()));
         let changes: BTreeMap<_, _> = changes.map(|(key, entry)| (key.as_bytes().clone(), entry.clone())).collect();
@@ -161,25 +166,25 @@ impl Overlay {
     /// Sets a key. Without a time to live, it gets the bucket's default.
     pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
         let ttl_ms = ttl_ms.or_else(|| self.default_ttl_ms());
-        let entry = Entry { key: key.as_bytes().clone(), value, version: Version(0), ttl_ms };
+        let entry = Entry::plain(key.as_bytes().clone(), value, Version(0), ttl_ms);
         self.write(key, Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true });
     }
 
     /// Sets a key. If it exists, it keeps its time to live.
     pub fn replace(&mut self, key: &Key, value: Bytes) -> Result<(), Unread> {
-        let Some(before) = self.get(key)?.cloned() else {
+        let Some(before) = self.entry(key)?.cloned() else {
             self.put(key, value, None);
             return Ok(());
         };
         let ttl_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.ttl_changed);
-        let entry = Some(Entry { value, ..before });
+        let entry = Some(Entry { value, content: Content::Value, ..before });
         self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed });
         Ok(())
     }
 
     /// Sets the time to live of a key. Returns whether the key exists.
     pub fn expire(&mut self, key: &Key, ttl_ms: Option<u64>) -> Result<bool, Unread> {
-        let Some(before) = self.get(key)?.cloned() else { return Ok(false) };
+        let Some(before) = self.entry(key)?.cloned() else { return Ok(false) };
         let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
         let entry = Some(Entry { ttl_ms, ..before });
         self.write(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
@@ -188,7 +193,7 @@ impl Overlay {
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
-        let existed = self.get(key)?.is_some();
+        let existed = self.entry(key)?.is_some();
         if existed {
             self.write(key, Pending { entry: None, head: None, value_changed: true, ttl_changed: true });
         }
@@ -232,7 +237,7 @@ impl Overlay {
     }
 
     /// Adds entries as they are in the bucket.
-    pub fn add_read(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
+    pub(crate) fn add_entries(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
         self.read.extend(keys.into_iter().zip(entries));
     }
 
@@ -332,11 +337,9 @@ mod tests {
     }
 
     fn overlay() -> Overlay {
-        let entry = |name: &'static str, ttl_ms| {
-            Some(Entry { key: name.into(), value: "1".into(), version: Version(7), ttl_ms })
-        };
+        let entry = |name: &'static str, ttl_ms| Some(Entry::plain(name.into(), "1".into(), Version(7), ttl_ms));
         let mut overlay = Overlay::default();
-        overlay.add_read(vec![key("a"), key("b"), key("c")], vec![entry("a", Some(500)), entry("b", None), None]);
+        overlay.add_entries(vec![key("a"), key("b"), key("c")], vec![entry("a", Some(500)), entry("b", None), None]);
         overlay
     }
 

@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::{GARBAGE, StoredPages};
+use crate::codec::Codec;
 use crate::collection::page::{Page, Subtree};
 use crate::machine::applier::Failure;
 use crate::machine::keys::DataPrefix;
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::name::KeyRange;
-use crate::operation::codec::Codec;
 use crate::store::{Read, StoreError};
 
 impl Machine {

@@ -12,10 +12,13 @@ use crate::collection::write::{Expected, Step};
 use crate::collection::{Collection, Edits, Kind, Part, Summary};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
+use crate::machine::recent_changes::RecentKind;
 use crate::machine::record::{Lineage, ValueRecord};
+use crate::operation::typed::Content;
 
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Reply};
+use crate::operation::BatchOp;
+use crate::operation::typed::Reply;
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -35,15 +38,15 @@ struct Opened {
 }
 
 impl Applier<'_> {
-    pub(in crate::machine) fn apply_edits(&mut self, name: &BucketName, edits: Edits) -> Outcome {
+    pub(in crate::machine) fn apply_edits(&mut self, name: &BucketName, edits: &Edits) -> Outcome {
         let target = self.target(name)?;
-        let (prepared, mut succeeded) = (self.machine.take_prepared(target.data_version, &edits), true);
+        let (prepared, mut succeeded) = (self.machine.take_prepared(target.data_version, edits), true);
         for Expected { key, version } in &edits.compare {
             let record = self.existing(&target, key)?.record;
             succeeded &= record.map(|record| record.version).unwrap_or_default() == *version;
         }
         if succeeded {
-            self.atomically(&target, |applier| applier.apply_steps(&target, edits.steps, prepared))?;
+            self.atomically(&target, |applier| applier.apply_steps(&target, &edits.steps, prepared))?;
         }
         Ok(Reply::Txn { succeeded, version: self.version_of(&target), results: Vec::new() })
     }
@@ -75,7 +78,7 @@ impl Applier<'_> {
     fn apply_steps(
         &mut self,
         target: &TargetBucket,
-        steps: Vec<Step>,
+        steps: &[Step],
         mut prepared: BTreeMap<Key, Edited>,
     ) -> Result<(), Failure> {
         let (version, mut open) = (self.next_version(), BTreeMap::<Key, Opened>::new());
@@ -83,31 +86,31 @@ impl Applier<'_> {
         for step in steps {
             match step {
                 Step::Edit { key, new, event, edits } => {
-                    let mut opened = match open.remove(&key) {
+                    let mut opened = match open.remove(key) {
                         Some(opened) if new.is_none() && opened.head.exists() => opened,
                         replaced => {
                             self.close(target, replaced);
-                            self.open(target, &key, new, version)?
+                            self.open(target, key, *new, version)?
                         }
                     };
-                    if let Some(Edited { head, unused, summaries }) = prepared.remove(&key) {
+                    if let Some(Edited { head, unused, summaries }) = prepared.remove(key) {
                         opened = Opened { head, unused, summaries, ..opened };
                     }
                     if opened.summaries.is_empty() {
-                        opened.head.repeat(&self.pages(target.data_version), edits, &mut opened.unused)?;
+                        opened.head.repeat(&self.pages(target.data_version), edits.clone(), &mut opened.unused)?;
                     }
-                    self.note_event(target, &opened, event)?;
+                    self.note_event(target, &opened, event.clone())?;
                     opened.summaries.pop_front();
-                    open.insert(key, opened);
+                    open.insert(key.clone(), opened);
                 }
                 Step::Rename { from, to } => {
-                    self.close(target, [open.remove(&from), open.remove(&to)].into_iter().flatten());
-                    self.rename_collection(target, &from, &to, version)?;
+                    self.close(target, [open.remove(from), open.remove(to)].into_iter().flatten());
+                    self.rename_collection(target, from, to, version)?;
                 }
                 Step::Op(op) => {
-                    let key = key_of(&op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
+                    let key = key_of(op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
                     self.close(target, open.remove(key));
-                    self.apply_op(&mut batch, &op)?;
+                    self.apply_op(&mut batch, op)?;
                 }
             }
         }
@@ -193,8 +196,10 @@ impl Applier<'_> {
     fn note_event(&mut self, target: &TargetBucket, opened: &Opened, event: Bytes) -> Result<(), Failure> {
         let Opened { store_key, head, expiry_ms, version, .. } = opened;
         let summary = opened.summaries.front().cloned().unwrap_or_else(|| head.summary());
-        let shown = ValueRecord::plain(*version, *expiry_ms, Summary { event, ..summary }.to_value());
-        self.note_change(target, store_key, NewValue::Put(&shown), *version)?;
+        let key = store_key.slice(target.data.len()..);
+        let value = Summary { event, ..summary }.to_value();
+        let kind = RecentKind::put(key, value, *expiry_ms, Content::Collection);
+        self.note_kind(target, store_key, kind, *version)?;
         if !head.exists() {
             self.note_change(target, store_key, NewValue::Delete, *version)?;
         }

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 
 use super::{GARBAGE, Heap, StoredPages};
+use crate::codec::Codec;
 use crate::collection::page::{Page, Subtree};
 use crate::knobs::Knob;
 use crate::machine::applier::{Applier, Failure, TargetBucket};
 use crate::machine::record::damaged;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::codec::Codec;
 use crate::store::StoreError;
 use crate::types::Version;
 

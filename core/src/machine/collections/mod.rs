@@ -16,15 +16,15 @@ mod scan;
 
 use bytes::Bytes;
 
+use crate::codec::{Codec, codec};
+use crate::codec::{Cursor, DecodeError};
 use crate::collection::Pages;
 use crate::collection::head::Head;
 use crate::collection::page::{self, Page, Subtree};
 use crate::machine::applier::Failure;
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::keys::{DataPrefix, take_number};
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::state::Machine;
-use crate::operation::codec::{Codec, codec};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 pub(super) use prepared::Prepared;

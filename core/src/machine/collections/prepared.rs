@@ -21,7 +21,7 @@ use crate::machine::entry::EntryCommands;
 use crate::machine::record::ValueRecord;
 use crate::machine::state::Machine;
 use crate::name::Key;
-use crate::operation::{Command, ExtendedWrite};
+use crate::operation::typed::{Command, Write};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -49,8 +49,8 @@ impl Machine {
     /// Prepares the rounds of an entry, in place of those of any other. It leaves all errors to the applier.
     pub(crate) fn prepare(&mut self, reader: &dyn Read, commands: Bytes) {
         let reader = &LimitedReader { reader, left_bytes: Cell::new(Knob::PreparedReadBytes.or(READ_BYTES_MAX)) };
-        let commands = EntryCommands::new(commands).into_iter().flatten().flatten();
-        self.prepared = commands.filter_map(|command| self.prepare_round(reader, &command)).collect();
+        let commands = EntryCommands::readable(commands);
+        self.prepared = commands.filter_map(|command| self.prepare_round(reader, command)).collect();
     }
 
     pub(crate) fn forget_prepared(&mut self) {
@@ -62,8 +62,8 @@ impl Machine {
         self.prepared.extract_if(.., is_same).next().map(|round| round.collections).unwrap_or_default()
     }
 
-    fn prepare_round(&self, reader: &dyn Read, command: &Command) -> Option<Prepared> {
-        let ExtendedWrite::Edits(edits) = command.write.extended()?.ok()? else { return None };
+    fn prepare_round(&self, reader: &dyn Read, command: Command) -> Option<Prepared> {
+        let Write::Edits(edits) = command.write else { return None };
         let data_version = self.buckets.get(&command.bucket)?.data_version();
         let (mut by_key, pages) =
             (only_edited(&edits.steps)?, StoredPages { reader, heap: self.generation().heap(data_version) });

@@ -11,7 +11,7 @@ use crate::machine::applier::Failure;
 use crate::machine::record::ValueRecord;
 use crate::machine::{Catalog, Scan, ScanEnd};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::Entry;
+use crate::operation::typed::Entry;
 use crate::store::Read;
 use crate::types::Version;
 
@@ -75,11 +75,11 @@ impl ElementScan {
                         self.waiting.push_front(entry);
                         room = 0;
                     }
-                    part.to_entry()
+                    Entry::of_elements(&part)
                 }
                 None => Entry { ttl_ms, ..entry },
             };
-            room = room.saturating_sub(entry.key.len() + entry.value.len());
+            room = room.saturating_sub(entry.size());
             entries.push(entry);
         }
         Ok((entries, if self.waiting.is_empty() { self.end } else { ScanEnd::More }))

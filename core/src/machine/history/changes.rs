@@ -8,11 +8,12 @@ use super::reads::Past;
 use super::records::{HistoryKeys, Kind, Listed, decode_changes};
 use super::state::{State, visit_records};
 use super::{Mark, Position};
+use crate::codec::DecodeError;
 use crate::knobs::Knob;
 use crate::limits::CHANGES_EXAMINED_MAX;
-use crate::machine::DecodeError;
 use crate::machine::record::{StoredRecord, damaged};
-use crate::operation::{Change, ChangeKind, Changes, ChangesRead, ReadOp, Reply, WatchStep};
+use crate::operation::ChangesRead;
+use crate::operation::typed::{Change, ChangeKind, Changes, ReadOp, Reply};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -119,9 +120,9 @@ impl Past<'_> {
             fetched = self.fetch_changes(last.mark.position.next())?;
         }
         Ok(if bytes > bytes_held_max {
-            Reply::TooLarge { bytes, read: ReadOp::Changes(read.into()) }
+            Reply::TooLarge { bytes, read: Box::new(ReadOp::Changes(read.into())) }
         } else if changes.is_empty() && rest.is_some() {
-            Reply::carrying(&WatchStep::OnDisk(ChangesRead { from: rest, ..read }))
+            Reply::ChangesOnDisk(Box::new(ChangesRead { from: rest, ..read }))
         } else {
             Reply::Changes(Changes { changes, next: rest.unwrap_or(self.history.version().next().max(from)) })
         })

@@ -8,13 +8,14 @@ use bytes::Bytes;
 
 use super::state::Order;
 use super::{Gap, History, Kind, Past, PastScan, Position};
+use crate::codec::{Codec, codec};
 use crate::limits::{FORMER_VALUE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use crate::machine::applier::Failure;
 use crate::machine::record::{Lineage, StoredRecord};
 use crate::machine::{Catalog, ScanEnd};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::codec::codec;
-use crate::operation::{Entry, Moment};
+use crate::operation::Moment;
+use crate::operation::typed::Entry;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -139,7 +140,7 @@ impl Export {
             next = Phase::CurrentState(PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, Moment::Now));
         }
         self.next = next;
-        Ok((vec![Entry::carrying(&steps)], ScanEnd::More))
+        Ok((vec![Entry::of_history(steps.to_bytes())], ScanEnd::More))
     }
 }
 

@@ -41,12 +41,12 @@ pub(crate) use records::{check_changes_record, check_replaced_record};
 pub(crate) use scan::PastScan;
 pub(super) use state::{Order, State, visit_records};
 
+use crate::codec::DecodeError;
+use crate::codec::{Codec, Trailing, codec};
 use crate::error::Error;
-use crate::machine::DecodeError;
 use crate::machine::keyspace::Keyspace;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::codec::{Codec, Trailing, codec};
 use crate::types::Version;
 
 /// How much later than possible a compaction begins, so that it removes many changes at once.

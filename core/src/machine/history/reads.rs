@@ -13,9 +13,8 @@ use crate::machine::applier::{Failure, Outcome};
 use crate::machine::keys::Generation;
 use crate::machine::read::read_entries;
 use crate::name::{BucketName, Key};
-use crate::operation::{
-    ChangeKind, Changes, ExtendedRead, ExtendedReply, HistoryInfo, KeyHistory, KeyVersion, Moment, Reply,
-};
+use crate::operation::typed::{Changes, Reply};
+use crate::operation::{ChangeKind, ChangesRead, HistoryInfo, KeyHistory, KeyVersion, Moment};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -55,43 +54,47 @@ impl Catalog {
         })
     }
 
-    /// Answers an extended read that is no scan.
-    pub(crate) fn read_extended(
+    /// Reads keys of a past state.
+    pub(crate) fn get_at(
         &self,
         reader: &dyn Read,
         name: &BucketName,
-        read: ExtendedRead,
+        keys: &[Key],
+        at: Moment,
         clock_ms: u64,
     ) -> Outcome {
-        let past = || self.past(reader, name, clock_ms);
-        let reply = match read {
-            ExtendedRead::GetAt { keys, at } => past()?.get_at(&keys, at)?,
-            ExtendedRead::KeyHistory { key, before, limit } => {
-                ExtendedReply::KeyHistory(past()?.key_history(&key, before, limit)?)
-            }
-            ExtendedRead::Histories { buckets } if buckets.len() > BUCKETS_PER_GROUP_MAX => {
-                return Err(Error::invalid("a group does not have so many buckets").into());
-            }
-            ExtendedRead::Histories { buckets } => {
-                let describe = |history: &History| history.describe(self.walls_ahead_ms, &self.sizes);
-                ExtendedReply::Histories(buckets.iter().map(|name| self.histories.get(name).map(describe)).collect())
-            }
-            ExtendedRead::Changes { read } => {
-                return Ok(match past() {
-                    Ok(past) => {
-                        past.history.check_complete()?;
-                        past.read_changes(read)?
-                    }
-                    // The history has just ended. The watcher's next read finds out how.
-                    Err(_) => Reply::Changes(Changes { changes: Vec::new(), next: read.from.unwrap_or_default() }),
-                });
-            }
-            ExtendedRead::Keyspace(read) => return self.read_keyspace(reader, name, read, clock_ms),
-            ExtendedRead::ScanAt { .. } | ExtendedRead::Export | ExtendedRead::Elements { .. } => {
-                unreachable!("scans have cursors")
-            }
+        self.past(reader, name, clock_ms)?.get_at(keys, at)
+    }
+
+    /// Reads the versions of a key before one, up to a limit.
+    pub(crate) fn key_history(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        key: &Key,
+        (before, limit): (Option<Version>, u64),
+        clock_ms: u64,
+    ) -> Outcome {
+        Ok(Reply::KeyHistory(self.past(reader, name, clock_ms)?.key_history(key, before, limit)?))
+    }
+
+    /// Describes the histories of buckets.
+    pub(crate) fn describe_histories(&self, buckets: &[BucketName]) -> Outcome {
+        if buckets.len() > BUCKETS_PER_GROUP_MAX {
+            return Err(Error::invalid("a group does not have so many buckets").into());
+        }
+        let describe = |history: &History| history.describe(self.walls_ahead_ms, &self.sizes);
+        Ok(Reply::Histories(buckets.iter().map(|name| self.histories.get(name).map(describe)).collect()))
+    }
+
+    /// Reads the changes of a history from the store.
+    pub(crate) fn stored_changes(&self, reader: &dyn Read, read: &ChangesRead, clock_ms: u64) -> Outcome {
+        let Ok(past) = self.past(reader, &read.bucket, clock_ms) else {
+            // The history has just ended. The watcher's next read finds out how.
+            return Ok(Reply::Changes(Changes { changes: Vec::new(), next: read.from.unwrap_or_default() }));
         };
-        Ok(Reply::carrying(&reply))
+        past.history.check_complete()?;
+        Ok(past.read_changes(read.clone())?)
     }
 }
 
@@ -153,13 +156,13 @@ impl<'a> Past<'a> {
         Ok(self.version_at(clock_ms)?.ok_or_else(|| Error::Compacted(is_gone()))?)
     }
 
-    fn get_at(&self, keys: &[Key], at: Moment) -> Result<ExtendedReply, Failure> {
+    fn get_at(&self, keys: &[Key], at: Moment) -> Outcome {
         let version = self.resolve(at)?;
         let state = self.state(version);
         let entries = read_entries(keys, &|key| {
             Ok(state.get(key.as_bytes())?.map(|record| record.entry(key.as_bytes().clone(), self.clock_ms)))
         })?;
-        Ok(ExtendedReply::Entries { version, entries })
+        Ok(Reply::EntriesAt { version, entries })
     }
 
     fn key_history(&self, key: &Key, before: Option<Version>, limit: u64) -> Result<KeyHistory, StoreError> {
@@ -186,7 +189,7 @@ impl<'a> Past<'a> {
     fn last_change(&self, key: &Key, version: Version) -> Result<Option<(Version, ChangeKind)>, StoreError> {
         let (key, keys) = (key.as_bytes(), self.keys());
         if let Some(record) = self.state(version).get(key)? {
-            return Ok(Some((record.header.version, ChangeKind::Put(record.entry(key.clone(), self.clock_ms)))));
+            return Ok(Some((record.header.version, ChangeKind::Put(record.entry(key.clone(), self.clock_ms).into()))));
         }
         let first = Position::first_of(self.history.first_change);
         let range = (keys.replaced_from(key, first), keys.replaced_from(key, Position::end_of(version)));
@@ -203,6 +206,6 @@ impl<'a> Past<'a> {
                 break;
             }
         }
-        Ok(removal.map(|(version, kind)| (version, kind.removal_of(key.clone()))))
+        Ok(removal.map(|(version, kind)| (version, kind.removal_of(key.clone()).into())))
     }
 }

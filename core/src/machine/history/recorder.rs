@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::records::{HistoryKeys, Kind, Listed, encode_changes, last_list_start};
 use super::{Emptying, History, Mark, Position};
 use crate::archive::is_unfinished;
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::limits::{HISTORY_PER_BOUND, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::Machine;
@@ -15,7 +16,6 @@ use crate::machine::applier::{Applier, NewValue, TargetBucket};
 use crate::machine::recent_changes::{RecentChange, RecentKind};
 use crate::machine::record::{Lineage, StoredRecord};
 use crate::name::BucketName;
-use crate::operation::codec::Codec;
 use crate::store::{StoreError, WriteSet};
 use crate::types::Version;
 

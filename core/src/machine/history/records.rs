@@ -14,12 +14,13 @@
 use bytes::{BufMut, Bytes};
 
 use super::{Mark, Position};
+use crate::codec::{Codec, codec};
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::knobs::Knob;
 use crate::limits::KEY_BYTES_MAX;
+use crate::machine::ValueRecord;
 use crate::machine::keys::{DataPrefix, Generation, StoreRange, put_number, take_number};
-use crate::machine::{Cursor, DecodeError, ValueRecord, known_flags};
 use crate::name::KeyRange;
-use crate::operation::codec::{Codec, codec};
 use crate::types::Version;
 
 /// The most changes in a `c` record. A compaction removes whole records.

@@ -6,7 +6,8 @@ use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::machine::applier::Failure;
 use crate::machine::{Catalog, ScanEnd};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::{Entry, Moment};
+use crate::operation::Moment;
+use crate::operation::typed::Entry;
 use crate::store::Read;
 use crate::types::Version;
 

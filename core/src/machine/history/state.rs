@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 use super::Position;
 use super::records::{HistoryKeys, unescape};
+use crate::codec::DecodeError;
 use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX};
-use crate::machine::DecodeError;
 use crate::machine::keys::{DataPrefix, StoreRange};
 use crate::machine::record::{StoredRecord, ValueHeader, damaged};
 use crate::mutation::{Mutation, is_on};

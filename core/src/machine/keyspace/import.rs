@@ -7,8 +7,9 @@ use crate::machine::history::{History, Position};
 use crate::machine::record::{Lineage, ValueHeader, ValueRecord};
 use crate::machine::writes::limits::check_value;
 use crate::name::{BucketName, Key};
-use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange};
-use crate::operation::{Command, KeyValue, Write};
+use crate::operation::KeyValue;
+use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange, KeyspaceWrite};
+use crate::operation::typed::{Command, Write};
 use crate::types::Version;
 
 /// The group's versions continue above those of an import, and JavaScript must still be able to
@@ -53,7 +54,12 @@ impl ImportStep {
 impl Applier<'_> {
     /// Fails for a write that would make a keyspace differ from the store that it follows.
     pub(in crate::machine) fn check_not_imported(&self, Command { bucket, write, .. }: &Command) -> Result<(), Error> {
-        let is_allowed = || write.imports() || matches!(write, Write::DropBucket { .. } | Write::OpenSession);
+        let is_allowed = || {
+            matches!(
+                write,
+                Write::Keyspace(KeyspaceWrite::Import { .. }) | Write::DropBucket { .. } | Write::OpenSession
+            )
+        };
         match self.machine.histories.get(bucket).and_then(History::import).is_none() || is_allowed() {
             true => Ok(()),
             false => Err(Error::Refused(format!(

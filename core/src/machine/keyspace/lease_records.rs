@@ -12,14 +12,14 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::codec::DecodeError;
+use crate::codec::{Codec, codec};
 use crate::knobs::Knob;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
-use crate::machine::DecodeError;
 use crate::machine::history::{Past, visit_records};
 use crate::machine::keys::{DataPrefix, StoreRange, put_number, take_number};
 use crate::machine::record::damaged;
 use crate::name::after_prefix;
-use crate::operation::codec::{Codec, codec};
 use crate::operation::keyspace::Lease;
 use crate::store::StoreError;
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::lease_records::{LeaseKeys, LeaseRecord};
+use crate::codec::{Codec, Trailing};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{LEASE_GRACE_MS, LEASES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX};
@@ -17,7 +18,6 @@ use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::History;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::codec::{Codec, Trailing};
 use crate::operation::keyspace::{Lease, Refusal};
 use crate::store::StoreError;
 

@@ -23,12 +23,12 @@ pub(super) use counts::KeyCounts;
 pub(crate) use lease_records::check_lease_record;
 pub(super) use query::Allowance;
 
+use crate::codec::{Trailing, codec};
 use crate::error::Error;
 use crate::limits::HISTORY_MS_MAX;
 use crate::machine::applier::Applier;
 use crate::machine::history::{History, Position};
 use crate::name::BucketName;
-use crate::operation::codec::{Trailing, codec};
 use crate::operation::keyspace::{FIRST_VERSION, ImportState};
 use crate::types::{Term, Version};
 

@@ -12,7 +12,8 @@ use crate::machine::writes::transaction;
 use crate::machine::{Catalog, keyspace::KeyCounts};
 use crate::name::BucketName;
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceRead, Outcome};
-use crate::operation::{Branch, Reply, Transaction, TransactionOp, TransactionResult};
+use crate::operation::typed::Reply;
+use crate::operation::{Branch, Transaction, TransactionOp, TransactionResult};
 use crate::store::{MemoryStore, Read, StoreError};
 use crate::types::Version;
 
@@ -22,11 +23,11 @@ const PAGE: Allowance = Allowance { reply_bytes: 700 << 10, cost: 16 << 20 };
 const LEASE_KEYS_MAX: usize = 256;
 
 impl Catalog {
-    pub(in crate::machine) fn read_keyspace(
+    pub(crate) fn read_keyspace(
         &self,
         reader: &dyn Read,
         name: &BucketName,
-        read: KeyspaceRead,
+        read: &KeyspaceRead,
         clock_ms: u64,
     ) -> Result<Reply, Failure> {
         let answer = |past: Past| {
@@ -49,27 +50,27 @@ impl Catalog {
 }
 
 impl Past<'_> {
-    fn read_keyspace(&self, name: &BucketName, read: KeyspaceRead, counts: &KeyCounts) -> Result<Outcome, Failure> {
+    fn read_keyspace(&self, name: &BucketName, read: &KeyspaceRead, counts: &KeyCounts) -> Result<Outcome, Failure> {
         if !matches!(read, KeyspaceRead::Describe | KeyspaceRead::Leases { .. }) {
             self.history.check_complete()?;
         }
         let mut left = Allowance { cost: Knob::QueryCost.or(PAGE.cost), ..PAGE };
         Ok(match read {
             KeyspaceRead::Describe => Outcome::Described { first: self.history.first, import: self.history.import() },
-            KeyspaceRead::Query(query) => Outcome::Found(self.query(&query, Some(counts), &mut left)?),
+            KeyspaceRead::Query(query) => Outcome::Found(self.query(query, Some(counts), &mut left)?),
             KeyspaceRead::Transaction(transaction) => {
-                transaction::validate(&transaction, true)?;
+                transaction::validate(transaction, true)?;
                 let grounds = Grounds { name, state: self.state(self.history.version()), past: Some(self) };
-                let mut decisions = grounds.decide(&transaction, &mut 0)?;
-                Outcome::Branch(self.read_branch(&transaction, &mut decisions, counts, &mut left)?)
+                let mut decisions = grounds.decide(transaction, &mut 0)?;
+                Outcome::Branch(self.read_branch(transaction, &mut decisions, counts, &mut left)?)
             }
-            KeyspaceRead::Lease { id, keys_from } => self.lease_with_keys(id, keys_from)?,
+            KeyspaceRead::Lease { id, keys_from } => self.lease_with_keys(*id, keys_from.clone())?,
             KeyspaceRead::Leases { from } => {
-                let (mut leases, next) = self.leases(from)?;
+                let (mut leases, next) = self.leases(*from)?;
                 leases.retain(|lease| lease.exists());
                 Outcome::Leases { leases, next }
             }
-            KeyspaceRead::StoredEvents(read) => Outcome::Events(self.stored_events(&read)?),
+            KeyspaceRead::StoredEvents(read) => Outcome::Events(self.stored_events(read)?),
             KeyspaceRead::Events(_) | KeyspaceRead::Wake(_) => unreachable!("the worker has the waiting reads"),
         })
     }

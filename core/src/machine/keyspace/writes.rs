@@ -6,8 +6,9 @@ use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::History;
 use crate::machine::writes::transaction;
 use crate::name::BucketName;
+use crate::operation::Moment;
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceWrite, Outcome};
-use crate::operation::{Moment, Reply};
+use crate::operation::typed::Reply;
 use crate::types::Version;
 
 impl KeyspaceWrite {
@@ -30,11 +31,11 @@ impl Applier<'_> {
     pub(in crate::machine) fn write_keyspace(
         &mut self,
         name: &BucketName,
-        write: KeyspaceWrite,
+        write: &KeyspaceWrite,
     ) -> Result<Reply, Failure> {
         let done = |()| Outcome::Done;
         let leases = |leases| Outcome::Leases { leases, next: None };
-        let outcome = match write {
+        let outcome = match *write {
             KeyspaceWrite::Create { .. } if self.machine.buckets.contains_key(name) => Outcome::Done,
             KeyspaceWrite::Create { created_ms } => {
                 self.create_bucket(name, None, None, false, created_ms)?;
@@ -43,18 +44,18 @@ impl Applier<'_> {
                 Outcome::Done
             }
             KeyspaceWrite::Compact { to } => self.compact_once(name, to).map(done)?,
-            KeyspaceWrite::Import { source, step } => self.import(name, source, step).map(done)?,
-            KeyspaceWrite::Transaction { transaction, reply_bytes_max } => {
+            KeyspaceWrite::Import { source, ref step } => self.import(name, source, step.clone()).map(done)?,
+            KeyspaceWrite::Transaction { ref transaction, reply_bytes_max } => {
                 self.past(name)?;
-                self.transaction(name, &transaction, reply_bytes_max)?.map_or(Outcome::Unfinished, Outcome::Branch)
+                self.transaction(name, transaction, reply_bytes_max)?.map_or(Outcome::Unfinished, Outcome::Branch)
             }
             KeyspaceWrite::Grant { id, ttl_ms } => leases(vec![self.grant(name, id, ttl_ms)?]),
             KeyspaceWrite::Revoke { id } => match self.end_lease(name, id, NewValue::Delete)? {
                 true => Outcome::Done,
                 false => Outcome::Unfinished,
             },
-            KeyspaceWrite::Renew { ids } => {
-                leases(ids.into_iter().map(|id| self.renew(name, id)).collect::<Result<_, _>>()?)
+            KeyspaceWrite::Renew { ref ids } => {
+                leases(ids.iter().map(|id| self.renew(name, *id)).collect::<Result<_, _>>()?)
             }
         };
         if self.past(name)?.history.keyspace.0.is_none() {

@@ -1,7 +1,7 @@
 //! The undo log: a stack of records with the values that spilled changes have replaced.
 //!
 //! ```text
-//! record  count u32 | count x (key | optional value), as `operation::codec` describes
+//! record  count u32 | count x (key | optional value), as `codec` describes
 //! ```
 //! Each batch of a spill pushes one record, and each batch of a rollback pops one. So after a crash
 //! behind any batch, the stack leads back to the last commit. The first batch also replaces the
@@ -13,10 +13,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::change_bytes;
-use crate::machine::cursor::DecodeError;
+use crate::codec::DecodeError;
+use crate::codec::{Codec, codec};
 use crate::machine::keys;
 use crate::machine::record::{META_WHILE_SPILLED, damaged};
-use crate::operation::codec::{Codec, codec};
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::GroupId;
 

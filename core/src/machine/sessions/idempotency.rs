@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError};
 use crate::limits::{IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_REPLY_BYTES_MAX};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::pending::PendingWrites;
 use crate::machine::sessions::AppliedEntry;
 use crate::machine::sessions::shares::{Losers, Shares, Tenant};
 use crate::operation::WriteId;
-use crate::operation::codec::Codec;
 use crate::types::LogIndex;
 
 const FORMAT: u8 = 2;

@@ -23,15 +23,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
 use crate::machine::applier::Applier;
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::keys::{Generation, KIND_SESSION, take_number};
 use crate::machine::pending::PendingWrites;
 use crate::machine::record::{damaged, read_kind};
 use crate::operation::WriteId;
-use crate::operation::codec::Codec;
 use crate::store::{Read, StoreError};
 use crate::types::LogIndex;
 use idempotency::IdempotencyKeys;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::cursor::DecodeError;
+use crate::codec::DecodeError;
 use crate::machine::keys::take_number;
 use crate::machine::reply;
 use crate::machine::sessions::idempotency::{KeptReply, header_bytes};

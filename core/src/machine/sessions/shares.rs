@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::codec::codec;
 use crate::machine::state::Machine;
 use crate::name::BucketName;
 use crate::operation::Owner;
-use crate::operation::codec::codec;
 
 /// An owner or a bucket has little if it has at most this part of a limit.
 const LITTLE_PART: usize = 32;

@@ -75,6 +75,7 @@ proptest! {
 
     #[test]
     fn replies_round_trip(reply in any_reply()) {
+        let reply = reply.map(crate::internal::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         prop_assert_eq!(reply::decode(bytes.into()), Ok(reply));
@@ -84,6 +85,7 @@ proptest! {
     fn a_damaged_reply_is_refused_or_is_another_reply(
         reply in any_reply(), changes in changes(), len in any::<Option<prop::sample::Index>>()
     ) {
+        let reply = reply.map(crate::internal::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         let bytes = damage(bytes, &changes, len);

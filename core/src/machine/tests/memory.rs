@@ -9,13 +9,13 @@ use std::sync::TryLockError;
 use allocation_counter::{measure, opt_out};
 
 use super::*;
+use crate::codec::Codec;
 use crate::collection::write::Step;
 use crate::collection::{Edits, Kind, Part};
 use crate::machine::MemoryBounds;
 use crate::machine::history::{self, Beginning};
 use crate::machine::record::Lineage;
 use crate::name::KeyRange;
-use crate::operation::codec::Codec;
 use crate::operation::keyspace::{ImportStep, ImportedChange, Query, Refusal};
 use crate::operation::{Entry, KeyValue, Moment, RangeRead, Transaction, TransactionOp, WriteId};
 use crate::store::{MemoryView, Read, StoreError, WriteSet};

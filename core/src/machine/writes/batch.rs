@@ -9,15 +9,17 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX};
 use crate::machine::applier::{Applier, Failure, Outcome, TargetBucket};
-use crate::machine::cursor::{Cursor, DecodeError};
-use crate::machine::fields::{put_entry, put_keys, take_count, take_entry, take_keys};
+use crate::machine::fields::{put_keys, take_count, take_keys};
+use crate::machine::reply_entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Condition, OpResult, Reply};
+use crate::operation::typed::Reply;
+use crate::operation::{BatchOp, Condition, OpResult};
 use crate::types::Version;
 
 pub(super) fn encode_ops(ops: &[BatchOp], out: &mut CommandWriter) {
@@ -119,7 +121,7 @@ pub(super) fn put_results(results: &[OpResult], out: &mut Vec<u8>) {
     out.put_u16_le(u16::try_from(results.len()).expect("as many as there were operations"));
     for result in results {
         out.put_u64_le(result.affected);
-        put_entry(result.entry.as_ref(), out);
+        put_plain_entry(result.entry.as_ref(), out);
         if with_keys {
             put_keys(&result.keys, out);
         }
@@ -129,7 +131,7 @@ pub(super) fn put_results(results: &[OpResult], out: &mut Vec<u8>) {
 pub(super) fn take_results(input: &mut Cursor, with_keys: bool) -> Result<Vec<OpResult>, DecodeError> {
     let count = take_count(input, BATCH_OPS_MAX, 9)?;
     let result = |_| {
-        let (affected, entry) = (input.u64()?, take_entry(input)?);
+        let (affected, entry) = (input.u64()?, take_entry(input)?.map(Into::into));
         Ok(OpResult { affected, entry, keys: if with_keys { take_keys(input)? } else { Vec::new() } })
     };
     let results: Vec<OpResult> = (0..count).map(result).collect::<Result<_, _>>()?;

@@ -19,18 +19,19 @@ use std::num::{IntErrorKind, ParseIntError};
 
 use bytes::Bytes;
 
+use crate::codec::Codec;
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX, WRITE_STORED_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::delete_range::{decode_range, encode_range, range_len, too_many_keys};
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{Key, KeyRange};
-use crate::operation::codec::Codec;
-use crate::operation::{BatchOp, Entry, OpResult};
+use crate::operation::typed::Entry;
+use crate::operation::{BatchOp, OpResult};
 use crate::types::Version;
 
 const PUT: u8 = 0;
@@ -112,6 +113,12 @@ impl Codec for BatchOp {
 
     fn take(input: &mut Cursor, _: usize) -> Result<BatchOp, DecodeError> {
         decode(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        let mut counter = CommandWriter::new(None);
+        encode(self, &mut counter);
+        counter.len()
     }
 }
 
@@ -360,8 +367,8 @@ fn affected(affected: u64) -> OpResult {
 }
 
 fn with_entry(batch: &mut RunningBatch, affected: u64, entry: Option<Entry>) -> Result<OpResult, Failure> {
-    batch.add_reply_bytes(entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len()))?;
-    Ok(OpResult { affected, entry, keys: Vec::new() })
+    batch.add_reply_bytes(entry.as_ref().map_or(0, Entry::size))?;
+    Ok(OpResult { affected, entry: entry.map(Into::into), keys: Vec::new() })
 }
 
 /// Reads a value as a decimal number, in the one form that [`BatchOp::Increment`] writes. A key

@@ -9,17 +9,18 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::BUCKETS_PER_GROUP_MAX;
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::{put_bucket_info, take_bucket_info};
 use crate::machine::recent_changes::RecentKind;
 use crate::machine::record::Bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_TTL};
 use crate::machine::writes::limits::check_ttl;
 use crate::name::BucketName;
-use crate::operation::{BucketInfo, Reply, Write};
+use crate::operation::BucketInfo;
+use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
 
 const HAS_MAX_BYTES: u8 = 1 << 2;

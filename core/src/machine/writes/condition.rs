@@ -4,8 +4,8 @@
 //! test u8 | 0: version u64 / 1: value length u32 | value / 2 and 3: nothing (absent, present)
 //! ```
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_value;
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION};

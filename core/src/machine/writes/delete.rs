@@ -7,13 +7,15 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::machine::applier::{Applier, NewValue, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
-use crate::machine::fields::{put_entry, take_entry, take_key};
+use crate::machine::fields::take_key;
+use crate::machine::reply_entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, RETURN_PREVIOUS};
 use crate::machine::writes::condition;
 use crate::name::{BucketName, Key};
-use crate::operation::{Condition, Entry, Reply, Write};
+use crate::operation::Condition;
+use crate::operation::typed::{Entry, Reply, Write};
 use crate::types::Version;
 
 pub(super) const FLAGS: u8 = HAS_CONDITION | RETURN_PREVIOUS;

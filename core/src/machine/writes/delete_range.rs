@@ -15,18 +15,18 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EMPTYINGS_KEPT_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
-use crate::machine::cursor::{Cursor, DecodeError, known_flags};
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
 use crate::machine::recent_changes::RecentKind;
 use crate::machine::record::{Bucket, ValueRecord, damaged};
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::{Reply, Write};
+use crate::operation::typed::{Reply, Write};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 

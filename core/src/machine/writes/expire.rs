@@ -7,16 +7,17 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, NewValue, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_key;
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, HAS_TTL};
 use crate::machine::writes::condition;
 use crate::machine::writes::limits::check_ttl;
 use crate::name::{BucketName, Key};
-use crate::operation::{Condition, Reply, Write};
+use crate::operation::Condition;
+use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
 
 pub(super) const FLAGS: u8 = HAS_TTL | HAS_CONDITION;

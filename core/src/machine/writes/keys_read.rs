@@ -7,13 +7,14 @@ use bytes::Bytes;
 use crate::machine::entry::EntryCommands;
 use crate::machine::read::Catalog;
 use crate::name::Key;
-use crate::operation::{BatchOp, Write};
+use crate::operation::BatchOp;
+use crate::operation::typed::Write;
 
 impl Catalog {
     /// Returns the keys of the store that the commands of an entry will probably read.
     pub(crate) fn keys_read_by(&self, commands: Bytes) -> Vec<Bytes> {
         let mut store_keys = Vec::new();
-        for command in EntryCommands::new(commands).into_iter().flatten().flatten() {
+        for command in EntryCommands::readable(commands) {
             let Some(bucket) = self.buckets.get(&command.bucket) else { continue };
             let data = self.generation.data(bucket.data_version());
             // A time to live needs the old expiry, a bound the old size, and a history the old value.
@@ -28,16 +29,12 @@ impl Catalog {
 fn visit_keys_read(write: &Write, puts_read: bool, visit: &mut impl FnMut(&Key)) {
     let key_of = |op| key_read_by(op, puts_read);
     match write {
-        _ if write.carried().is_some() => {
-            write.extended_ops().iter().filter_map(|op| key_read_by(op, puts_read)).for_each(visit)
-        }
         Write::Put { ttl_ms: None, condition: None, return_previous: false, .. } if !puts_read => {}
         Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => visit(key),
-        Write::Batch { ops } => ops.iter().filter_map(key_of).for_each(visit),
         Write::Txn { compare, success, .. } => {
             compare.iter().map(|(key, _)| key).chain(success.iter().filter_map(key_of)).for_each(visit);
         }
-        _ => {}
+        _ => write.visit_ops(&mut |op| key_read_by(op, puts_read).into_iter().for_each(&mut *visit)),
     }
 }
 

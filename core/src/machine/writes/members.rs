@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::writes::command_writer::CommandWriter;
-use crate::operation::Reply;
+use crate::operation::typed::Reply;
 use crate::placement::all_groups;
 use crate::system::{Members, SystemWrite};
 use crate::types::NodeId;

@@ -13,11 +13,12 @@
 //! format u8 = 1 | kind u8 | by kind
 //! ```
 //!
-//! [`Write`] can get no further variants, so a new write is an `ExtendedWrite`: see `extended`.
+//! The writes since format 13 share one kind, and a new write joins them: see `extended`.
 
 mod batch;
 mod batch_op;
 mod bucket;
+mod collections;
 mod command_writer;
 mod condition;
 pub(super) mod decision;
@@ -25,8 +26,9 @@ mod delete;
 mod delete_range;
 mod expire;
 mod extended;
+mod format;
+mod history;
 mod keys_read;
-mod keyspace_format;
 pub(super) mod limits;
 mod members;
 mod put;
@@ -39,18 +41,15 @@ mod txn;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError, known_flags};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
-use crate::operation::codec::Codec;
-use crate::operation::{BatchOp, Command, Reply, Write, WriteId};
+use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::{BatchOp, WriteId};
 use crate::system::SystemWrite;
-use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES,
-    FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
-};
 pub(crate) use batch_op::size as op_bytes;
 
 const FORMAT: u8 = 1;
@@ -121,10 +120,6 @@ impl Command {
             out.u64(id.sequence);
             out.u64(id.first_unacked);
         }
-        if let Some(bytes) = self.write.carried() {
-            out.value(bytes);
-            return EXTENDED;
-        }
         match &self.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms } => {
                 bucket::encode_create(*default_ttl_ms, *max_bytes, *if_not_exists, *created_ms, out);
@@ -171,6 +166,17 @@ impl Command {
                 members::encode(write, out);
                 SYSTEM
             }
+            write @ (Write::CreateWithHistory { .. }
+            | Write::SetHistory { .. }
+            | Write::Compact { .. }
+            | Write::Replay { .. }
+            | Write::Transaction(_)
+            | Write::Keyspace(_)
+            | Write::Edits(_)
+            | Write::Load { .. }) => {
+                extended::encode(write, out);
+                EXTENDED
+            }
         }
     }
 
@@ -195,7 +201,7 @@ impl Command {
             DELETE_RANGE => delete_range::decode(&mut input, flags),
             BATCH => batch::decode_ops(&mut input).map(|ops| Write::Batch { ops }),
             TXN => txn::decode(&mut input),
-            EXTENDED => Codec::take(&mut input, 0).map(Write::carrying),
+            EXTENDED => extended::decode(&mut input),
             OPEN_SESSION => Ok(Write::OpenSession),
             SYSTEM => SystemWrite::take(&mut input).map(Write::System),
             _ => Err(DecodeError("unknown kind of command")),
@@ -216,87 +222,76 @@ impl Command {
                  first_unacked cannot be the higher one"
             )));
         }
-        if let Some(bytes) = self.write.carried().map(Bytes::len).filter(|bytes| *bytes > extended::BYTES_MAX) {
-            return Err(Error::invalid(format!("the write has {bytes} bytes; the maximum is {}", extended::BYTES_MAX)));
-        }
-        if let Some(write) = self.write.extended() {
-            return write?.validate();
-        }
         match &self.write {
+            Write::RenameBucket { to, .. } => rename_bucket::validate(&self.bucket, to),
+            Write::OpenSession if self.id.is_some_and(|id| id.is_keyed()) => {
+                Err(Error::invalid("a request to open a session cannot have an idempotency key"))
+            }
+            Write::System(_) if self.id.is_some() => Err(Error::invalid("the system group has no sessions")),
+            write => write.validate().and_then(|()| extended::check_size(write)),
+        }
+    }
+}
+
+impl Write {
+    /// Checks what does not depend on the bucket and the id.
+    fn validate(&self) -> Result<(), Error> {
+        match self {
             Write::CreateBucket { default_ttl_ms, max_bytes, .. } => {
                 bucket::validate_create(*default_ttl_ms, *max_bytes)
             }
-            Write::DropBucket { .. } => Ok(()),
-            Write::RenameBucket { to, .. } => rename_bucket::validate(&self.bucket, to),
+            Write::DropBucket { .. } | Write::RenameBucket { .. } | Write::OpenSession => Ok(()),
             Write::SkipVersions { last } => skip_versions::validate(*last),
+            Write::Put { key, .. } if key.as_bytes().is_empty() => Err(Error::invalid("the request cannot be read")),
             Write::Put { value, ttl_ms, condition, .. } => put::validate(value, *ttl_ms, condition.as_ref()),
             Write::Delete { condition, .. } => condition::validate(condition.as_ref()),
             Write::Expire { ttl_ms, condition, .. } => expire::validate(*ttl_ms, condition.as_ref()),
             Write::DeleteRange { range, .. } => range.check(),
             Write::Batch { ops } => batch::validate(&[], &[ops]),
             Write::Txn { compare, success, failure } => batch::validate(compare, &[success, failure]),
-            Write::OpenSession if self.id.is_some_and(|id| id.is_keyed()) => {
-                Err(Error::invalid("a request to open a session cannot have an idempotency key"))
-            }
-            Write::OpenSession => Ok(()),
-            Write::System(_) if self.id.is_some() => Err(Error::invalid("the system group has no sessions")),
             Write::System(write) => write.validate(),
+            Write::CreateWithHistory { default_ttl_ms, max_bytes, keep_ms, .. } => {
+                bucket::validate_create(*default_ttl_ms, *max_bytes).and(history::check_keep(*keep_ms))
+            }
+            Write::SetHistory { keep_ms } => keep_ms.map_or(Ok(()), history::check_keep),
+            Write::Compact { .. } | Write::Replay { .. } => Ok(()),
+            Write::Transaction(transaction) => transaction::validate(transaction, false),
+            Write::Keyspace(write) => write.validate(),
+            Write::Edits(edits) => collections::validate_edits(edits),
+            Write::Load { parts, .. } => collections::validate_load(parts),
         }
     }
 
-    /// Returns the format of the cluster that brought this command. Until the cluster is raised to
-    /// it, no node may write the command.
-    pub fn format(&self) -> u16 {
-        match &self.write {
-            Write::System(SystemWrite::RaiseFormat { format, .. }) => *format,
-            Write::System(SystemWrite::CreateIdentity { .. } | SystemWrite::RevokeIdentity { .. }) => {
-                FORMAT_WITH_IDENTITIES
-            }
-            Write::System(SystemWrite::Move { .. }) => FORMAT_WITH_MOVES,
-            write if write.is_of_collections() => FORMAT_WITH_COLLECTIONS,
-            write if write.needs_keyspaces() => FORMAT_WITH_KEYSPACES,
-            write if write.carried().is_some() => FORMAT_WITH_HISTORY,
-            _ if self.session_owner().or(self.id.and_then(WriteId::key_owner)).is_some() => FORMAT_WITH_OWNERS,
-            Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
-            Write::System(SystemWrite::GiveVote { .. } | SystemWrite::Join { never_votes: true, .. }) => {
-                FORMAT_WITH_READ_REPLICAS
-            }
-            _ if self.id.is_some_and(|id| id.is_keyed()) => FORMAT_WITH_RANGES,
-            Write::DeleteRange { .. } | Write::Expire { condition: Some(_), .. } => FORMAT_WITH_RANGES,
-            // Older programs refuse a bucket with a bound, and their state would lack it.
-            Write::CreateBucket { max_bytes: Some(_), .. } => FORMAT_WITH_RANGES,
-            Write::Batch { ops } if ops.iter().any(batch_op::came_with_ranges) => FORMAT_WITH_RANGES,
-            Write::Txn { success, failure, .. } if success.iter().chain(failure).any(batch_op::came_with_ranges) => {
-                FORMAT_WITH_RANGES
-            }
-            // A new write needs a new format: members of the former version cannot read it.
-            Write::CreateBucket { .. }
-            | Write::DropBucket { .. }
-            | Write::Put { .. }
-            | Write::Delete { .. }
-            | Write::Expire { .. }
-            | Write::OpenSession
-            | Write::Batch { .. }
-            | Write::Txn { .. }
-            | Write::System(_) => FORMAT_OLDEST,
+    /// Returns the write if it is valid. A caller's transaction can be too deep to be cloned or dropped.
+    pub fn checked(self) -> Result<Write, Error> {
+        let Err(error) = self.validate() else { return Ok(self) };
+        if let Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = self
+        {
+            transaction.drop_without_recursion();
         }
-    }
-
-    /// Returns whether the command can remove many more keys than it names.
-    pub(crate) fn deletes_ranges(&self) -> bool {
-        let deletes = |ops: &[BatchOp]| ops.iter().any(|op| matches!(op, BatchOp::DeleteRange { .. }));
-        match &self.write {
-            Write::DeleteRange { .. } => true,
-            Write::Batch { ops } => deletes(ops),
-            Write::Txn { success, failure, .. } => deletes(success) || deletes(failure),
-            write => deletes(&write.extended_ops()),
-        }
+        Err(error)
     }
 }
 
-/// Returns whether the bytes of a command have the kind of an extended write.
-pub(super) fn may_be_extended(command: &[u8]) -> bool {
-    command.get(KIND_AT) == Some(&EXTENDED)
+impl Command {
+    /// Returns whether the command can remove many more keys than it names.
+    pub(crate) fn deletes_ranges(&self) -> bool {
+        matches!(self.write, Write::DeleteRange { .. })
+            || self.write.any_op(|op| matches!(op, BatchOp::DeleteRange { .. }))
+    }
+}
+
+/// Returns whether the bytes of a command have the kind of a put.
+pub(super) fn is_put(command: &[u8]) -> bool {
+    command.get(KIND_AT) == Some(&PUT)
+}
+
+/// Returns whether the bytes of a command have the kind of a write of collections.
+pub(super) fn is_of_collections(command: &[u8]) -> bool {
+    let [FORMAT, EXTENDED, flags, name_len, rest @ ..] = command else { return false };
+    let id_len = if Flags(*flags).has(HAS_ID) { 3 * size_of::<u64>() } else { 0 };
+    let tag = rest.get(usize::from(*name_len) + id_len + size_of::<u32>());
+    matches!(tag, Some(&(extended::EDITS | extended::LOAD)))
 }
 
 /// Returns the flags that a kind of command can have.
@@ -339,9 +334,6 @@ impl Applier<'_> {
     pub(super) fn write(&mut self, command: &Command) -> Outcome {
         let name = &command.bucket;
         self.check_not_imported(command)?;
-        if let Some(write) = command.write.extended() {
-            return self.write_extended(name, write?);
-        }
         match &command.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms } => {
                 self.create_bucket(name, *default_ttl_ms, *max_bytes, *if_not_exists, *created_ms)
@@ -365,6 +357,23 @@ impl Applier<'_> {
             Write::Txn { compare, success, failure } => self.txn(name, compare, success, failure),
             Write::OpenSession => Ok(self.open_session(command.session_owner(), name)),
             Write::System(write) => self.change_members(write),
+            Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms } => {
+                let reply = self.create_bucket(name, *default_ttl_ms, *max_bytes, *if_not_exists, *created_ms)?;
+                if let Reply::Created { created: true, .. } = reply {
+                    self.set_history(name, Some(*keep_ms))?;
+                }
+                Ok(reply)
+            }
+            Write::SetHistory { keep_ms } => self.set_history(name, *keep_ms),
+            Write::Compact { to } => self.compact(name, *to),
+            Write::Replay { part, steps, is_copy } => self.replay(name, *part, steps.clone(), *is_copy),
+            Write::Transaction(transaction) => {
+                let branch = self.transaction(name, transaction, usize::MAX)?.expect("no reply is so large");
+                Ok(Reply::Transaction { version: self.machine.version_of(name), branch })
+            }
+            Write::Keyspace(write) => self.write_keyspace(name, write),
+            Write::Edits(edits) => self.apply_edits(name, edits),
+            Write::Load { parts, is_restore } => self.load_parts(name, parts, *is_restore),
         }
     }
 }
@@ -412,14 +421,24 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
             out.put_u8(REPLY_MEMBERS);
             members::encode_reply(*id, members, out);
         }
-        Reply::Entry(_) | Reply::Entries(_) | Reply::Page(_) | Reply::Buckets(_) | Reply::Done => {
-            unreachable!("`machine::reply` encodes the replies to reads")
-        }
+        Reply::Entry(_)
+        | Reply::Entries(_)
+        | Reply::Page(_)
+        | Reply::Buckets(_)
+        | Reply::Done
+        | Reply::EntriesAt { .. }
+        | Reply::KeyHistory(_)
+        | Reply::Histories(_)
+        | Reply::Transaction { .. }
+        | Reply::Keyspace { .. }
+        | Reply::Task(_) => unreachable!("`machine::reply` encodes these"),
         Reply::Status(_)
         | Reply::TooLarge { .. }
         | Reply::Changes(_)
         | Reply::ChangesForgotten { .. }
-        | Reply::ChangesAwaited { .. } => panic!("the reply stays on its node"),
+        | Reply::ChangesAwaited { .. }
+        | Reply::HistoryAwaited { .. }
+        | Reply::ChangesOnDisk(_) => panic!("the reply stays on its node"),
     }
 }
 

@@ -7,17 +7,19 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::applier::{Applier, NewValue, Outcome, StoredValue};
-use crate::machine::cursor::{Cursor, DecodeError};
-use crate::machine::fields::{put_entry, take_entry, take_key, take_value};
+use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
+use crate::machine::reply_entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, HAS_TTL, RETURN_PREVIOUS};
 use crate::machine::writes::condition;
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{BucketName, Key};
-use crate::operation::{Condition, Entry, Reply, Write};
+use crate::operation::Condition;
+use crate::operation::typed::{Entry, Reply, Write};
 use crate::types::Version;
 
 pub(super) const FLAGS: u8 = HAS_TTL | HAS_CONDITION | RETURN_PREVIOUS;

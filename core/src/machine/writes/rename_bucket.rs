@@ -5,16 +5,16 @@
 //! reply:   that of `CreateBucket`
 //! ```
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_bucket;
 use crate::machine::recent_changes::RecentKind;
 use crate::machine::record::Bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::{Reply, Write};
+use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
 
 const REPLACE: u8 = 1 << 5;

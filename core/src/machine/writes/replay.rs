@@ -5,17 +5,17 @@
 
 use bytes::Bytes;
 
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::limits::{EMPTYINGS_KEPT_MAX, LEASE_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome};
 use crate::machine::history::{Beginning, History, Kind, Mark, Position, Step};
 use crate::machine::record::{Bucket, ValueHeader, ValueRecord};
-use crate::machine::writes::extended::check_keep;
+use crate::machine::writes::history::check_keep;
 use crate::machine::writes::limits::check_value;
 use crate::name::{BucketName, Key};
-use crate::operation::Reply;
-use crate::operation::codec::Codec;
 use crate::operation::keyspace::Lease;
+use crate::operation::typed::Reply;
 use crate::types::Version;
 
 /// More versions than a restore writes, and than the bucket that it replaces gets meanwhile.

@@ -7,15 +7,16 @@
 
 use bytes::BufMut;
 
+use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{BATCH_OPS_MAX, COMPARED_BYTES_MAX};
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::cursor::{Cursor, DecodeError};
 use crate::machine::fields::take_key;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch, condition};
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Condition, OpResult, Reply, Write};
+use crate::operation::typed::{Reply, Write};
+use crate::operation::{BatchOp, Condition, OpResult};
 use crate::types::Version;
 
 pub(super) fn encode(compare: &[(Key, Condition)], success: &[BatchOp], failure: &[BatchOp], out: &mut CommandWriter) {

@@ -1,8 +1,8 @@
 //! The changes of a keyspace, with all that a history knows about their keys.
 
+use crate::codec::codec;
 use crate::name::KeyRange;
 use crate::operation::KeyValue;
-use crate::operation::codec::codec;
 use crate::types::Version;
 
 /// A read of events, from a version on.

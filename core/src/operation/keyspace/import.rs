@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::Lease;
+use crate::codec::codec;
 use crate::name::Key;
 use crate::operation::KeyValue;
-use crate::operation::codec::codec;
 use crate::types::Version;
 
 /// A step of an import. Each can be repeated. Until the last one, the keyspace refuses other

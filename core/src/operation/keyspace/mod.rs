@@ -12,10 +12,13 @@ pub use events::{Event, Events, EventsEnd, EventsRead};
 pub use import::{ImportState, ImportStep, ImportedChange};
 pub use query::{Found, Query, SortField};
 
-use super::codec::{Variants, codec};
-use super::{Branch, ExtendedRead, ExtendedReply, ExtendedWrite, ReadOp, Reply, Transaction, Write};
+#[cfg(doc)]
+use super::ExtendedWrite;
+use super::typed::Reply;
+use super::{Branch, Transaction};
+use crate::codec::{Variants, codec};
+#[cfg(doc)]
 use crate::error::Error;
-use crate::name::BucketName;
 use crate::types::{Term, Version};
 
 /// The version of a new keyspace.
@@ -199,39 +202,7 @@ impl Variants for Refusal {
     }
 }
 
-impl Refusal {
-    /// Recognizes a refusal.
-    pub fn of(error: &Error) -> Option<Refusal> {
-        let all = [Refusal::KeyNotFound, Refusal::LeaseNotFound, Refusal::LeaseExists, Refusal::TooManyKeys];
-        all.into_iter().find(|refusal| refusal.error() == *error.plain())
-    }
-
-    /// Returns the error. Nodes exchange its text, so that must never change.
-    pub fn error(self) -> Error {
-        match self {
-            Refusal::KeyNotFound => Error::NotFound("the key does not exist".to_owned()),
-            Refusal::LeaseNotFound => Error::NotFound("the lease does not exist".to_owned()),
-            Refusal::LeaseExists => Error::Refused("the lease exists already".to_owned()),
-            Refusal::TooManyKeys => {
-                Error::invalid("the ranges of the transaction have too many keys: use smaller ones")
-            }
-        }
-    }
-}
-
-impl KeyspaceWrite {
-    /// See [`ExtendedWrite::into_write`].
-    pub fn into_write(self) -> Result<Write, Error> {
-        ExtendedWrite::Keyspace(self).into_write()
-    }
-}
-
 impl KeyspaceRead {
-    /// See [`ExtendedRead::of`].
-    pub fn of(self, bucket: BucketName) -> ReadOp {
-        ExtendedRead::Keyspace(self).of(bucket)
-    }
-
     /// Returns whether it reads at most one record.
     pub fn is_small(&self) -> bool {
         match self {
@@ -244,25 +215,16 @@ impl KeyspaceRead {
 
 impl Header {
     pub(crate) fn reply(self, outcome: Outcome) -> Reply {
-        Reply::carrying(&ExtendedReply::Keyspace { header: self, outcome })
+        Reply::Keyspace { header: self, outcome }
     }
 }
 
-pub(super) const CREATE: u8 = 0;
-pub(super) const COMPACT: u8 = 1;
-pub(super) const IMPORT: u8 = 2;
-pub(super) const TRANSACTION: u8 = 3;
-
-pub(crate) const EVENTS: u8 = 0;
-pub(crate) const WAKE: u8 = 1;
-pub(crate) const STORED_EVENTS: u8 = 2;
-
 codec! {
     enum KeyspaceWrite {
-        CREATE: Create { created_ms },
-        COMPACT: Compact { to },
-        IMPORT: Import { source, step },
-        TRANSACTION: Transaction { transaction, reply_bytes_max },
+        0: Create { created_ms },
+        1: Compact { to },
+        2: Import { source, step },
+        3: Transaction { transaction, reply_bytes_max },
         4: Grant { id, ttl_ms },
         5: Revoke { id },
         6: Renew { ids },
@@ -270,9 +232,9 @@ codec! {
 }
 codec! {
     enum KeyspaceRead {
-        EVENTS: Events(read),
-        WAKE: Wake(watcher),
-        STORED_EVENTS: StoredEvents(read),
+        0: Events(read),
+        1: Wake(watcher),
+        2: StoredEvents(read),
         3: Describe,
         4: Query(query),
         5: Transaction(transaction),

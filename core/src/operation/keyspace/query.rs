@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use crate::codec::codec;
 use crate::name::KeyRange;
-use crate::operation::codec::codec;
 use crate::operation::{KeyValue, RangeRead};
 use crate::types::Version;
 

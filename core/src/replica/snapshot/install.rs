@@ -8,12 +8,14 @@
 
 use crate::log::{HardState, Record};
 use crate::machine::entry::EntryCommands;
-use crate::operation::Write;
+use crate::operation::typed::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
 use crate::replica::start::raft_config;
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::{AppliedClock, Committed, DivergentData, SnapshotMeta, StorageJob};
+use crate::storage_jobs::job::StorageJob;
+use crate::storage_jobs::{AppliedClock, Committed, DivergentData, SnapshotMeta};
+use crate::system::Permission;
 use crate::types::LogIndex;
 
 /// The installation of a snapshot.
@@ -93,11 +95,10 @@ impl Replica {
     fn writes_between(&self, after: LogIndex, last: LogIndex) -> Option<u64> {
         let entries = self.raft.entries(LogIndex(after.0 + 1), last);
         let mut writes = entries.len() as u64;
-        for command in entries.into_iter().filter_map(|entry| EntryCommands::new(entry.data).ok()).flatten() {
-            if command.is_ok_and(|command| {
-                matches!(command.write, Write::SkipVersions { .. } | Write::RenameBucket { .. })
-                    || command.write.administers_history()
-            }) {
+        for command in entries.into_iter().flat_map(|entry| EntryCommands::readable(entry.data)) {
+            // A write that administers a bucket can skip versions, unless it only creates or drops one.
+            let is_plain = matches!(command.write, Write::CreateBucket { .. } | Write::DropBucket { .. });
+            if command.write.permission() == Some(Permission::Admin) && !is_plain {
                 return None;
             }
             writes += 1;

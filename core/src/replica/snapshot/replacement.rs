@@ -12,7 +12,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::types::{LogIndex, NodeId, Term};
-use crate::wire::Body;
+use crate::wire::envelope::Body;
 use crate::wire::format::FORMAT_WITH_LOST_STATES;
 
 /// How long a member waits for permission, at most. Other snapshots may be on their way.

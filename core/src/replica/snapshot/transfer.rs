@@ -9,9 +9,10 @@ use crate::raft::Message;
 use crate::replica::snapshot::pacing::BESIDE_BYTES_MAX;
 use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::{CHUNKS_PER_MARK, Origin, SnapshotMeta, StorageJob, is_chunk_of};
+use crate::storage_jobs::job::StorageJob;
+use crate::storage_jobs::{CHUNKS_PER_MARK, Origin, SnapshotMeta, is_chunk_of};
 use crate::types::{NodeId, Ticket};
-use crate::wire::Body;
+use crate::wire::envelope::Body;
 
 /// How many times longer a member may take to install a snapshot than to stage a chunk. One that has
 /// diverged first reads all its data.

@@ -17,7 +17,8 @@ use crate::executor::{Message, Outcome, Task};
 use crate::limits::{REQUESTS_PENDING_MAX, TASK_BYTES_MAX, TASKS_PENDING_BYTES_MAX};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::{Command, Reply, Write, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::{Command, Reply, Write};
 use crate::output::Output;
 use crate::placement::group_of;
 use crate::shard::Shard;
@@ -241,7 +242,7 @@ impl Shard {
     /// Takes the outcome of a task from its executor.
     pub(super) fn attempt_ended(&mut self, now: Tick, attempt: u64, outcome: Outcome, out: &mut Vec<Output>) {
         let answer = match outcome {
-            Outcome::Replied(reply) | Outcome::Stopped(reply) => Ok(Reply::of_task(reply)),
+            Outcome::Replied(reply) | Outcome::Stopped(reply) => Ok(Reply::Task(reply)),
             Outcome::Failed(error) => Err(error),
             Outcome::Unsupported => {
                 let Some((mut call, _)) = self.execution.calls.sent.remove(&attempt) else { return };

@@ -19,7 +19,7 @@ use crate::executor::round::{ExecutorName, Queued};
 use crate::executor::{FinishedRound, Message, Outcome, Round, Task};
 #[cfg(doc)]
 use crate::operation::WriteId;
-use crate::operation::{Command, Reply};
+use crate::operation::typed::{Command, Reply};
 use crate::output::{Event, Output};
 use crate::placement::group_of;
 use crate::shard::Shard;
@@ -91,7 +91,7 @@ impl Shard {
             }
             (TaskInput::Message(from, message), None) => self.task_message(now, from, message, out),
             (TaskInput::Finished(mut round), None) => match round.failure.take() {
-                Some(error) => self.storage_done(now, crate::storage_jobs::StorageDone::Failed(error), out),
+                Some(error) => self.storage_done(now, crate::storage_jobs::job::StorageDone::Failed(error), out),
                 None => self.execution.finished.push(*round),
             },
         }

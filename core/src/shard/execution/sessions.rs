@@ -6,7 +6,8 @@ use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
 use crate::name::BucketName;
-use crate::operation::{Reply, WriteId};
+use crate::operation::WriteId;
+use crate::operation::typed::Reply;
 use crate::types::GroupId;
 
 /// Beyond this number of sessions, those without calls are given up.
@@ -102,11 +103,11 @@ impl Sessions {
     /// Adapts the window of a session to the size of a reply.
     pub fn see_reply(&mut self, scope: &Scope, reply: &Reply) {
         let bytes = match reply {
-            Reply::Entry(Some(entry)) => entry.value.len(),
+            Reply::Task(reply) => reply.len(),
             Reply::Batch { results, .. } | Reply::Txn { results, .. } => {
                 results.iter().flat_map(|result| &result.entry).map(|entry| entry.key.len() + entry.value.len()).sum()
             }
-            _ => 0,
+            reply => reply.single_bytes(),
         };
         if let Some(Session::Open { window, .. }) = self.0.get_mut(scope) {
             *window = (*window + 1).min((KEPT_BYTES_MAX / bytes.max(1)) as u64).clamp(1, SESSION_REPLIES_MAX);
@@ -141,7 +142,7 @@ mod tests {
         let windows = [1, 1, KEPT_BYTES_MAX / 4, 1, 1].map(|bytes| {
             let ids: Vec<_> = std::iter::from_fn(|| sessions.take_id(&scope).ok()).collect();
             for id in &ids {
-                sessions.see_reply(&scope, &Reply::of_task(vec![0; bytes].into()));
+                sessions.see_reply(&scope, &Reply::Task(vec![0; bytes].into()));
                 sessions.release(&scope, Some(*id));
             }
             ids.len()

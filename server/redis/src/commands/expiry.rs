@@ -2,7 +2,8 @@
 //! command.
 
 use bytes::Bytes;
-use drey_core::operation::{BatchOp, Entry};
+use drey_core::internal::Entry;
+use drey_core::operation::BatchOp;
 use drey_core::printable::printable;
 use drey_service::Overlay;
 
@@ -157,7 +158,7 @@ fn expire(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -
 
 fn persist(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let key = key(&arguments[0])?;
-    let has_ttl = view.get(&key)?.is_some_and(|entry| entry.ttl_ms.is_some());
+    let has_ttl = view.entry(&key)?.is_some_and(|entry| entry.ttl_ms.is_some());
     if has_ttl {
         view.expire(&key, None)?;
     }

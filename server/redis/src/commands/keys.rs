@@ -1,7 +1,8 @@
 //! Commands on keys that do not depend on their values.
 
 use bytes::Bytes;
-use drey_core::operation::{BatchOp, Entry};
+use drey_core::internal::Entry;
+use drey_core::operation::BatchOp;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
@@ -89,7 +90,7 @@ fn delete(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> 
 
 fn rename(arguments: &[Bytes], view: &mut Overlay) -> Result<(), Stop> {
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
-    let Entry { value, ttl_ms, .. } = view.get(&from)?.cloned().ok_or(Refusal::NO_SUCH_KEY)?;
+    let Entry { value, ttl_ms, .. } = view.entry(&from)?.cloned().ok_or(Refusal::NO_SUCH_KEY)?;
     if from != to && !view.rename_collection(&from, &to)? {
         view.delete(&from)?;
         view.put(&to, value, ttl_ms);
@@ -99,10 +100,10 @@ fn rename(arguments: &[Bytes], view: &mut Overlay) -> Result<(), Stop> {
 
 fn renamenx(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
-    if view.get(&from)?.is_none() {
+    if view.entry(&from)?.is_none() {
         return Err(Refusal::NO_SUCH_KEY.into());
     }
-    if view.get(&to)?.is_some() {
+    if view.entry(&to)?.is_some() {
         return Ok(Value::Integer(0));
     }
     rename(arguments, view)?;
@@ -124,8 +125,8 @@ fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     if from == to {
         return Err(Refusal::new("ERR source and destination objects are the same").into());
     }
-    let Some(Entry { value, ttl_ms, .. }) = view.get(&from)?.cloned() else { return Ok(Value::Integer(0)) };
-    if !replaces && view.get(&to)?.is_some() {
+    let Some(Entry { value, ttl_ms, .. }) = view.entry(&from)?.cloned() else { return Ok(Value::Integer(0)) };
+    if !replaces && view.entry(&to)?.is_some() {
         return Ok(Value::Integer(0));
     }
     if !collections::copy(view, &from, &to)? {

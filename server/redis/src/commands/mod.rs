@@ -32,8 +32,9 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::executor::internal::TaskView;
+use drey_core::internal::Entry;
 use drey_core::name::Key;
-use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
+use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::store::StoreError;
 use drey_service::Overlay;
 use drey_service::collections::Failure;
@@ -333,7 +334,7 @@ impl Command {
                 self.keys(arguments).map(exists).sum::<Result<_, Stop>>().map(Value::Integer)
             }
             Action::Read(reply) => {
-                let found = self.keys(arguments).map(|name| Ok(view.get(&key(name)?)?.cloned()));
+                let found = self.keys(arguments).map(|name| Ok(view.entry(&key(name)?)?.cloned()));
                 let found = found.collect::<Result<Vec<_>, Stop>>()?;
                 if self.reads_strings() && found.iter().flatten().any(|entry| entry.collection().is_some()) {
                     return strings::read_texts(self.name, arguments, view);

@@ -2,7 +2,8 @@
 //! its store. So such a command needs no second implementation for scripts.
 
 use bytes::Bytes;
-use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
+use drey_core::operation::Entry;
+use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_service::Overlay;
 
 use super::collections::text::Text;
@@ -15,12 +16,12 @@ pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result
     let mut direct = Direct::default();
     let mut outcome = plan(arguments, &mut direct)?;
     if outcome == Outcome::NeedsRead {
-        direct.first_entry = Some(view.get(&key(&arguments[0])?)?.cloned());
+        direct.first_entry = Some(view.entry(&key(&arguments[0])?)?.cloned());
         outcome = plan(arguments, &mut direct)?;
     }
     let mut succeeded = true;
     for (key, condition) in &direct.compare {
-        let entry = view.get(key)?;
+        let entry = view.entry(key)?;
         succeeded &= match condition {
             Condition::Exists(exists) => entry.is_some() == *exists,
             Condition::VersionIs(version) => entry.map(|entry| entry.version).unwrap_or_default() == *version,
@@ -43,8 +44,8 @@ fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
     let mut result = OpResult { affected: 1, ..OpResult::default() };
     match operation {
         BatchOp::Get { key } => {
-            let found = Text::get(view, key.as_bytes())?.zip(view.get(&key)?.cloned());
-            (result.affected, result.entry) = (0, found.map(|(value, entry)| Entry { value, ..entry }));
+            let found = Text::get(view, key.as_bytes())?.zip(view.entry(&key)?.cloned());
+            (result.affected, result.entry) = (0, found.map(|(value, entry)| Entry { value, ..entry.into() }));
         }
         BatchOp::Put { key, value, ttl_ms } => view.put(&key, value, ttl_ms),
         BatchOp::Replace { key, value } => view.replace(&key, value)?,
@@ -53,7 +54,7 @@ fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
         BatchOp::Increment { key, by } => {
             let before = Text::get(view, key.as_bytes())?.map_or(Ok(0), |value| integer(&value))?;
             view.replace(&key, before.checked_add(by).ok_or(Refusal::OVERFLOW)?.to_string().into())?;
-            result.entry = view.get(&key)?.cloned();
+            result.entry = view.entry(&key)?.cloned().map(Entry::from);
         }
         BatchOp::Append { .. } | BatchOp::DeleteRange { .. } => unreachable!("no other command plans these"),
     }

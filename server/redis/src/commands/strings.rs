@@ -1,8 +1,9 @@
 //! Commands on values.
 
 use bytes::Bytes;
+use drey_core::internal::Entry;
 use drey_core::name::Key;
-use drey_core::operation::{BatchOp, Condition, Entry};
+use drey_core::operation::{BatchOp, Condition};
 use drey_service::Overlay;
 
 use super::collections::text::{Text, span};
@@ -288,7 +289,7 @@ fn getex(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         _ => return Err(Refusal::SYNTAX.into()),
     };
     let value = Text::get(view, &arguments[0])?;
-    if let Some(entry) = view.get(&key)?.cloned() {
+    if let Some(entry) = view.entry(&key)?.cloned() {
         match expiry {
             Some(Some(Expiry::In(ttl_ms))) => drop(view.expire(&key, Some(ttl_ms))?),
             Some(Some(Expiry::Past)) => drop(view.delete(&key)?),

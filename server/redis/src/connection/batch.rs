@@ -9,12 +9,12 @@
 //! two parts.
 
 use bytes::Bytes;
+use drey_core::internal::{Command as CoreCommand, Entry, Reply, Write};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{
-    BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write, WriteId,
-};
+use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
-use drey_service::{Call, buckets, kv};
+use drey_service::internal::{kv, wrong_reply};
+use drey_service::{Call, buckets};
 
 use super::subscriptions::publish::publish_of_script;
 use super::task;
@@ -239,7 +239,7 @@ async fn write(
         if outcome != Outcome::Read {
             return Ok(outcome.reply(succeeded, results));
         }
-        let found: Vec<_> = results.iter().map(|result| result.entry.clone()).collect();
+        let found: Vec<_> = results.iter().map(|result| result.entry.clone().map(|entry| entry.into_plain())).collect();
         reply_to_read(command, arguments, &found)
     });
     Ok(Some(replies.map(Value::from).collect()))
@@ -268,7 +268,7 @@ async fn apply(
         Reply::Delete { existed, .. } | Reply::Expire { existed, .. } => Ok((true, affected(existed))),
         Reply::Batch { results, .. } => Ok((true, results)),
         Reply::Txn { succeeded, results, .. } => Ok((succeeded, results)),
-        other => Err(drey_service::unexpected(&other)),
+        other => Err(wrong_reply(&other)),
     }
 }
 

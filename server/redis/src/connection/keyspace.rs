@@ -4,11 +4,12 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Command, Reply, Write};
 use drey_service::budgets::Resource;
-use drey_service::scan::{Scan, scan};
-use drey_service::{Call, buckets, kv};
+use drey_service::internal::scan::{Scan, scan};
+use drey_service::internal::{kv, wrong_reply};
+use drey_service::{Call, buckets};
 use futures_lite::StreamExt;
 
 use crate::commands::cursors;
@@ -122,7 +123,7 @@ pub(crate) async fn flush(call: &Call, bucket: &BucketName) -> Result<Value, Ref
     let write = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
     match kv::write(call, Command { bucket: bucket.clone(), id: None, write }).await {
         Ok(Reply::DeleteRange { .. }) => Ok(Value::OK),
-        Ok(other) => Err(drey_service::unexpected(&other).into()),
+        Ok(other) => Err(wrong_reply(&other).into()),
         Err(error) => or_empty(bucket, error, Value::OK),
     }
 }

@@ -12,7 +12,7 @@ use crate::value::Value;
 pub(super) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments: &[Bytes]) -> Result<Value, Stop> {
     context.begin_listing(view)?;
     let Step { filter, range, limit } = parse_step(context.owner, &context.bucket, arguments)?;
-    let mut entries = view.scan(&range, limit as usize + 1, true)?;
+    let mut entries = view.entries(&range, limit as usize + 1, true)?;
     let has_more = entries.len() as u64 > limit;
     entries.truncate(limit as usize);
     let last = entries.last().filter(|_| has_more);
@@ -24,6 +24,6 @@ pub(super) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments:
 pub(super) fn keys_in_view(context: &mut Context, view: &mut Overlay, pattern: &Bytes) -> Result<Value, Stop> {
     context.begin_listing(view)?;
     let filter = Filter::new(Some(pattern), None)?;
-    let entries = view.scan(&filter.range(None)?, usize::MAX, true)?;
+    let entries = view.entries(&filter.range(None)?, usize::MAX, true)?;
     Ok(Value::Array(filter.select_at_once(entries, view)?))
 }

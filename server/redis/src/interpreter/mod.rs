@@ -212,8 +212,9 @@ fn keep_waiting(
 ) -> Option<Report> {
     let wait: &Wait = if let Err(Stop::Blocked(blocked)) = reply { &blocked.0 } else { program.waited.as_ref()? };
     let (keys, kind) = (wait.keys.iter().flat_map(key).collect::<Vec<_>>(), wait.kind.parse::<Kind>().ok()?);
-    let has_kind =
-        |key| view.get(key).ok().flatten().and_then(|entry| entry.collection()).is_some_and(|found| found.kind == kind);
+    let has_kind = |key| {
+        view.entry(key).ok().flatten().and_then(|entry| entry.collection()).is_some_and(|found| found.kind == kind)
+    };
     let is_blocked = match reply {
         // Another type at a key ends only the wait of a group.
         Err(Stop::Refused(refusal)) => {

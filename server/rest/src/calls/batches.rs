@@ -1,8 +1,10 @@
 //! The calls for batches and transactions.
 
-use drey_core::operation::{Command, Reply, Write};
+use drey_core::internal::{Command, Reply};
+use drey_core::operation::Write;
+use drey_service::Call;
+use drey_service::internal::{kv, wrong_reply};
 use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
-use drey_service::{Call, kv};
 
 use super::buckets::{BucketPath, IdempotencyHeader};
 use crate::answer::{Json, WithData};
@@ -23,12 +25,12 @@ pub(crate) async fn batch(
     input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Batch>>,
 ) -> Result<WithData<Json<BatchResults>>, Refusal> {
     let Input { path: BucketPath { bucket }, body: JsonBody(batch), id, .. } = input;
-    let write = Write::try_from(batch)?;
+    let write = Write::try_from(batch)?.into();
     match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
         Reply::Batch { version, results } => {
             Ok(WithData(result_bytes(&results), Json(BatchResults::new(version, results))))
         }
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
 }
 
@@ -37,11 +39,11 @@ pub(crate) async fn txn(
     input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Txn>>,
 ) -> Result<WithData<Json<TxnResults>>, Refusal> {
     let Input { path: BucketPath { bucket }, body: JsonBody(txn), id, .. } = input;
-    let write = Write::try_from(txn)?;
+    let write = Write::try_from(txn)?.into();
     match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
         Reply::Txn { succeeded, version, results } => {
             Ok(WithData(result_bytes(&results), Json(TxnResults::new(succeeded, version, results))))
         }
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
 }

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Condition, Reply, Write, WriteId};
+use drey_core::operation::{Condition, WriteId};
 use drey_core::{Error, Version};
+use drey_service::internal::{kv, wrong_reply};
 use drey_service::json::values::TtlMs;
-use drey_service::{Call, TIMEOUT_DEFAULT_MS, history, kv};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, history};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +169,7 @@ pub(crate) async fn get(call: &Call, input: Input<KeyPath, ReadQuery>) -> Result
     let Input { path: KeyPath { bucket, key: PathKey(key) }, query, .. } = input;
     let found = match At::or_version(query.at, query.at_version)? {
         Some(at) => {
-            Box::pin(history::get_at(call, query.read.into(), bucket.0, vec![key], at)).await?.1.pop().flatten()
+            Box::pin(history::entries_at(call, query.read.into(), bucket.0, vec![key], at)).await?.1.pop().flatten()
         }
         None => kv::get(call, query.read.into(), bucket.0, key).await?,
     };
@@ -228,7 +230,7 @@ pub(crate) async fn write_key(
         Reply::Put { applied: false, version, .. } => {
             Err(Refusal::condition_failed(Some(version).filter(|version| version.0 != 0)))
         }
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
 }
 
@@ -271,7 +273,7 @@ pub(crate) async fn expire(
         Reply::Expire { applied: false, .. } => Err(Refusal::condition_failed(None)),
         Reply::Expire { existed: false, .. } => Err(Refusal::key_not_found()),
         Reply::Expire { version, .. } => Ok(Versioned(version, Written { version: version.0 })),
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
 }
 
@@ -286,6 +288,6 @@ pub(crate) async fn delete_key(call: &Call, target: Target, headers: WriteHeader
     match KeyConditions::from(headers).write(call, target, write).await? {
         Reply::Delete { applied: false, .. } => Err(Refusal::condition_failed(None)),
         Reply::Delete { existed, version, .. } => Ok(Deleted { existed, version: version.0 }),
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
 }

@@ -3,13 +3,15 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::internal::{Command, Entry, Page, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::{Command, Entry, Moment, Page, Reply, Write};
-use drey_service::json::values::{JsonData, JsonEntry, data_bytes};
-use drey_service::scan::{Scan, range, scan_at};
-use drey_service::search::Search;
-use drey_service::{Call, history, kv};
+use drey_core::operation::Moment;
+use drey_service::internal::scan::{Scan, range, scan_at};
+use drey_service::internal::search::Search;
+use drey_service::internal::{kv, wrong_reply};
+use drey_service::json::values::{JsonData, JsonEntry};
+use drey_service::{Call, history};
 use futures_lite::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -119,11 +121,11 @@ async fn read_keys(
     }
     let keys = key.into_iter().map(|PathKey(key)| key).collect();
     let found = match at {
-        Some(at) => history::get_at(call, read.into(), bucket, keys, at).await?.1,
+        Some(at) => history::entries_at(call, read.into(), bucket, keys, at).await?.1,
         None => kv::get_many(call, read.into(), bucket, keys).await?,
     };
-    let data_bytes = data_bytes(found.iter().flatten());
-    let entries = found.into_iter().flatten().map(|entry| JsonEntry::new(entry, !keys_only)).collect();
+    let data_bytes = found.iter().flatten().map(Entry::size).sum();
+    let entries = found.into_iter().flatten().map(|entry| JsonEntry::of(entry, !keys_only)).collect();
     Ok(WithData(data_bytes, Json(Entries { entries, ..Entries::default() })))
 }
 
@@ -168,8 +170,8 @@ async fn read_range(
     // This holds the memory of the page until the reply is complete.
     let _part = part;
     let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
-    let data_bytes = data_bytes(&entries);
-    let entries = entries.into_iter().map(|entry| JsonEntry::new(entry, !query.keys_only)).collect();
+    let data_bytes = size_of_all(&entries);
+    let entries = entries.into_iter().map(|entry| JsonEntry::of(entry, !query.keys_only)).collect();
     Ok(WithData(data_bytes, Json(Entries { entries, next, ..Entries::default() })))
 }
 
@@ -182,12 +184,12 @@ async fn search(mut search: Search, count_only: bool, with_values: bool) -> Resu
         let copy = |entry: Entry| Entry { key: entry.key.to_vec().into(), value: entry.value.to_vec().into(), ..entry };
         found.extend(step.entries.into_iter().filter(|_| !count_only).map(copy));
         next = step.searched_to.map(Cursor).or(next).filter(|_| step.has_rest);
-        if next.is_some() && (began.elapsed() >= SEARCH_MAX || data_bytes(&found) >= FOUND_BYTES_ENOUGH) {
+        if next.is_some() && (began.elapsed() >= SEARCH_MAX || size_of_all(&found) >= FOUND_BYTES_ENOUGH) {
             break;
         }
     }
-    let data_bytes = data_bytes(&found);
-    let entries = found.into_iter().map(|entry| JsonEntry::new(entry, with_values)).collect();
+    let data_bytes = size_of_all(&found);
+    let entries = found.into_iter().map(|entry| JsonEntry::of(entry, with_values)).collect();
     Ok(WithData(data_bytes, Json(Entries { entries, count: count_only.then_some(count), next, at_version: None })))
 }
 
@@ -250,6 +252,10 @@ pub(crate) async fn delete(
             let keys = keys.into_iter().map(JsonData).collect();
             Ok(WithData(data_bytes, Json(DeletedRange { deleted, keys, more, version: version.0 })))
         }
-        other => Err(drey_service::unexpected(&other).into()),
+        other => Err(wrong_reply(&other).into()),
     }
+}
+
+fn size_of_all(entries: &[Entry]) -> usize {
+    entries.iter().map(Entry::size).sum()
 }

@@ -2,8 +2,9 @@
 
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
-use drey_service::json::values::{JsonData, data_bytes};
-use drey_service::{Call, kv};
+use drey_service::Call;
+use drey_service::internal::kv;
+use drey_service::json::values::JsonData;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +76,7 @@ pub(crate) async fn get(call: &Call, input: Input<SimplePath>) -> Result<WithDat
     let PathKey(key) = input.path.key;
     let found = kv::get(call, ReadMode::Linearizable, BucketName::DEFAULT, key).await?;
     let entry = found.ok_or_else(Refusal::key_not_found)?;
-    let data_bytes = data_bytes([&entry]);
+    let data_bytes = entry.size();
     let (key, value) = (JsonData(entry.key), JsonData(entry.value));
     let body = SimpleEntry { key, value, version: entry.version.0, ttl_ms: entry.ttl_ms };
     Ok(WithData(data_bytes, Versioned(entry.version, body)))

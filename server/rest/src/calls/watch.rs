@@ -1,12 +1,12 @@
 //! The changes of a bucket as server-sent events.
 
-use drey_core::operation::{Change, ChangeKind, Changes};
+use drey_core::internal::{Change, ChangeKind, Changes};
 use drey_core::{Error, Version};
 use drey_io::calls::watch::Watch;
 use drey_service::Call;
+use drey_service::internal::scan::range;
+use drey_service::internal::watch::{sent_until, watch};
 use drey_service::json::values::{JsonData, JsonEntry};
-use drey_service::scan::range;
-use drey_service::watch::{sent_until, watch};
 use futures_lite::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -82,9 +82,9 @@ pub(crate) struct RemovedKey {
 
 impl From<Change> for JsonChange {
     fn from(change: Change) -> JsonChange {
-        let (version, previous) = (change.version.0, change.previous.map(|entry| JsonEntry::new(entry, true)));
+        let (version, previous) = (change.version.0, change.previous.map(|entry| JsonEntry::of(entry, true)));
         match change.kind {
-            ChangeKind::Put(entry) => JsonChange::Put { entry: JsonEntry::new(entry, true), previous },
+            ChangeKind::Put(entry) => JsonChange::Put { entry: JsonEntry::of(entry, true), previous },
             ChangeKind::Delete(key) => JsonChange::Delete(RemovedKey { key: JsonData(key), version, previous }),
             ChangeKind::Expire(key) => JsonChange::Expire(RemovedKey { key: JsonData(key), version, previous }),
             ChangeKind::Clear => JsonChange::Clear { version },

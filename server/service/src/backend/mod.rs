@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
+use drey_core::internal as typed;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -59,6 +60,18 @@ pub trait Backend: Clone + Unpin + 'static {
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> {
         self.call(operation, timeout_ms)
+    }
+
+    /// Like [`Backend::call_for`], with the engine's types.
+    #[doc(hidden)]
+    fn request(
+        &self,
+        client: ClientId,
+        operation: typed::Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<typed::Reply, Error>> {
+        let asked = self.call_for(client, operation.into(), timeout_ms);
+        async { asked.await.map(typed::Reply::from) }
     }
 
     /// Runs a task at the executor of its bucket, within `timeout_ms`.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
+use drey_core::internal as typed;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -82,6 +83,15 @@ impl Backend for Shards {
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> {
         self.handle.call_for(client, operation, timeout_ms)
+    }
+
+    fn request(
+        &self,
+        client: ClientId,
+        operation: typed::Operation,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<typed::Reply, Error>> {
+        self.handle.request(client, operation, timeout_ms)
     }
 
     fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {

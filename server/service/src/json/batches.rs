@@ -14,7 +14,7 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::values::{JsonData, JsonEntry, JsonKey, TtlMs, data_bytes};
-use crate::scan;
+use crate::keys::scan;
 
 /// Operations in order.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -227,7 +227,7 @@ impl From<OpResult> for JsonResult {
     fn from(result: OpResult) -> JsonResult {
         JsonResult {
             affected: result.affected,
-            entry: result.entry.map(|entry| JsonEntry::new(entry, true)),
+            entry: result.entry.map(|entry| JsonEntry::of(entry.into_plain(), true)),
             keys: result.keys.into_iter().map(JsonData).collect(),
         }
     }

@@ -141,6 +141,12 @@ pub struct JsonEntry {
 impl JsonEntry {
     /// Creates the entry, with or without its value.
     pub fn new(entry: Entry, has_value: bool) -> JsonEntry {
+        JsonEntry::of(entry.into(), has_value)
+    }
+
+    /// Like [`JsonEntry::new`], with the engine's type.
+    #[doc(hidden)]
+    pub fn of(entry: drey_core::internal::Entry, has_value: bool) -> JsonEntry {
         let collection = entry.collection().map(|summary| Box::new(summary_message(summary).into()));
         JsonEntry {
             key: JsonData(entry.key),

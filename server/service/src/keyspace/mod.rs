@@ -5,17 +5,19 @@ mod leases;
 mod pages;
 mod watch;
 
+use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::keyspace::{Header, ImportState, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome};
-use drey_core::operation::{Branch, Command, ExtendedReply, Operation, ReadMode, Reply, Transaction};
+use drey_core::operation::{Branch, ReadMode, Transaction};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
+use drey_io::ClientId;
 use drey_io::calls::Ask;
 use drey_io::runtime;
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
-use crate::{Backend, Call, buckets, unexpected};
+use crate::{Backend, Call, buckets, wrong_reply};
 pub use watch::{Batch, Watcher};
 
 /// The keyspace of callers that have none of their own.
@@ -53,15 +55,15 @@ pub fn own_name(call: &Call) -> Result<BucketName, Error> {
     }
 }
 
-fn outcome(reply: &Reply) -> Result<(Header, Outcome), Error> {
-    match reply.extended() {
-        Some(ExtendedReply::Keyspace { header, outcome }) => Ok((header, outcome)),
-        _ => Err(unexpected(reply)),
+fn outcome(reply: Reply) -> Result<(Header, Outcome), Error> {
+    match reply {
+        Reply::Keyspace { header, outcome } => Ok((header, outcome)),
+        other => Err(wrong_reply(&other)),
     }
 }
 
 fn wrong_outcome() -> Error {
-    unexpected(&Reply::Done)
+    wrong_reply(&Reply::Done)
 }
 
 impl Keyspace<'_> {
@@ -106,20 +108,20 @@ impl Keyspace<'_> {
     }
 
     fn write_operation(self, write: KeyspaceWrite) -> Result<Operation, Error> {
-        Ok(Operation::Write(Command { bucket: self.name.clone(), id: None, write: write.into_write()? }))
+        Ok(Operation::Write(Command { bucket: self.name.clone(), id: None, write: Write::Keyspace(write).checked()? }))
     }
 
     fn read_operation(self, mode: ReadMode, read: KeyspaceRead) -> Operation {
-        Operation::Read(self.group(), mode, read.of(self.name.clone()))
+        Operation::Read(self.group(), mode, ReadOp::of_keyspace(self.name.clone(), read))
     }
 
     async fn ask(self, operation: Operation, is_audited: bool) -> Result<(Header, Outcome), Error> {
         let call = self.call;
-        outcome(&if is_audited { Box::pin(Ask::ask(call, operation)).await } else { call.ask(operation).await }?)
+        outcome(if is_audited { Box::pin(Ask::request(call, operation)).await } else { call.ask(operation).await }?)
     }
 
     async fn read(self, mode: ReadMode, read: KeyspaceRead) -> Result<(Header, Outcome), Error> {
-        outcome(&self.call.ask(self.read_operation(mode, read)).await?)
+        outcome(self.call.ask(self.read_operation(mode, read)).await?)
     }
 
     /// Makes a read whose reply is small, or has its memory already.
@@ -131,7 +133,7 @@ impl Keyspace<'_> {
     ) -> Result<(Header, Outcome), Error> {
         let operation = self.read_operation(mode, read);
         self.call.authorize(&operation)?;
-        outcome(&self.call.backend().call_for(self.call.client().id(), operation, left_ms).await?)
+        outcome(self.call.backend().request(self.call.client().id(), operation, left_ms).await?)
     }
 
     /// Makes a write. The first one creates the keyspace.
@@ -150,7 +152,7 @@ impl Keyspace<'_> {
         buckets::unreserved(self.name.clone())?;
         let create = self.write_operation(KeyspaceWrite::Create { created_ms: runtime::now().wall_ms })?;
         match own_name(self.call).as_ref() == Ok(self.name) {
-            true => self.call.backend().call(create, self.call.left_ms()).await.map(drop),
+            true => self.call.backend().request(ClientId::default(), create, self.call.left_ms()).await.map(drop),
             false => self.ask(create, true).await.map(drop),
         }
     }

@@ -3,10 +3,12 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::{Event, EventsEnd, EventsRead, FIRST_VERSION, Header, KeyspaceRead, Outcome};
-use drey_core::operation::{Operation, ReadMode, Reply};
 use drey_core::{Error, Version};
+use drey_io::ClientId;
 use drey_io::metrics::Watching;
 use drey_io::runtime;
 use futures_lite::future;
@@ -52,7 +54,7 @@ impl Keyspace<'_> {
     /// Creates a watcher, which counts as one of its client's.
     pub fn watch(self, range: KeyRange, from: Version, with_previous: bool) -> Result<Watcher, Error> {
         range.check()?;
-        let (permit, range) = crate::watch::begin(self.call, &range)?;
+        let (permit, range) = crate::keys::watch::begin(self.call, &range)?;
         let mut read = EventsRead::default();
         (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
         (read.watcher, read.bytes_max) = (WATCHERS.fetch_add(1, Relaxed), SMALL_REPLY_BYTES_MAX);
@@ -97,7 +99,7 @@ impl Watcher {
         let left_ms = if self.read.waits { wait_ms } else { TIMEOUT_DEFAULT_MS };
         self.is_waiting = self.read.waits;
         let reply = {
-            let reply = pin!(part.backend().call_for(part.client().id(), operation.clone(), left_ms));
+            let reply = pin!(part.backend().request(part.client().id(), operation.clone(), left_ms));
             let woken = async {
                 interrupt.await;
                 self.wake();
@@ -119,7 +121,7 @@ impl Watcher {
                 return Ok(batch);
             }
             Err(error) if *error.plain() == Error::DeadlineExceeded => return Ok(batch),
-            reply => match outcome(&reply?)? {
+            reply => match outcome(reply?)? {
                 (header, Outcome::Events(events)) => (header, events),
                 _ => return Err(wrong_outcome()),
             },
@@ -154,7 +156,9 @@ impl Watcher {
         if self.is_waiting {
             let (backend, wake) = (self.call.backend().clone(), self.operation(KeyspaceRead::Wake(self.read.watcher)));
             // If this fails, the read ends at its deadline.
-            runtime::spawn_boxed(async move { drop(backend.call(wake, TIMEOUT_DEFAULT_MS).await) });
+            runtime::spawn_boxed(
+                async move { drop(backend.request(ClientId::default(), wake, TIMEOUT_DEFAULT_MS).await) },
+            );
         }
     }
 }

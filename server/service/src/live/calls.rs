@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::internal::{Operation, ReadOp, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::{BatchOp, Operation, ReadOp, Write};
+use drey_core::operation::BatchOp;
 use drey_core::printable::printable;
-use drey_io::metrics::{Protocol, name_of};
+use drey_io::metrics::{Protocol, label_of};
 use drey_io::runtime;
 
 use super::{CALLS_ARE_WATCHED, for_each_watcher};
@@ -52,7 +53,7 @@ impl NotedCall {
         }
         let (bucket, key) = subject(operation);
         let key = key.cloned().unwrap_or_default();
-        Some(Box::new(NotedCall { operation: name_of(operation), protocol, bucket: bucket.cloned(), key, client }))
+        Some(Box::new(NotedCall { operation: label_of(operation), protocol, bucket: bucket.cloned(), key, client }))
     }
 
     /// Sends the ended call to the watchers.
@@ -95,28 +96,26 @@ fn subject(operation: &Operation) -> (Option<&BucketName>, Option<&Bytes>) {
                     compared.or_else(|| first_key(success)).or_else(|| first_key(failure))
                 }
                 Write::System(_) => return (None, None),
-                Write::CreateBucket { .. }
-                | Write::DropBucket { .. }
-                | Write::RenameBucket { .. }
-                | Write::SkipVersions { .. }
-                | Write::OpenSession => None,
+                _ => None,
             };
             (Some(&command.bucket), key)
         }
-        Operation::Read(_, _, read) => match read {
-            ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => (Some(bucket), Some(key.as_bytes())),
-            ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-                (Some(bucket), keys.first().map(|key| key.as_bytes()))
-            }
-            ReadOp::Scan { bucket, range, .. } => (Some(bucket), range.start.as_ref()),
-            ReadOp::DescribeBucket { bucket } => (Some(bucket), None),
-            ReadOp::Changes(read) => (Some(&read.bucket), read.range.start.as_ref()),
-            ReadOp::ScanNext { .. }
-            | ReadOp::ScanEnd { .. }
-            | ReadOp::ListBuckets { .. }
-            | ReadOp::Members
-            | ReadOp::ChangesEnd => (None, None),
-        },
+        Operation::Read(_, _, read) => {
+            let key = match read {
+                ReadOp::Get { key, .. } | ReadOp::GetUpTo { key, .. } | ReadOp::KeyHistory { key, .. } => {
+                    Some(key.as_bytes())
+                }
+                ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
+                    keys.first().map(|key| key.as_bytes())
+                }
+                ReadOp::Scan { range, .. } | ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => {
+                    range.start.as_ref()
+                }
+                ReadOp::Changes(read) => read.range.start.as_ref(),
+                _ => None,
+            };
+            (read.bucket(), key)
+        }
         Operation::Transfer(..) | Operation::Status | Operation::PauseWrites(_) => (None, None),
     }
 }

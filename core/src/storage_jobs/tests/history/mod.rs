@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::name::KeyRange;
 use crate::operation::{
     BatchOp, Change, ChangeKind, Changes, ChangesRead, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, HistoryInfo,
-    Moment, ReadOp, Reply, WatchStep,
+    Moment, ReadOp, Reply,
 };
 use crate::types::Version;
 
@@ -146,8 +146,8 @@ impl Replica {
         let mut all = Vec::new();
         loop {
             let mut reply = self.read(ReadOp::Changes(watch(from).into())).unwrap();
-            while let Some(WatchStep::OnDisk(read)) = reply.carried() {
-                reply = self.read(ExtendedRead::Changes { read }.of(name("h"))).unwrap();
+            while let crate::internal::Reply::ChangesOnDisk(read) = reply.clone().into() {
+                reply = self.read(ExtendedRead::Changes { read: *read }.of(name("h"))).unwrap();
             }
             if let Reply::TooLarge { bytes, read: ReadOp::Changes(read) } = reply {
                 let read = ChangesRead { bytes_max: bytes, ..*read };

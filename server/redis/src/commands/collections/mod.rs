@@ -118,7 +118,7 @@ fn open_any(view: &mut Overlay, name: &Bytes, kinds: &[Kind]) -> Result<Open, St
     let key = key(name)?;
     match view.collection(&key)? {
         Some(collection) if kinds.contains(&collection.kind()) => Ok(Open { key, collection }),
-        None if view.get(&key)?.is_none() => create(view, name, kinds[0]),
+        None if view.entry(&key)?.is_none() => create(view, name, kinds[0]),
         _ => Err(Refusal::WRONG_TYPE.into()),
     }
 }

@@ -85,7 +85,7 @@ fn look_up(view: &mut Overlay, pattern: &[u8], element: &Bytes) -> Result<Option
     };
     Ok(match (view.collection(&name)?, arrow) {
         (Some(hash), Some(arrow)) if hash.kind() == Kind::Hash => hash.get(&rest[arrow + 2..])?,
-        (None, None) => view.get(&name)?.map(|entry| entry.value.clone()),
+        (None, None) => view.entry(&name)?.map(|entry| entry.value.clone()),
         _ => None,
     })
 }

@@ -37,7 +37,7 @@ impl Text {
         let form = match view.collection(&key)? {
             Some(chunks) if chunks.kind() == Kind::Bitmap => Some(Form::Chunks(chunks)),
             Some(_) => return Err(Refusal::WRONG_TYPE.into()),
-            None => view.get(&key)?.map(|entry| Form::Plain(entry.value.clone())),
+            None => view.entry(&key)?.map(|entry| Form::Plain(entry.value.clone())),
         };
         Ok(Text { key, exists: form.is_some(), form: form.unwrap_or(Form::Plain(Bytes::new())) })
     }
@@ -129,10 +129,10 @@ impl Text {
             Form::Plain(bytes) => return Ok(view.replace(&self.key, bytes)?),
             Form::Chunks(chunks) => chunks,
         };
-        let ttl_ms = view.get(&self.key)?.map(|entry| entry.ttl_ms);
+        let ttl_ms = view.entry(&self.key)?.map(|entry| entry.ttl_ms);
         view.save(&self.key, &mut chunks, event)?;
         if let Some(ttl_ms) = ttl_ms
-            && view.get(&self.key)?.is_some_and(|entry| entry.ttl_ms != ttl_ms)
+            && view.entry(&self.key)?.is_some_and(|entry| entry.ttl_ms != ttl_ms)
         {
             view.expire(&self.key, ttl_ms)?;
         }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
-use drey_service::{Call, TimeSlice, kv};
+use drey_service::internal::kv;
+use drey_service::{Call, TimeSlice};
 
 use super::Session;
 use crate::commands::{Action, Invocation, is, key};

@@ -10,7 +10,8 @@ use drey_core::Error;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
-use drey_service::{Call, kv};
+use drey_service::Call;
+use drey_service::internal::kv;
 use futures_lite::future;
 
 use crate::commands::describe::describe;

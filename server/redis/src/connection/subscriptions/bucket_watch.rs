@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Version;
+use drey_core::internal::Change;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::Change;
 use drey_io::calls::watch::Watch;
 use drey_service::Call;
 use drey_service::pattern::CompiledPattern;

@@ -11,7 +11,7 @@ use drey_core::name::BucketName;
 use drey_core::{Error, Version};
 use drey_io::calls::watch::Watch;
 use drey_io::runtime;
-use drey_service::watch::{ChangeStream, ChangesWithCall, watch};
+use drey_service::internal::watch::{ChangeStream, ChangesWithCall, watch};
 use drey_service::{AnyBackend, Call, TIMEOUT_DEFAULT_MS, buckets};
 use futures_lite::{Stream, StreamExt, stream};
 

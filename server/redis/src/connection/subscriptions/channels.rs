@@ -2,8 +2,8 @@
 //! `__keyevent@0__:EVENT` the keys of an event.
 
 use bytes::Bytes;
+use drey_core::internal::{Change, ChangeKind};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{Change, ChangeKind};
 
 use crate::databases::{DATABASES, bucket_named};
 use crate::hub::Subscription;

@@ -6,9 +6,10 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
+use drey_core::internal::Changes;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::Changes;
 use drey_core::{Error, Version};
+use drey_io::ClientId;
 use drey_io::calls::watch::{WAIT, Watch, Watcher};
 use drey_io::metrics::Watching;
 use drey_io::runtime;
@@ -62,7 +63,7 @@ pub async fn watch<B: Backend>(
         let wait_ms = left_ms.min(WAIT.as_millis() as u64);
         let next = match read(&state.call, &state.watching, &mut state.watcher, wait_ms).await {
             // The storage thread was too busy to begin the wait.
-            Err(Error::DeadlineExceeded) => (state.watcher.nothing(), state.call.new_part(0)),
+            Err(Error::DeadlineExceeded) => (state.watcher.no_changes(), state.call.new_part(0)),
             next => next?,
         };
         Ok(Some((next, state)))
@@ -88,16 +89,16 @@ async fn read<B: Backend>(
     mut left_ms: u64,
 ) -> Result<ChangesWithCall<B>, Error> {
     let part = call.new_part(left_ms);
-    let operation = watcher.next()?;
+    let operation = watcher.next_read()?;
     part.authorize(&operation)?;
     part.catch_up().await?;
     if watcher.bytes_max() > SMALL_REPLY_BYTES_MAX {
         part.reserve_reply(watcher.bytes_max(), &mut left_ms).await?;
     }
-    let reply = part.backend().call(operation.clone(), left_ms).await?;
+    let reply = part.backend().request(ClientId::default(), operation.clone(), left_ms).await?;
     // The permission may have been revoked while the read was waiting.
     part.authorize(&operation)?;
-    let changes = watcher.take(reply).inspect_err(|error| {
+    let changes = watcher.take_reply(reply).inspect_err(|error| {
         if matches!(error, Error::Compacted(_)) {
             watching.compacted();
         }

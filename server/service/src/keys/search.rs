@@ -1,17 +1,18 @@
 //! Finds or counts the keys of a range that match a [`Pattern`].
 //!
-//! Each step filters one page of a [scan](mod@crate::scan), so it takes a bounded time, however few
+//! Each step filters one page of a [scan](mod@crate::keys::scan), so it takes a bounded time, however few
 //! keys match.
 
 use bytes::Bytes;
+use drey_core::internal::Entry;
 use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{Entry, Moment};
+use drey_core::operation::Moment;
 use drey_core::{Error, Version, ViewId};
 use futures_lite::StreamExt;
 
+use crate::keys::scan::{Pages, Scan, scan_at};
 use crate::pattern::{Matcher, Pattern};
-use crate::scan::{Pages, Scan, scan_at};
 use crate::{AnyBackend, Call, TimeSlice};
 
 /// A search in progress.

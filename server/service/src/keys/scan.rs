@@ -8,8 +8,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use drey_core::internal::{Operation, Page, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{ExtendedRead, Moment, Operation, Page, ReadMode, ReadOp, Reply};
+use drey_core::operation::{Moment, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, ViewId};
 use drey_io::runtime;
@@ -17,7 +18,7 @@ use futures_lite::Stream;
 
 use crate::budgets::budget::Permit;
 use crate::call::TIMEOUT_DEFAULT_MS;
-use crate::{Backend, Call, unexpected};
+use crate::{Backend, Call, wrong_reply};
 
 /// The options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,13 +72,13 @@ pub async fn scan_at<B: Backend>(
     let Scan { mode, range, limit, reverse, keys_only } = scan;
     let group = group_of(&bucket, call.groups());
     let first = match at {
-        Some(at) => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket),
+        Some(at) => ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at },
         None => ReadOp::Scan { bucket, range, limit, reverse, keys_only },
     };
     start(call, group, mode, first).await
 }
 
-/// Like [`scan`], with the parts of collections: see [`ExtendedRead::Elements`].
+/// Like [`scan`], with the parts of collections: see [`ReadOp::Elements`].
 pub async fn scan_elements<B: Backend>(
     call: &Call<B>,
     bucket: BucketName,
@@ -85,7 +86,7 @@ pub async fn scan_elements<B: Backend>(
     range: KeyRange,
     position: u64,
 ) -> Result<Pages<B>, Error> {
-    start(call, group_of(&bucket, call.groups()), mode, ExtendedRead::Elements { range, position }.of(bucket)).await
+    start(call, group_of(&bucket, call.groups()), mode, ReadOp::Elements { bucket, range, position }).await
 }
 
 async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages<B>, Error> {
@@ -110,7 +111,7 @@ impl<B: Backend> Pages<B> {
             }
             match part.ask(Operation::Read(group, mode, read)).await? {
                 Reply::Page(page) => Ok((page, part)),
-                other => Err(unexpected(&other)),
+                other => Err(wrong_reply(&other)),
             }
         }));
     }

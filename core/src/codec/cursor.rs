@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes};
 use thiserror::Error;
 
-pub(super) const TRUNCATED: DecodeError = DecodeError("the bytes end too early");
+pub(crate) const TRUNCATED: DecodeError = DecodeError("the bytes end too early");
 
 /// The reason why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -1,12 +1,11 @@
 //! Reads and writes of keys, and transactions that read, compute and write.
 
-use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Condition, Entry, Operation, ReadMode, ReadOp, Reply, Write};
-use drey_core::placement::group_of;
+use drey_core::operation::{Command, Condition, Entry, ReadMode, Reply, Write};
 use drey_core::{Error, Version};
 use drey_io::runtime;
 
+use crate::keys::kv;
 use crate::{Backend, Call, Overlay, unexpected};
 
 /// Reads the value of one key. Fails if it has a collection.
@@ -16,8 +15,7 @@ pub async fn get<B: Backend>(
     bucket: BucketName,
     key: Key,
 ) -> Result<Option<Entry>, Error> {
-    let entry = find(call, mode, bucket, key).await?;
-    entry.iter().try_for_each(Entry::check_plain).map(|()| entry)
+    Ok(kv::get(call, mode, bucket, key).await?.map(Entry::from))
 }
 
 /// Reads one key, which may have a [collection](Entry::collection).
@@ -27,11 +25,7 @@ pub async fn find<B: Backend>(
     bucket: BucketName,
     key: Key,
 ) -> Result<Option<Entry>, Error> {
-    let group = group_of(&bucket, call.groups());
-    match call.ask(Operation::Read(group, mode, ReadOp::Get { bucket, key })).await? {
-        Reply::Entry(entry) => Ok(entry),
-        other => Err(unexpected(&other)),
-    }
+    Ok(kv::find(call, mode, bucket, key).await?.map(Entry::from))
 }
 
 /// Reads several keys from one view of the bucket. Returns their entries in the same order.
@@ -41,20 +35,13 @@ pub async fn get_many<B: Backend>(
     bucket: BucketName,
     keys: Vec<Key>,
 ) -> Result<Vec<Option<Entry>>, Error> {
-    if keys.len() > GET_MANY_KEYS_MAX {
-        let count = keys.len();
-        return Err(Error::invalid(format!("{count} keys were requested; the maximum is {GET_MANY_KEYS_MAX}")));
-    }
-    let group = group_of(&bucket, call.groups());
-    match call.ask(Operation::Read(group, mode, ReadOp::GetMany { bucket, keys })).await? {
-        Reply::Entries(entries) => Ok(entries),
-        other => Err(unexpected(&other)),
-    }
+    Ok(kv::get_many(call, mode, bucket, keys).await?.into_iter().map(|entry| entry.map(Entry::from)).collect())
 }
 
 /// Makes any write. [`Write`] says which reply each one gets.
 pub fn write<B: Backend>(call: &Call<B>, command: Command) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
-    call.ask(Operation::Write(command))
+    let asked = kv::write(call, command.into());
+    async { asked.await.map(Reply::from) }
 }
 
 /// Runs a computation on a view of a bucket, and applies its writes only if the entries that it has

@@ -1,0 +1,102 @@
+//! The bytes of the entries in replies.
+//!
+//! ```text
+//! entry  present u8 | [key length u16 | key | value length u32 | value | version u64 | optional ttl]
+//! ```
+//! `present` is 0 or 1. The first bytes of the value then tell whether it stands for a collection. From
+//! format 17 on, 2 says that it is a user's value in spite of them.
+
+use bytes::{BufMut, Bytes};
+
+use crate::codec::{Codec, Cursor, DecodeError};
+use crate::limits::KEY_BYTES_MAX;
+use crate::machine::fields::{put_optional, take_optional, take_value};
+use crate::operation::Entry as PlainEntry;
+use crate::operation::typed::{Content, Entry, Reply};
+use crate::types::Version;
+
+const ABSENT: u8 = 0;
+const PRESENT: u8 = 1;
+const LOOKALIKE: u8 = 2;
+
+fn is_lookalike(entry: &Entry) -> bool {
+    entry.content == Content::Value && Content::guess(&entry.key, &entry.value) == Content::Collection
+}
+
+impl Reply {
+    /// Makes this reply one that a member before format 17 can read. Such a member takes each value that
+    /// begins like a summary for a collection.
+    pub(crate) fn for_older_member(&mut self) {
+        let entries: &mut dyn Iterator<Item = &mut Entry> = match self {
+            Reply::Put { previous: entry, .. } | Reply::Delete { previous: entry, .. } | Reply::Entry(entry) => {
+                &mut entry.iter_mut()
+            }
+            Reply::Entries(entries) => &mut entries.iter_mut().flatten(),
+            Reply::Page(page) => &mut page.entries.iter_mut(),
+            _ => return,
+        };
+        entries.filter(|entry| is_lookalike(entry)).for_each(|entry| entry.content = Content::Collection);
+    }
+}
+
+pub(super) fn put_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
+    let Some(entry) = entry else { return out.put_u8(ABSENT) };
+    out.put_u8(if is_lookalike(entry) { LOOKALIKE } else { PRESENT });
+    put_fields(&entry.key, &entry.value, entry.version, entry.ttl_ms, out);
+}
+
+/// Appends an entry whose place tells what it holds.
+pub(super) fn put_plain_entry(entry: Option<&PlainEntry>, out: &mut Vec<u8>) {
+    let Some(entry) = entry else { return out.put_u8(ABSENT) };
+    out.put_u8(PRESENT);
+    put_fields(&entry.key, &entry.value, entry.version, entry.ttl_ms, out);
+}
+
+fn put_fields(key: &[u8], value: &[u8], version: Version, ttl_ms: Option<u64>, out: &mut Vec<u8>) {
+    out.put_u16_le(u16::try_from(key.len()).expect("keys are short"));
+    out.put_slice(key);
+    out.put_u32_le(u32::try_from(value.len()).expect("values are bounded"));
+    out.put_slice(value);
+    out.put_u64_le(version.0);
+    put_optional(ttl_ms, out);
+}
+
+pub(super) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeError> {
+    let is_value = match input.u8()? {
+        ABSENT => return Ok(None),
+        PRESENT => false,
+        LOOKALIKE => true,
+        _ => return Err(DecodeError("unknown kind of entry")),
+    };
+    let key_len = usize::from(input.u16()?);
+    if key_len > KEY_BYTES_MAX {
+        return Err(DecodeError("a key of a bad length"));
+    }
+    let key = input.take(key_len)?;
+    // Without a key, it is a whole reply or a part of an export, which can have many values.
+    let value = if key.is_empty() { Bytes::take(input, 0)? } else { take_value(input)? };
+    let content = Content::guess(&key, &value);
+    if is_value && content != Content::Collection {
+        return Err(DecodeError("an entry has a flag that it does not need"));
+    }
+    let content = if is_value { Content::Value } else { content };
+    Ok(Some(Entry { key, value, version: Version(input.u64()?), ttl_ms: take_optional(input)?, content }))
+}
+
+/// The entries of a history are never collections.
+impl Codec for Entry {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.key.put(out);
+        self.value.put(out);
+        self.version.put(out);
+        self.ttl_ms.put(out);
+    }
+
+    fn take(input: &mut Cursor, depth: usize) -> Result<Entry, DecodeError> {
+        PlainEntry::take(input, depth).map(PlainEntry::into_plain)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.key.encoded_len() + self.value.encoded_len() + self.version.encoded_len() + self.ttl_ms.encoded_len()
+    }
+}

@@ -1,0 +1,122 @@
+//! The format of the cluster that each write needs.
+
+use bytes::Bytes;
+
+use crate::codec::Codec;
+use crate::limits::FORMER_VALUE_BYTES_MAX;
+use crate::machine::history::Step;
+use crate::machine::writes::batch_op::came_with_ranges;
+use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::typed::{Command, Write};
+use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp, WriteId};
+use crate::system::SystemWrite;
+use crate::wire::format::{
+    FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES,
+    FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
+};
+
+impl Command {
+    /// Returns the format of the cluster that brought this command. Until the cluster is raised to
+    /// it, no node may write the command.
+    pub fn format(&self) -> u16 {
+        let of_id = match self.id {
+            None => return self.write.format(),
+            Some(id) if self.session_owner().or(WriteId::key_owner(id)).is_some() => FORMAT_WITH_OWNERS,
+            Some(id) if id.is_keyed() => FORMAT_WITH_RANGES,
+            Some(_) => FORMAT_OLDEST,
+        };
+        self.write.format().max(of_id)
+    }
+}
+
+impl Write {
+    /// A new write needs a new format: members of the former version cannot read it. So this has no
+    /// default arm.
+    fn format(&self) -> u16 {
+        let has_large_values = match self {
+            Write::Put { value, condition, .. } => is_large(value) || condition.iter().any(compares_large),
+            Write::Delete { condition, .. } | Write::Expire { condition, .. } => condition.iter().any(compares_large),
+            Write::Batch { ops } => ops.iter().any(sets_large),
+            Write::Txn { compare, success, failure } => {
+                compare.iter().any(|(_, condition)| compares_large(condition))
+                    || success.iter().chain(failure).any(sets_large)
+            }
+            Write::Transaction(transaction) => has_large(transaction),
+            _ => false,
+        };
+        match self {
+            _ if has_large_values => FORMAT_WITH_KEYSPACES,
+            Write::System(write) => write.format_needed(),
+            Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
+            Write::Keyspace(
+                KeyspaceWrite::Create { .. }
+                | KeyspaceWrite::Compact { .. }
+                | KeyspaceWrite::Import { .. }
+                | KeyspaceWrite::Transaction { .. }
+                | KeyspaceWrite::Grant { .. }
+                | KeyspaceWrite::Revoke { .. }
+                | KeyspaceWrite::Renew { .. },
+            ) => FORMAT_WITH_KEYSPACES,
+            Write::Replay { steps, .. } if replays_keyspace(steps) => FORMAT_WITH_KEYSPACES,
+            Write::CreateWithHistory { .. }
+            | Write::SetHistory { .. }
+            | Write::Compact { .. }
+            | Write::Replay { .. }
+            | Write::Transaction(_) => FORMAT_WITH_HISTORY,
+            Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
+            Write::DeleteRange { .. } | Write::Expire { condition: Some(_), .. } => FORMAT_WITH_RANGES,
+            // Older programs refuse a bucket with a bound, and their state would lack it.
+            Write::CreateBucket { max_bytes: Some(_), .. } => FORMAT_WITH_RANGES,
+            Write::Batch { .. } | Write::Txn { .. } if self.any_op(came_with_ranges) => FORMAT_WITH_RANGES,
+            Write::CreateBucket { .. }
+            | Write::DropBucket { .. }
+            | Write::Put { .. }
+            | Write::Delete { .. }
+            | Write::Expire { .. }
+            | Write::OpenSession
+            | Write::Batch { .. }
+            | Write::Txn { .. } => FORMAT_OLDEST,
+        }
+    }
+}
+
+impl SystemWrite {
+    fn format_needed(&self) -> u16 {
+        match self {
+            SystemWrite::RaiseFormat { format, .. } => *format,
+            SystemWrite::CreateIdentity { .. } | SystemWrite::RevokeIdentity { .. } => FORMAT_WITH_IDENTITIES,
+            SystemWrite::Move { .. } => FORMAT_WITH_MOVES,
+            SystemWrite::GiveVote { .. } | SystemWrite::Join { never_votes: true, .. } => FORMAT_WITH_READ_REPLICAS,
+            SystemWrite::Join { .. } | SystemWrite::Leave { .. } | SystemWrite::Left { .. } => FORMAT_OLDEST,
+        }
+    }
+}
+
+fn replays_keyspace(steps: &Bytes) -> bool {
+    Vec::<Step>::from_bytes(steps.clone()).is_ok_and(|steps| steps.iter().any(Step::needs_keyspaces))
+}
+
+fn is_large(value: &Bytes) -> bool {
+    value.len() > FORMER_VALUE_BYTES_MAX
+}
+
+fn compares_large(condition: &Condition) -> bool {
+    matches!(condition, Condition::ValueIs(value) if is_large(value))
+}
+
+fn sets_large(op: &BatchOp) -> bool {
+    matches!(op, BatchOp::Put { value, .. } | BatchOp::Replace { value, .. } | BatchOp::Append { value, .. } if is_large(value))
+}
+
+fn has_large(Transaction { compare, success, failure }: &Transaction) -> bool {
+    let in_comparison = |comparison: &Comparison| match comparison {
+        Comparison::Key { condition, .. } => compares_large(condition),
+        Comparison::Range { operand, .. } => matches!(operand, Operand::Value(value) if is_large(value)),
+    };
+    let in_op = |op: &TransactionOp| match op {
+        TransactionOp::Op(op) => sets_large(op),
+        TransactionOp::Transaction(nested) => has_large(nested),
+        _ => false,
+    };
+    compare.iter().any(in_comparison) || success.iter().chain(failure).any(in_op)
+}

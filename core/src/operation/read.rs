@@ -1,0 +1,234 @@
+//! Reads. `storage_jobs::reader` answers them.
+
+#[cfg(doc)]
+use super::ReadMode;
+use super::keyspace::KeyspaceRead;
+#[cfg(doc)]
+use super::typed::{Changes, Page};
+use super::typed::{Entry, Reply};
+use super::{ChangesRead, Moment};
+use crate::name::{BucketName, Key, KeyRange};
+use crate::types::{Version, ViewId};
+
+/// All reads.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum ReadOp {
+    /// Reads one key. Returns [`Reply::Entry`].
+    Get {
+        /// The bucket.
+        bucket: BucketName,
+        /// The key.
+        key: Key,
+    },
+    /// Reads one key, if its entry has at most `bytes_max` bytes. Returns [`Reply::Entry`] or
+    /// [`Reply::TooLarge`], so that a caller can limit its memory without knowing the size of the
+    /// value.
+    GetUpTo {
+        /// The bucket.
+        bucket: BucketName,
+        /// The key.
+        key: Key,
+        /// The maximum size of the key and its value.
+        bytes_max: usize,
+    },
+    /// Reads several keys from one state. Returns [`Reply::Entries`].
+    GetMany {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys, at most [`crate::limits::GET_MANY_KEYS_MAX`].
+        keys: Vec<Key>,
+    },
+    /// Reads several keys from one state, if their entries have at most `bytes_max` bytes. Returns
+    /// [`Reply::Entries`] or [`Reply::TooLarge`].
+    GetManyUpTo {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys, at most [`crate::limits::GET_MANY_KEYS_MAX`].
+        keys: Vec<Key>,
+        /// The maximum size of all keys and values.
+        bytes_max: usize,
+    },
+    /// Starts a scan. Returns its first page as [`Reply::Page`].
+    Scan {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys to return.
+        range: KeyRange,
+        /// The maximum number of entries in all pages. 0: there is no limit.
+        limit: u64,
+        /// Whether to return the last key first.
+        reverse: bool,
+        /// Whether to leave the values empty.
+        keys_only: bool,
+    },
+    /// Returns the next page of a scan as [`Reply::Page`]. The mode must be [`ReadMode::Local`],
+    /// because all pages show the state of the first one.
+    ScanNext {
+        /// [`Page::next`] of the previous page.
+        view: ViewId,
+    },
+    /// Ends a scan before its last page. Returns [`Reply::Done`].
+    ScanEnd {
+        /// [`Page::next`] of the previous page.
+        view: ViewId,
+    },
+    /// Describes the group's buckets whose names begin with `prefix`. Returns [`Reply::Buckets`].
+    ListBuckets {
+        /// The beginning of the names. It may be empty.
+        prefix: String,
+    },
+    /// Describes one bucket. Returns [`Reply::Buckets`] with one element.
+    DescribeBucket {
+        /// The bucket.
+        bucket: BucketName,
+    },
+    /// Reads the members of the cluster from the system group. Returns [`Reply::Members`].
+    Members,
+    /// Reads changes, or waits for one until its deadline. Returns [`Reply::Changes`] or
+    /// [`Reply::ChangesForgotten`].
+    ///
+    /// The mode must be [`ReadMode::Local`], except to find out where a watch begins: without
+    /// [`ChangesRead::from`], a linearizable read returns a version after all acknowledged writes.
+    Changes(Box<ChangesRead>),
+    /// Ends the wait of the [`ReadOp::Changes`] with the same ticket. Only for the shard itself.
+    ChangesEnd,
+    /// Reads changes of a history from the store. Only for the shard itself.
+    StoredChanges(Box<ChangesRead>),
+    /// Reads keys of a past state. Returns [`Reply::EntriesAt`].
+    GetAt {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys. Without any, the read only finds the version of a time.
+        keys: Vec<Key>,
+        /// The state.
+        at: Moment,
+        /// With a larger reply, it returns [`Reply::TooLarge`].
+        bytes_max: usize,
+    },
+    /// Like [`ReadOp::Scan`], for a past state.
+    ScanAt {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys to return.
+        range: KeyRange,
+        /// The maximum number of entries in all pages. 0: there is no limit.
+        limit: u64,
+        /// Whether to return the last key first.
+        reverse: bool,
+        /// Whether to leave the values empty.
+        keys_only: bool,
+        /// The state.
+        at: Moment,
+    },
+    /// Reads the versions of a key. Returns [`Reply::KeyHistory`].
+    KeyHistory {
+        /// The bucket.
+        bucket: BucketName,
+        /// The key.
+        key: Key,
+        /// Returns only lower versions.
+        before: Option<Version>,
+        /// The maximum number of versions. 0: as many as a page holds.
+        limit: u64,
+        /// With a larger reply, it returns [`Reply::TooLarge`].
+        bytes_max: usize,
+    },
+    /// Describes the histories of buckets of one group. Returns [`Reply::Histories`].
+    Histories {
+        /// The bucket whose permission the read needs.
+        bucket: BucketName,
+        /// The buckets.
+        buckets: Vec<BucketName>,
+        /// With a larger reply, it returns [`Reply::TooLarge`].
+        bytes_max: usize,
+    },
+    /// Scans a whole bucket from one view. If it has history, the first pages have the parts of that:
+    /// see [`Entry::history_part`]. Otherwise it is like [`ReadOp::Elements`].
+    Export {
+        /// The bucket.
+        bucket: BucketName,
+    },
+    /// Like [`ReadOp::Scan`], with the parts of each collection in its place: see [`Entry::collection_part`].
+    Elements {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys to return.
+        range: KeyRange,
+        /// The number of elements to skip in the first collection.
+        position: u64,
+    },
+    /// A read of a keyspace. Returns [`Reply::Keyspace`].
+    Keyspace {
+        /// The bucket.
+        bucket: BucketName,
+        /// The read.
+        read: Box<KeyspaceRead>,
+        /// With a larger reply, it returns [`Reply::TooLarge`].
+        bytes_max: usize,
+    },
+}
+
+impl ReadOp {
+    /// Returns a read of a keyspace, without a limit for its reply.
+    pub fn of_keyspace(bucket: BucketName, read: KeyspaceRead) -> ReadOp {
+        ReadOp::Keyspace { bucket, read: Box::new(read), bytes_max: usize::MAX }
+    }
+
+    /// Returns this read with a limit for the size of its reply, if it can have one.
+    #[must_use]
+    pub fn up_to(mut self, bytes: usize) -> ReadOp {
+        match self {
+            ReadOp::Get { bucket, key } => ReadOp::GetUpTo { bucket, key, bytes_max: bytes },
+            ReadOp::GetMany { bucket, keys } => ReadOp::GetManyUpTo { bucket, keys, bytes_max: bytes },
+            ReadOp::GetUpTo { ref mut bytes_max, .. }
+            | ReadOp::GetManyUpTo { ref mut bytes_max, .. }
+            | ReadOp::GetAt { ref mut bytes_max, .. }
+            | ReadOp::KeyHistory { ref mut bytes_max, .. }
+            | ReadOp::Histories { ref mut bytes_max, .. }
+            | ReadOp::Keyspace { ref mut bytes_max, .. } => {
+                *bytes_max = bytes;
+                self
+            }
+            _ => self,
+        }
+    }
+
+    /// Returns the limit for the size of its reply, if it has one.
+    pub fn bytes_max(&self) -> Option<usize> {
+        match self {
+            ReadOp::GetUpTo { bytes_max, .. } | ReadOp::GetManyUpTo { bytes_max, .. } => Some(*bytes_max),
+            ReadOp::GetAt { bytes_max, .. }
+            | ReadOp::KeyHistory { bytes_max, .. }
+            | ReadOp::Histories { bytes_max, .. }
+            | ReadOp::Keyspace { bytes_max, .. } => (*bytes_max < usize::MAX).then_some(*bytes_max),
+            _ => None,
+        }
+    }
+
+    /// Returns `reply`, or [`Reply::TooLarge`] if it exceeds this read's limit.
+    pub fn bound(&self, reply: Reply) -> Reply {
+        let Some(bytes_max) = self.bytes_max() else { return reply };
+        let bytes = match &reply {
+            Reply::Entries(entries) => entries.iter().flatten().map(Entry::size).sum(),
+            reply => reply.single_bytes(),
+        };
+        if bytes > bytes_max { Reply::TooLarge { bytes, read: Box::new(self.clone()) } } else { reply }
+    }
+
+    /// Returns whether only the [`StorageWorker`](crate::storage_jobs::StorageWorker) can answer this
+    /// read, in the order of its jobs. A view has no recent changes.
+    pub fn needs_worker(&self) -> bool {
+        match self {
+            ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_) | KeyspaceRead::Wake(_)),
+            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesEnd),
+        }
+    }
+
+    /// Returns whether this read can wait for a change.
+    pub(crate) fn is_watch(&self) -> bool {
+        match self {
+            ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_)),
+            read => matches!(read, ReadOp::Changes(_)),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The errors for which [`Error`] has no variant. Each is one of its variants with a certain text, which
+//! nodes exchange and which must never change. No other code looks at these texts.
+
+use std::fmt::Display;
+
+use crate::error::Error;
+use crate::name::BucketName;
+use crate::operation::keyspace::Refusal;
+use crate::types::Version;
+
+const FUTURE_VERSION: &str = "the bucket has not reached ";
+const NO_HISTORY: &str = "there is no history of ";
+const KEY_NOT_FOUND: &str = "the key does not exist";
+const LEASE_NOT_FOUND: &str = "the lease does not exist";
+const LEASE_EXISTS: &str = "the lease exists already";
+const TOO_MANY_KEYS: &str = "the ranges of the transaction have too many keys: use smaller ones";
+
+/// Why a request failed, where the variant of its [`Error`] does not tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The bucket has not reached a version or a time.
+    FutureVersion,
+    /// The bucket has no history.
+    NoHistory,
+    /// Only keyspaces have this error.
+    Keyspace(Refusal),
+}
+
+impl Reason {
+    /// Returns the reason of an error, if it has one.
+    pub fn of(error: &Error) -> Option<Reason> {
+        Some(match error.plain() {
+            Error::Refused(why) if why.starts_with(FUTURE_VERSION) => Reason::FutureVersion,
+            Error::Refused(why) if why.starts_with(NO_HISTORY) => Reason::NoHistory,
+            Error::Refused(why) if why == LEASE_EXISTS => Reason::Keyspace(Refusal::LeaseExists),
+            Error::NotFound(why) if why == KEY_NOT_FOUND => Reason::Keyspace(Refusal::KeyNotFound),
+            Error::NotFound(why) if why == LEASE_NOT_FOUND => Reason::Keyspace(Refusal::LeaseNotFound),
+            Error::InvalidArgument(why) if why == TOO_MANY_KEYS => Reason::Keyspace(Refusal::TooManyKeys),
+            _ => return None,
+        })
+    }
+}
+
+impl Error {
+    /// Returns the [`Error::Refused`] with the code `future_version`.
+    pub fn future_version(moment: impl Display, current: Version) -> Error {
+        Error::Refused(format!("{FUTURE_VERSION}{moment}, which is in the future: its version is {current}"))
+    }
+
+    /// Returns the [`Error::Refused`] with the code `no_history`.
+    pub fn no_history(bucket: &BucketName) -> Error {
+        Error::Refused(format!(
+            "{NO_HISTORY}bucket {:?}: `drey history {bucket} --keep 7d` keeps its changes from now on",
+            bucket.as_str()
+        ))
+    }
+}
+
+impl Refusal {
+    /// Recognizes a refusal.
+    pub fn of(error: &Error) -> Option<Refusal> {
+        match Reason::of(error)? {
+            Reason::Keyspace(refusal) => Some(refusal),
+            Reason::FutureVersion | Reason::NoHistory => None,
+        }
+    }
+
+    /// Returns the error.
+    pub fn error(self) -> Error {
+        match self {
+            Refusal::KeyNotFound => Error::NotFound(KEY_NOT_FOUND.to_owned()),
+            Refusal::LeaseNotFound => Error::NotFound(LEASE_NOT_FOUND.to_owned()),
+            Refusal::LeaseExists => Error::Refused(LEASE_EXISTS.to_owned()),
+            Refusal::TooManyKeys => Error::invalid(TOO_MANY_KEYS),
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! The calls on keys, which work alike for all protocols.
+
+pub mod kv;
+pub mod scan;
+pub mod search;
+pub mod watch;

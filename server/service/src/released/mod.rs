@@ -1,0 +1,7 @@
+//! The calls that take or return core's released operations. Each converts them, and makes the call of the
+//! same name in [`crate::keys`].
+
+pub mod kv;
+pub mod scan;
+pub mod search;
+pub mod watch;
