@@ -167,7 +167,7 @@ pub(crate) struct CopyOutputs {
 }
 
 impl CopyOutputs {
-    pub fn warn(&mut self, group: GroupId, peer: NodeId, problem: CopyProblem) {
+    pub(crate) fn warn(&mut self, group: GroupId, peer: NodeId, problem: CopyProblem) {
         if self.warnings.len() < WARNINGS_MAX {
             self.warnings.push(CopyWarning { group, peer, problem });
         }

@@ -99,19 +99,19 @@ pub(crate) struct DiskSpaces {
 
 impl DiskSpaces {
     /// Updates the disk space of this node. Returns the level if it has changed.
-    pub fn update(&mut self, space: DiskSpace) -> Option<DiskSpaceLevel> {
+    pub(crate) fn update(&mut self, space: DiskSpace) -> Option<DiskSpaceLevel> {
         let level = space.level(self.level);
         self.own = space;
         (std::mem::replace(&mut self.level, level) != level).then_some(level)
     }
 
     /// The disk space of this node.
-    pub fn own(&self) -> (DiskSpace, DiskSpaceLevel) {
+    pub(crate) fn own(&self) -> (DiskSpace, DiskSpaceLevel) {
         (self.own, self.level)
     }
 
     /// Records the report of a peer.
-    pub fn reported(&mut self, peer: NodeId, level: DiskSpaceLevel, now_ms: u64) {
+    pub(crate) fn reported(&mut self, peer: NodeId, level: DiskSpaceLevel, now_ms: u64) {
         match level {
             DiskSpaceLevel::Enough => _ = self.peers.remove(&peer),
             level => _ = self.peers.insert(peer, (level, now_ms + REPORT_VALID_MS)),
@@ -119,7 +119,7 @@ impl DiskSpaces {
     }
 
     /// Returns the level to report to the leaders now, if a report is due.
-    pub fn tick(&mut self, now_ms: u64) -> Option<DiskSpaceLevel> {
+    pub(crate) fn tick(&mut self, now_ms: u64) -> Option<DiskSpaceLevel> {
         self.peers.retain(|_, (_, until_ms)| now_ms < *until_ms);
         let (level, at_ms) = self.last_report;
         let is_due = self.level != DiskSpaceLevel::Enough && now_ms >= at_ms + REPORT_EVERY_MS;
@@ -131,29 +131,29 @@ impl DiskSpaces {
     }
 
     /// The last known level of a peer.
-    pub fn of_peer(&self, peer: NodeId) -> DiskSpaceLevel {
+    pub(crate) fn of_peer(&self, peer: NodeId) -> DiskSpaceLevel {
         self.peers.get(&peer).map_or(DiskSpaceLevel::Enough, |(level, _)| *level)
     }
 
     /// Returns whether this node has too little disk space to accept entries.
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.level == DiskSpaceLevel::Exhausted
     }
 
     /// Returns whether this node has less free disk space than its reserve.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.level != DiskSpaceLevel::Enough
     }
 
     /// The used part of the reserve, and the number of refused writes.
-    pub fn limit(&self) -> LimitStatus {
+    pub(crate) fn limit(&self) -> LimitStatus {
         let DiskSpace { free_bytes, reserve_bytes } = self.own;
         let used = reserve_bytes.saturating_sub(free_bytes);
         LimitStatus { name: "disk_reserve", used, max: reserve_bytes, refused: self.refused }
     }
 
     /// Decides about a write to a group that `own` leads, by the disk space of the group's voters.
-    pub fn judge(&self, command: &Command, own: NodeId, voters: impl FnOnce() -> Vec<NodeId>) -> Verdict {
+    pub(crate) fn judge(&self, command: &Command, own: NodeId, voters: impl FnOnce() -> Vec<NodeId>) -> Verdict {
         if self.level == DiskSpaceLevel::Enough && self.peers.is_empty() {
             return Verdict::Accept;
         }

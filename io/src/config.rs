@@ -22,7 +22,7 @@ use crate::shard::handle::ShardHandle;
 use crate::store::Engine;
 
 /// The default of [`Config::min_free_disk`], in bytes.
-pub const MIN_FREE_DISK: u64 = 256 << 20;
+pub(crate) const MIN_FREE_DISK: u64 = 256 << 20;
 
 /// Serves a connection of a client, on the executor that calls it. If the connection is not
 /// admitted, it must get the reason in its own protocol, and be closed.

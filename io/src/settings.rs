@@ -35,7 +35,7 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    pub fn store(&self) -> PathBuf {
+    pub(crate) fn store(&self) -> PathBuf {
         self.data.join("store")
     }
 }

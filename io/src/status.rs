@@ -122,7 +122,7 @@ impl NodeStatus {
 impl Shared {
     /// Returns the status of the node, given those of its shards. Runs on executors, so it must not
     /// make calls that can block.
-    pub fn status(&self, shards: Vec<ShardStatus>) -> NodeStatus {
+    pub(crate) fn status(&self, shards: Vec<ShardStatus>) -> NodeStatus {
         let mut reachable: Vec<NodeId> = shards.iter().flat_map(|shard| shard.reachable.iter().copied()).collect();
         reachable.sort_unstable();
         reachable.dedup();

@@ -5,7 +5,7 @@ use std::process::Command;
 const VARIABLE: &str = "DREY_TEST_CHILD";
 
 /// Returns the command that runs only the calling test, in a process where [`is_child`] is true.
-pub fn this_test() -> Command {
+pub(crate) fn this_test() -> Command {
     // The test harness names each thread after its test.
     let thread = std::thread::current();
     let mut command = Command::new(std::env::current_exe().unwrap());
@@ -14,12 +14,12 @@ pub fn this_test() -> Command {
 }
 
 /// Returns whether [`this_test`] has started this process.
-pub fn is_child() -> bool {
+pub(crate) fn is_child() -> bool {
     std::env::var_os(VARIABLE).is_some()
 }
 
 /// Runs the body of the calling test in a process without other tests.
-pub fn alone(body: impl FnOnce()) {
+pub(crate) fn alone(body: impl FnOnce()) {
     if is_child() {
         return body();
     }

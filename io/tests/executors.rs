@@ -10,14 +10,14 @@ use drey_io::{
 };
 
 /// The time limit of each step. It is long, because the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-pub fn loopback() -> SocketAddr {
+pub(crate) fn loopback() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
 /// Starts one executor with one body.
-pub fn one<S, F, T>(body: S) -> Executors<T>
+pub(crate) fn one<S, F, T>(body: S) -> Executors<T>
 where
     S: FnOnce(ExecutorContext) -> F + Send + 'static,
     F: Future<Output = T> + 'static,
@@ -27,7 +27,7 @@ where
 }
 
 /// Returns the results of all executors. Panics if they do not end in time.
-pub fn join<T: Send + 'static>(executors: Executors<T>) -> Vec<T> {
+pub(crate) fn join<T: Send + 'static>(executors: Executors<T>) -> Vec<T> {
     let (sender, joined) = mpsc::channel();
     thread::spawn(move || sender.send(executors.join()));
     let results = joined.recv_timeout(PATIENCE).expect("the executors hang");
@@ -35,7 +35,7 @@ pub fn join<T: Send + 'static>(executors: Executors<T>) -> Vec<T> {
 }
 
 /// Runs one body to the end, on its own executor.
-pub fn run<S, F, T>(body: S) -> T
+pub(crate) fn run<S, F, T>(body: S) -> T
 where
     S: FnOnce(ExecutorContext) -> F + Send + 'static,
     F: Future<Output = T> + 'static,
@@ -45,7 +45,7 @@ where
 }
 
 /// Listens on a port that the system chooses. The connections arrive in the mailbox.
-pub fn listen() -> (Listener, Mailbox<Connection>) {
+pub(crate) fn listen() -> (Listener, Mailbox<Connection>) {
     let (sender, connections) = mailbox(1_024);
     let bound = BoundListener::bind(loopback()).unwrap();
     let admissions = Admissions::new(ConnectionLimits { unidentified: 1_000, clients: 0, peers: 0 }, 1);

@@ -8,7 +8,7 @@ use tokio::net::TcpSocket;
 ///
 /// A socket stays bound to it without listening. So the system gives the port to no other test, also
 /// while a node is down, but a node can still bind it.
-pub fn reserve_address() -> String {
+pub(crate) fn reserve_address() -> String {
     static RESERVED: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

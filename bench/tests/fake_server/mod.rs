@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The behaviour of a server. Requests are numbered from 0 over all connections.
-pub struct Behaviour {
+pub(crate) struct Behaviour {
     /// Returns when to answer request `number`, which arrived at `now`.
     pub answer_at: Box<dyn Fn(u64, Instant) -> Instant + Send + Sync>,
     /// Returns the gRPC status of the reply to request `number`.
@@ -38,10 +38,10 @@ pub struct Behaviour {
 type OnPut = Box<dyn Fn(&Bytes) + Send + Sync>;
 
 /// The committed index of every group on every server.
-pub const COMMITTED: u64 = 5;
+pub(crate) const COMMITTED: u64 = 5;
 
 /// The leader that a server reports.
-pub enum Leader {
+pub(crate) enum Leader {
     /// No leader.
     Unknown,
     /// The server itself.
@@ -66,7 +66,7 @@ impl Default for Behaviour {
 }
 
 /// A server on its own thread. Dropping it stops the server.
-pub struct FakeServer {
+pub(crate) struct FakeServer {
     /// The server's address, `host:port`.
     pub endpoint: String,
     shared: Arc<Shared>,
@@ -91,7 +91,7 @@ struct State {
 
 /// Counts of what a server received.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     pub connections: u64,
     pub puts: u64,
     pub keys: usize,
@@ -99,12 +99,12 @@ pub struct Seen {
 }
 
 impl FakeServer {
-    pub fn start(behaviour: Behaviour) -> Self {
+    pub(crate) fn start(behaviour: Behaviour) -> Self {
         Self::start_on(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), behaviour)
     }
 
     /// Starts a server on an existing listener.
-    pub fn start_on(listener: std::net::TcpListener, behaviour: Behaviour) -> Self {
+    pub(crate) fn start_on(listener: std::net::TcpListener, behaviour: Behaviour) -> Self {
         listener.set_nonblocking(true).unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let shared =
@@ -126,7 +126,7 @@ impl FakeServer {
     }
 
     /// Returns the counts so far.
-    pub fn seen(&self) -> Seen {
+    pub(crate) fn seen(&self) -> Seen {
         let state = self.shared.state.lock().unwrap();
         let mut value_lengths: Vec<usize> = state.value_lengths.iter().copied().collect();
         value_lengths.sort_unstable();

@@ -24,20 +24,20 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub fn is_small(&self) -> bool {
+    pub(super) fn is_small(&self) -> bool {
         self.former.max(self.value.map(<[u8]>::len)).unwrap_or(0).saturating_add(self.key.len())
             <= BUFFERED_CELL_BYTES_MAX
     }
 
-    pub fn removed(&self) -> Totals {
+    pub(super) fn removed(&self) -> Totals {
         self.former.map(|len| Totals::of_cell(self.key.len() + len)).unwrap_or_default()
     }
 
-    pub fn added(&self) -> Totals {
+    pub(super) fn added(&self) -> Totals {
         self.value.map(|value| Totals::of_cell(self.key.len() + value.len())).unwrap_or_default()
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_string(self.key, out);
         for len in [self.former, self.value.map(<[u8]>::len)] {
             put_number(len.map_or(0, |len| len as u64 + 1), out);
@@ -46,14 +46,14 @@ impl<'a> Change<'a> {
     }
 
     #[inline]
-    pub fn decode(input: &mut Fields<'a>) -> Result<Change<'a>, DecodeError> {
+    pub(super) fn decode(input: &mut Fields<'a>) -> Result<Change<'a>, DecodeError> {
         let (key, former, len) = (input.string()?, input.length()?.checked_sub(1), input.length()?.checked_sub(1));
         let change = Change { key, former, value: len.map(|len| input.bytes(len)).transpose()? };
         if change.is_small() { Ok(change) } else { Err(DecodeError("a buffered change is too large")) }
     }
 
     /// Returns the changes of a buffer, the oldest first.
-    pub fn all(buffer: &'a [u8]) -> impl Iterator<Item = Result<Change<'a>, DecodeError>> {
+    pub(super) fn all(buffer: &'a [u8]) -> impl Iterator<Item = Result<Change<'a>, DecodeError>> {
         let mut input = Fields { record: buffer, position: 0 };
         iter::from_fn(move || (!input.is_at_end()).then(|| Change::decode(&mut input)))
     }

@@ -46,7 +46,7 @@ pub(super) enum Edit<'a> {
 }
 
 impl<'a> Edit<'a> {
-    pub fn encode(&self, table: usize, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, table: usize, out: &mut Vec<u8>) {
         let kind = match self {
             Edit::Put(Target::Key, _) => SET,
             Edit::Put(Target::Before(_), _) => INSERT,
@@ -143,7 +143,7 @@ impl Head {
     }
 
     /// Repeats the edits of a [`Collection`](super::Collection).
-    pub fn repeat(&mut self, pages: &dyn Pages, edits: Bytes, unused: &mut Vec<Subtree>) -> super::Result<()> {
+    pub(crate) fn repeat(&mut self, pages: &dyn Pages, edits: Bytes, unused: &mut Vec<Subtree>) -> super::Result<()> {
         let mut input = Fields { record: &edits, position: 0 };
         while !input.is_at_end() {
             let (table, edit) = Edit::decode(&edits, &mut input)

@@ -18,19 +18,19 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    pub fn is_at_end(&self) -> bool {
+    pub(super) fn is_at_end(&self) -> bool {
         self.position == self.record.len()
     }
 
     #[inline(always)]
-    pub fn byte(&mut self) -> Result<u8, DecodeError> {
+    pub(super) fn byte(&mut self) -> Result<u8, DecodeError> {
         let byte = *self.record.get(self.position).ok_or(TRUNCATED)?;
         self.position += 1;
         Ok(byte)
     }
 
     #[inline(always)]
-    pub fn number(&mut self) -> Result<u64, DecodeError> {
+    pub(super) fn number(&mut self) -> Result<u64, DecodeError> {
         let (mut number, mut shift) = (0, 0);
         while shift < 63 {
             let byte = self.byte()?;
@@ -44,18 +44,18 @@ impl<'a> Fields<'a> {
     }
 
     #[inline(always)]
-    pub fn length(&mut self) -> Result<usize, DecodeError> {
+    pub(super) fn length(&mut self) -> Result<usize, DecodeError> {
         Ok(usize::try_from(self.number()?).unwrap_or(usize::MAX))
     }
 
     #[inline(always)]
-    pub fn string(&mut self) -> Result<&'a [u8], DecodeError> {
+    pub(super) fn string(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.length()?;
         self.bytes(len)
     }
 
     #[inline(always)]
-    pub fn bytes(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+    pub(super) fn bytes(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let string = self.record[self.position..].get(..len).ok_or(TRUNCATED)?;
         self.position += len;
         Ok(string)

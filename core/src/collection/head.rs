@@ -30,37 +30,37 @@ impl Kind {
 }
 
 impl Head {
-    pub fn new(kind: Kind) -> Head {
+    pub(crate) fn new(kind: Kind) -> Head {
         Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect() }
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.tables[ELEMENTS].totals.count
     }
 
     /// Returns whether its key exists. Only a stream outlives its last element.
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         self.kind == Kind::Stream || self.len() > 0
     }
 
     /// Returns its size without a stream's pending entries, which may grow while a full bucket drains.
-    pub fn user_bytes(&self) -> u64 {
+    pub(crate) fn user_bytes(&self) -> u64 {
         self.tables.iter().take(super::stream::PENDING).map(|root| root.totals.bytes).sum()
     }
 
-    pub fn summary(&self) -> Summary {
+    pub(crate) fn summary(&self) -> Summary {
         Summary::new(self.kind, self.len(), self.tables.iter().map(|root| root.totals.bytes).sum())
     }
 
     /// Returns all its stored pages.
-    pub fn subtrees(&self) -> Vec<Subtree> {
+    pub(crate) fn subtrees(&self) -> Vec<Subtree> {
         let mut subtrees = Vec::new();
         self.tables.iter().for_each(|root| root.list_below(&mut subtrees));
         subtrees
     }
 
     /// Passes on the changed pages, and returns the bytes of the head.
-    pub fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
+    pub(crate) fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
         let mut out = Vec::with_capacity(64 + self.tables.iter().map(|root| root.record.len()).sum::<usize>());
         self.summary().put_fields(&mut out);
         for root in &mut self.tables {
@@ -70,7 +70,7 @@ impl Head {
         out.into()
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Head, DecodeError> {
+    pub(crate) fn decode(bytes: Bytes) -> Result<Head, DecodeError> {
         let kind = Summary::of_head(&bytes).ok_or(DecodeError("a head without a type and a size"))?.kind;
         let mut input = bytes.slice(FIELDS_BYTES..);
         let tables = (0..kind.tables()).map(|_| Page::take(&mut input).map(Arc::new)).collect::<Result<_, _>>()?;

@@ -126,12 +126,12 @@ impl Cell {
 }
 
 impl Finger {
-    pub const FIRST: Finger = Finger { position: 0, rank: 0, offset: 0 };
+    pub(super) const FIRST: Finger = Finger { position: 0, rank: 0, offset: 0 };
 }
 
 impl Totals {
     /// Returns those of a cell whose key and value have these bytes.
-    pub fn of_cell(bytes: usize) -> Totals {
+    pub(super) fn of_cell(bytes: usize) -> Totals {
         Totals { count: 1, bytes: (bytes + OVERHEAD_BYTES) as u64 }
     }
 }
@@ -153,7 +153,7 @@ impl Sub for Totals {
 }
 
 impl Item<'_> {
-    pub fn ranks(&self) -> Range<u64> {
+    pub(super) fn ranks(&self) -> Range<u64> {
         self.place.rank..self.place.rank + self.totals.count
     }
 }
@@ -180,7 +180,7 @@ impl Page {
     }
 
     /// Checks the page at the beginning of these bytes, and takes it from them.
-    pub fn take(bytes: &mut Bytes) -> Decoded<Page> {
+    pub(crate) fn take(bytes: &mut Bytes) -> Decoded<Page> {
         let page = Page::open(bytes.clone(), 0, Totals::default())?;
         let (mut totals, mut end) = (Totals::default(), page.start);
         let impossible = page.decode_until(Finger::FIRST, |item| {
@@ -190,7 +190,7 @@ impl Page {
         if impossible.is_some() { Err(IMPOSSIBLE) } else { Ok(Page { totals, record: bytes.split_to(end), ..page }) }
     }
 
-    pub fn load(pages: &dyn Pages, id: u64) -> Result<Page> {
+    pub(crate) fn load(pages: &dyn Pages, id: u64) -> Result<Page> {
         Ok(Page::take(&mut pages.read(id)?).map_err(|error| damaged(id, error))?)
     }
 
@@ -385,7 +385,7 @@ impl Page {
         edited.into_iter().for_each(|page| page.list_below(out));
     }
 
-    pub fn list_below(&self, out: &mut Vec<Subtree>) {
+    pub(crate) fn list_below(&self, out: &mut Vec<Subtree>) {
         if self.height > 0 {
             self.items(&(0..u64::MAX)).iter().flatten().for_each(|link| self.list(link, out));
         }

@@ -50,7 +50,7 @@ pub(super) struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
-    pub fn new(pages: &'a dyn Pages, unused: &'a mut Vec<Subtree>) -> Editor<'a> {
+    pub(super) fn new(pages: &'a dyn Pages, unused: &'a mut Vec<Subtree>) -> Editor<'a> {
         Editor { pages, unused, buffer_bytes_max: Knob::TreeBufferBytes.or(BUFFER_BYTES_MAX) }
     }
 }

@@ -47,7 +47,7 @@ codec! { enum Step { 0: Op(op), 1: Edit { key, new, event, edits }, 2: Rename { 
 
 impl Step {
     /// Returns the size that the limit of a batch counts.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match self {
             Step::Op(op) => op_bytes(op),
             Step::Edit { key, event, edits, .. } => key.as_bytes().len() + event.len() + edits.len(),

@@ -26,29 +26,29 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub fn steps(&self) -> u64 {
+    pub(super) fn steps(&self) -> u64 {
         self.steps.load(Relaxed)
     }
 
-    pub fn begin_command(&self, time_check: TimeCheck) {
+    pub(super) fn begin_command(&self, time_check: TimeCheck) {
         self.time_check.get_or_init(|| time_check);
         self.restart();
     }
 
     /// Counts the next steps as those of a new command.
-    pub fn restart(&self) {
+    pub(super) fn restart(&self) {
         self.steps_before_command.store(self.steps(), Relaxed);
         self.check_at_steps.store(self.steps() + STEPS_PER_CHECK, Relaxed);
     }
 
     /// Counts steps that were taken. The next [`Meter::spend`] checks them.
-    pub fn count(&self, steps: u64) {
+    pub(super) fn count(&self, steps: u64) {
         self.steps.store(self.steps().saturating_add(steps), Relaxed);
     }
 
     /// Counts steps before they are taken. Fails if the command must stop instead.
     #[inline]
-    pub fn spend(&self, steps: u64) -> Result<(), Error> {
+    pub(super) fn spend(&self, steps: u64) -> Result<(), Error> {
         let total = self.steps().saturating_add(steps);
         if total >= self.check_at_steps.load(Relaxed) {
             self.check(total)?;

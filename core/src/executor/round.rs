@@ -41,7 +41,7 @@ impl Default for RoundSize {
 }
 
 impl RoundSize {
-    pub fn won(&mut self) {
+    pub(crate) fn won(&mut self) {
         self.0 = (self.0 + self.0.div_ceil(4)).min(Knob::RoundTasks.or(TASKS_MAX));
     }
 
@@ -49,12 +49,12 @@ impl RoundSize {
     ///
     /// Clients that wait for their replies form two groups: one has its round while the other is on the
     /// network. With unequal groups, little of this work overlaps, and nothing else evens them out.
-    pub fn balanced(self, answered: usize, waiting: usize) -> RoundSize {
+    pub(crate) fn balanced(self, answered: usize, waiting: usize) -> RoundSize {
         let mean = (answered + waiting).div_ceil(2).max(Knob::BalancedTasks.or(BALANCED_TASKS_MIN));
         if waiting > mean + mean / 8 { RoundSize(self.0.min(mean)) } else { self }
     }
 
-    pub fn lost(&mut self, tasks: usize) {
+    pub(crate) fn lost(&mut self, tasks: usize) {
         self.0 = (tasks / 2).max(1);
     }
 }
@@ -125,12 +125,12 @@ pub(crate) struct RoundWrite {
 }
 
 impl RoundWrite {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.edits.steps.is_empty()
     }
 
     /// Sets the time of a write that has waited behind a fence. One without effects only moves the clock.
-    pub fn schedule(&mut self, stamp_ms: u64) {
+    pub(crate) fn schedule(&mut self, stamp_ms: u64) {
         self.stamp_ms = Some(stamp_ms);
         if self.is_empty() {
             self.edits.compare.clear();
@@ -138,7 +138,7 @@ impl RoundWrite {
     }
 
     /// Returns the write, without its receipts. Without collections, it is one that older members read.
-    pub fn take_write(&mut self) -> Result<Write, Error> {
+    pub(crate) fn take_write(&mut self) -> Result<Write, Error> {
         let edits = std::mem::take(&mut self.edits);
         if self.uses_collections {
             return Write::Edits(edits).checked();

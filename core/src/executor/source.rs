@@ -140,7 +140,7 @@ pub(super) struct Reads {
 }
 
 impl Source {
-    pub fn new(
+    pub(super) fn new(
         view: Arc<StateView>,
         group: GroupId,
         bucket: BucketName,
@@ -152,24 +152,24 @@ impl Source {
         Source { view, group, bucket, moment, reads: Reads::default(), shared }
     }
 
-    pub fn begin_command(&self, time_check: TimeCheck) {
+    pub(super) fn begin_command(&self, time_check: TimeCheck) {
         locked(&self.shared.pages).copied_bytes_of_command = 0;
         self.shared.meter.begin_command(time_check);
     }
 
-    pub fn meter(&self) -> &Meter {
+    pub(super) fn meter(&self) -> &Meter {
         &self.shared.meter
     }
 
     /// Returns the size of the bucket, if that is full and has no history.
-    pub fn full_bucket(&self) -> Option<FullBucket> {
+    pub(super) fn full_bucket(&self) -> Option<FullBucket> {
         let catalog = self.view.catalog(self.group).ok()?;
         let max_bytes = catalog.bucket(&self.bucket).ok()?.max_bytes?;
         let bytes = catalog.bounded_size(&self.bucket)?;
         (bytes >= max_bytes && !catalog.has_history(&self.bucket)).then_some(FullBucket { max_bytes, bytes })
     }
 
-    pub fn take_reads(&mut self) -> Reads {
+    pub(super) fn take_reads(&mut self) -> Reads {
         let mut pages = locked(&self.shared.pages);
         self.reads.bytes += mem::take(&mut pages.bytes_of_task);
         pages.other_bytes_of_task = 0;
@@ -178,7 +178,7 @@ impl Source {
         mem::take(&mut self.reads)
     }
 
-    pub fn pages(&self) -> Result<ViewPages, Error> {
+    pub(super) fn pages(&self) -> Result<ViewPages, Error> {
         let catalog = self.view.catalog(self.group).map_err(|error| Error::NotReady(error.to_string()))?;
         if catalog.has_history(&self.bucket) {
             return Err(Error::no_collections(&self.bucket));
@@ -190,12 +190,12 @@ impl Source {
         })
     }
 
-    pub fn default_ttl_ms(&self) -> Option<u64> {
+    pub(super) fn default_ttl_ms(&self) -> Option<u64> {
         self.view.catalog(self.group).ok()?.bucket(&self.bucket).ok()?.default_ttl_ms
     }
 
     /// Returns the entry of a key, and the head of its collection.
-    pub fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<Head>)>, Unread> {
+    pub(super) fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<Head>)>, Unread> {
         let (record, key) = (self.find(key)?, key.as_bytes());
         let bytes = key.len() + record.as_ref().map_or(0, |record| record.value.len());
         self.reads.count(bytes)?;
@@ -207,7 +207,7 @@ impl Source {
     }
 
     /// Returns the version of a key, or 0 if it does not exist.
-    pub fn version(&mut self, key: &Key) -> Result<Version, Unread> {
+    pub(super) fn version(&mut self, key: &Key) -> Result<Version, Unread> {
         let record = self.find(key)?;
         self.reads.count(key.as_bytes().len())?;
         Ok(record.map_or(Version(0), |record| record.version))
@@ -235,7 +235,7 @@ impl Source {
     }
 
     /// Returns the first `limit` entries of a range. 0 means all.
-    pub fn scan(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
+    pub(super) fn scan(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
         let Source { view, bucket, reads, .. } = self;
         reads.has_scanned = true;
         let scan = view.catalog(self.group).map(|catalog| catalog.scan(bucket, range, limit as u64, false, keys_only));

@@ -53,14 +53,14 @@ struct Waiting {
 }
 
 impl Waiters {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let Waiters { queues, all, count, touched: _, now_ms: _, sweep_ms: _ } = self;
         // The others follow from `all`. If they did not, the executor would stay, and the simulator would notice.
         all.is_empty() && queues.is_empty() && *count == 0
     }
 
     /// Forgets the waiters that have not returned in time.
-    pub fn advance(&mut self, now_ms: u64) {
+    pub(crate) fn advance(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
         if now_ms >= self.sweep_ms {
             self.sweep_ms = now_ms + SWEEP_MS;

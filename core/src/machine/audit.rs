@@ -28,17 +28,17 @@ pub(super) type Headers = BTreeMap<Bytes, ValueHeader>;
 
 impl Audit {
     /// Explains all records of a range, and returns them.
-    pub fn take_range(&mut self, (start, end): StoreRange) -> Vec<(Bytes, Bytes)> {
+    pub(super) fn take_range(&mut self, (start, end): StoreRange) -> Vec<(Bytes, Bytes)> {
         self.unexplained.extract_if(Bytes::from(start)..Bytes::from(end), |_, _| true).collect()
     }
 
     /// Explains a record that must exist.
-    pub fn require(&mut self, key: &[u8], by: &str) {
+    pub(super) fn require(&mut self, key: &[u8], by: &str) {
         let exists = self.unexplained.remove(key).is_some();
         self.ensure(exists, || format!("{by} lacks its record \"{}\"", key.escape_ascii()));
     }
 
-    pub fn ensure(&mut self, holds: bool, finding: impl FnOnce() -> String) {
+    pub(super) fn ensure(&mut self, holds: bool, finding: impl FnOnce() -> String) {
         if !holds {
             self.findings.push(finding());
         }

@@ -15,7 +15,7 @@ use crate::types::NodeId;
 impl RaftNode {
     /// Proposes changes of the configuration. Several changes go through a joint configuration,
     /// which [`Self::leave_joint`] must end. Does nothing unless [`Self::is_settled`].
-    pub fn propose_change(&mut self, changes: &[Change]) {
+    pub(crate) fn propose_change(&mut self, changes: &[Change]) {
         let single = |change: &Change| {
             let (kind, id) = match change {
                 Change::AddLearner(id) => (ConfChangeType::AddLearnerNode, id),
@@ -35,7 +35,7 @@ impl RaftNode {
     }
 
     /// Proposes to end a joint configuration.
-    pub fn leave_joint(&mut self) {
+    pub(crate) fn leave_joint(&mut self) {
         self.propose_v2(ConfChangeV2::default());
     }
 
@@ -49,22 +49,22 @@ impl RaftNode {
 
     /// Whether this leader can propose a change: it has applied every change that its log may hold,
     /// and is not handing over the leadership.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.is_leader() && !self.is_handing_over() && !self.raw.raft.has_pending_conf()
     }
 
     /// Whether this leader's log may hold a configuration change that it has not applied.
-    pub fn may_hold_change(&self) -> bool {
+    pub(crate) fn may_hold_change(&self) -> bool {
         self.is_leader() && self.raw.raft.has_pending_conf()
     }
 
     /// Whether a leadership transfer is in progress.
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()
     }
 
     /// Whether a member's log is nearly as long as this leader's, and grows with it.
-    pub fn has_caught_up(&self, id: NodeId) -> bool {
+    pub(crate) fn has_caught_up(&self, id: NodeId) -> bool {
         /// How many entries a member that keeps up may lack.
         const BEHIND_MAX: u64 = 1_000;
         let last = self.raw.raft.raft_log.last_index();
@@ -81,7 +81,7 @@ impl RaftNode {
     }
 
     /// The current configuration.
-    pub fn configuration(&self) -> Configuration {
+    pub(crate) fn configuration(&self) -> Configuration {
         Configuration::sorted(self.raw.raft.prs().conf().to_conf_state())
     }
 
@@ -102,7 +102,7 @@ impl RaftNode {
         state.ok()
     }
 
-    pub fn voters(&self) -> Vec<NodeId> {
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
         let mut voters: Vec<NodeId> = self.raw.raft.prs().conf().voters().ids().iter().map(NodeId).collect();
         voters.sort_unstable();
         voters
@@ -110,11 +110,11 @@ impl RaftNode {
 
     /// Whether these members are a quorum. A joint configuration needs a majority of both sets of
     /// voters.
-    pub fn is_quorum(&self, members: &[NodeId]) -> bool {
+    pub(crate) fn is_quorum(&self, members: &[NodeId]) -> bool {
         self.raw.raft.prs().has_quorum(&members.iter().map(|member| member.0).collect())
     }
 
-    pub fn learners(&self) -> Vec<NodeId> {
+    pub(crate) fn learners(&self) -> Vec<NodeId> {
         let mut learners: Vec<NodeId> = self.raw.raft.prs().conf().learners().iter().copied().map(NodeId).collect();
         learners.sort_unstable();
         learners

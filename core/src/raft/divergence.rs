@@ -78,13 +78,13 @@ pub(crate) struct Diverged {
 
 impl RaftNode {
     /// Whether this member has committed entries that differ from its leader's.
-    pub fn is_diverged(&self) -> bool {
+    pub(crate) fn is_diverged(&self) -> bool {
         self.present_divergence().is_some()
     }
 
     /// Returns a report once for each leader from which this member has diverged, as soon as the
     /// last common entry is known.
-    pub fn take_news_of_divergence(&mut self) -> Option<Diverged> {
+    pub(crate) fn take_news_of_divergence(&mut self) -> Option<Diverged> {
         let leader = self.leader()?;
         let (committed, term) = (self.committed(), self.raw.raft.term);
         let found = self.divergence.as_mut().filter(|found| found.term == term && !found.is_reported)?;
@@ -98,7 +98,7 @@ impl RaftNode {
     }
 
     /// Returns the last entry that this member and its leader have in common, if that is known.
-    pub fn last_common(&self) -> Option<LogIndex> {
+    pub(crate) fn last_common(&self) -> Option<LogIndex> {
         match self.present_divergence()?.common {
             LastCommon::At(index) => Some(LogIndex(index)),
             _ => None,
@@ -106,7 +106,7 @@ impl RaftNode {
     }
 
     /// Returns the snapshot that must replace this member's log and state. All of it has arrived.
-    pub fn take_replacement(&mut self) -> Option<SnapshotMeta> {
+    pub(crate) fn take_replacement(&mut self) -> Option<SnapshotMeta> {
         self.replacement.take()
     }
 

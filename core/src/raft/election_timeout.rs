@@ -31,39 +31,39 @@ pub(super) struct ElectionTimeout {
 }
 
 impl ElectionTimeout {
-    pub fn new(group: GroupId, seed: u64, base_ticks: usize) -> ElectionTimeout {
+    pub(super) fn new(group: GroupId, seed: u64, base_ticks: usize) -> ElectionTimeout {
         let computed_for = (u64::MAX, StateRole::Follower, 0);
         ElectionTimeout { group, seed, base_ticks, retries: 0, computed_for, leader: raft::INVALID_ID, ticks: 0 }
     }
 
     /// The timeout, in ticks.
-    pub fn ticks(&self) -> usize {
+    pub(super) fn ticks(&self) -> usize {
         self.ticks
     }
 
     /// The term that the last update has seen.
-    pub fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         self.computed_for.0
     }
 
     /// An election began, or the leader named a new term.
-    pub fn term_changed(&mut self) {
+    pub(super) fn term_changed(&mut self) {
         self.retries = 0;
     }
 
     /// The timeout has expired without a change of term.
-    pub fn expired(&mut self) {
+    pub(super) fn expired(&mut self) {
         self.retries += 1;
     }
 
     /// Makes the next update compute a new timeout, since it depends on who votes.
-    pub fn voters_changed(&mut self) {
+    pub(super) fn voters_changed(&mut self) {
         self.leader = u64::MAX;
     }
 
     /// Replaces the timeout that raft-rs drew. It stays the same as long as term, role, leader and
     /// voters do.
-    pub fn update(&mut self, raft: &mut Raft<LogInMemory>) {
+    pub(super) fn update(&mut self, raft: &mut Raft<LogInMemory>) {
         let wait = (raft.term, raft.state, self.retries);
         let leader = if raft.state == StateRole::Follower { raft.leader_id } else { raft::INVALID_ID };
         if wait != self.computed_for || leader != self.leader {

@@ -44,7 +44,7 @@ impl RaftNode {
 
     /// Returns whether no request waits for a message of this member: it only tells the commit
     /// index, or asks a member to confirm a read that quicker ones will confirm.
-    pub fn can_wait(&self, message: &super::Message) -> bool {
+    pub(crate) fn can_wait(&self, message: &super::Message) -> bool {
         let message = &message.0;
         match message.get_msg_type() {
             MessageType::MsgAppend => message.entries.is_empty(),

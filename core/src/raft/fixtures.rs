@@ -9,7 +9,7 @@ use crate::log::{HardState, LogEntry};
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// Describes a member whose log is truncated up to its last entry, at index 5 and of term 3.
-pub fn config(id: u64, voters: &[u64]) -> RaftConfig {
+pub(super) fn config(id: u64, voters: &[u64]) -> RaftConfig {
     RaftConfig {
         node: NodeId(id),
         group: GroupId(1),
@@ -30,7 +30,7 @@ pub fn config(id: u64, voters: &[u64]) -> RaftConfig {
 
 /// Creates a member of a group of three. `log` says how many entries each term has. Only the first
 /// entry is truncated, and all entries up to `commit` are applied.
-pub fn with_log(id: u64, log: &[(usize, u64)], commit: u64) -> RaftNode {
+pub(super) fn with_log(id: u64, log: &[(usize, u64)], commit: u64) -> RaftNode {
     let terms = log.iter().flat_map(|&(count, term)| std::iter::repeat_n(Term(term), count));
     let entry =
         |(index, term)| LogEntry { index: LogIndex(index), term, kind: 0, context: Bytes::new(), data: Bytes::new() };

@@ -11,48 +11,48 @@ use crate::types::{LogIndex, NodeId};
 
 impl RaftNode {
     /// Tells Raft that the link to a peer broke.
-    pub fn unreachable(&mut self, peer: NodeId) {
+    pub(crate) fn unreachable(&mut self, peer: NodeId) {
         self.raw.report_unreachable(peer.0);
         self.adjust_election();
     }
 
     /// Returns whether a node is a member of the group.
-    pub fn has_peer(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_peer(&self, peer: NodeId) -> bool {
         self.raw.raft.prs().get(peer.0).is_some()
     }
 
     /// Returns whether a peer needs a snapshot.
-    pub fn wants_snapshots(&self) -> bool {
+    pub(crate) fn wants_snapshots(&self) -> bool {
         self.raw.raft.store().wants_snapshots()
     }
 
     /// Returns the peers that need a snapshot.
-    pub fn take_wanted_snapshots(&mut self) -> BTreeSet<NodeId> {
+    pub(crate) fn take_wanted_snapshots(&mut self) -> BTreeSet<NodeId> {
         self.raw.raft.mut_store().take_wanted_snapshots()
     }
 
     /// Makes an open snapshot available for a peer, or withdraws it. Raft's next append to the peer
     /// becomes a snapshot.
-    pub fn offer_snapshot(&mut self, peer: NodeId, meta: Option<&SnapshotMeta>) {
+    pub(crate) fn offer_snapshot(&mut self, peer: NodeId, meta: Option<&SnapshotMeta>) {
         let meta = meta.and_then(|meta| Some((meta, Configuration::decode(&meta.configuration).ok()?.0)));
         self.raw.raft.mut_store().offer_snapshot(peer, meta);
     }
 
     /// Sends a peer the entries that it lacks, or the snapshot that was just offered, unless
     /// something is on its way already.
-    pub fn send_append(&mut self, peer: NodeId) {
+    pub(crate) fn send_append(&mut self, peer: NodeId) {
         if self.is_leader() && self.raw.raft.prs().get(peer.0).is_some() {
             self.raw.raft.send_append(peer.0);
         }
     }
 
     /// Whether Raft has taken a snapshot that no ready has handed out yet.
-    pub fn has_new_snapshot(&self) -> bool {
+    pub(crate) fn has_new_snapshot(&self) -> bool {
         self.raw.raft.raft_log.unstable.snapshot.is_some()
     }
 
     /// Tells Raft that the transfer of a snapshot has ended.
-    pub fn snapshot_sent(&mut self, peer: NodeId, arrived: bool) {
+    pub(crate) fn snapshot_sent(&mut self, peer: NodeId, arrived: bool) {
         let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.raw.report_snapshot(peer.0, status);
         self.adjust_election();
@@ -69,7 +69,7 @@ impl RaftNode {
     /// snapshot. Members that have not acknowledged their snapshot yet are included. None if no
     /// member's log continues within the entries that are not truncated here. Known to a leader
     /// only.
-    pub fn matched_by_others(&self) -> Option<LogIndex> {
+    pub(crate) fn matched_by_others(&self) -> Option<LogIndex> {
         let (own, truncated) = (self.raw.raft.id, self.truncated().0);
         let progress = self.raw.raft.prs().iter().filter(|(id, _)| **id != own && self.is_leader());
         let has = |(id, progress): (&u64, &raft::Progress)| match progress.state {
@@ -81,7 +81,7 @@ impl RaftNode {
     }
 
     /// Returns how far each member's log is known to match. Known to a leader only.
-    pub fn matched(&self) -> Vec<(NodeId, LogIndex)> {
+    pub(crate) fn matched(&self) -> Vec<(NodeId, LogIndex)> {
         if !self.is_leader() {
             return Vec::new();
         }
@@ -92,7 +92,7 @@ impl RaftNode {
     }
 
     /// Returns how far a member's log is known to match. Known to a leader only.
-    pub fn matched_by(&self, peer: NodeId) -> LogIndex {
+    pub(crate) fn matched_by(&self, peer: NodeId) -> LogIndex {
         let progress = self.raw.raft.prs().get(peer.0).filter(|_| self.is_leader());
         LogIndex(progress.map_or(0, |progress| progress.matched))
     }

@@ -32,7 +32,7 @@ struct Snapshots {
 }
 
 impl LogInMemory {
-    pub fn new(
+    pub(super) fn new(
         hard_state: raft::eraftpb::HardState,
         configuration: ConfState,
         truncated: (LogIndex, Term),
@@ -51,7 +51,7 @@ impl LogInMemory {
     }
 
     /// Adds entries and drops those that they replace.
-    pub fn append(&mut self, new: &[Entry]) {
+    pub(super) fn append(&mut self, new: &[Entry]) {
         let Some(first) = new.first() else { return };
         assert!(first.index > self.truncated.0.0 && first.index <= self.last() + 1, "a gap in the log");
         while self.last() >= first.index {
@@ -61,7 +61,7 @@ impl LogInMemory {
     }
 
     /// Drops entries up to `index`, which must be applied and durable in the store.
-    pub fn truncate(&mut self, index: LogIndex) {
+    pub(super) fn truncate(&mut self, index: LogIndex) {
         while let Some(first) = self.entries.front()
             && first.index <= index.0
         {
@@ -71,46 +71,46 @@ impl LogInMemory {
     }
 
     /// Replaces the whole log by a snapshot.
-    pub fn restore(&mut self, snapshot: &Snapshot) {
+    pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         let meta = snapshot.get_metadata();
         self.entries.clear();
         self.truncated = (LogIndex(meta.index), Term(meta.term));
         self.configuration = meta.get_conf_state().clone();
     }
 
-    pub fn truncated(&self) -> (LogIndex, Term) {
+    pub(super) fn truncated(&self) -> (LogIndex, Term) {
         self.truncated
     }
 
-    pub fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.truncated.0.0 + self.entries.len() as u64
     }
 
     /// Returns the entries from `first` to `last`, both included, as far as they are in memory.
-    pub fn entries_between(&self, first: LogIndex, last: LogIndex) -> impl Iterator<Item = &Entry> {
+    pub(super) fn entries_between(&self, first: LogIndex, last: LogIndex) -> impl Iterator<Item = &Entry> {
         let begin = self.entries.partition_point(|entry| entry.index < first.0);
         self.entries.iter().skip(begin).take_while(move |entry| entry.index <= last.0)
     }
 
     /// Returns about how many bytes the entries after `index` have, up to `last`.
-    pub fn bytes_between(&self, index: LogIndex, last: LogIndex) -> u64 {
+    pub(super) fn bytes_between(&self, index: LogIndex, last: LogIndex) -> u64 {
         let begin = self.entries.partition_point(|entry| entry.index <= index.0);
         let between = self.entries.range(begin..).take_while(|entry| entry.index <= last.0);
         between.map(|entry| entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES).sum()
     }
 
     /// Returns the peers that Raft wanted a snapshot for since the last call.
-    pub fn take_wanted_snapshots(&mut self) -> BTreeSet<NodeId> {
+    pub(super) fn take_wanted_snapshots(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.snapshots.get_mut().wanted).into_iter().map(NodeId).collect()
     }
 
     /// Returns whether [`Self::take_wanted_snapshots`] has any peers.
-    pub fn wants_snapshots(&self) -> bool {
+    pub(super) fn wants_snapshots(&self) -> bool {
         !self.snapshots.borrow().wanted.is_empty()
     }
 
     /// Makes an open snapshot available for one peer, or withdraws it.
-    pub fn offer_snapshot(&mut self, to: NodeId, meta: Option<(&SnapshotMeta, ConfState)>) {
+    pub(super) fn offer_snapshot(&mut self, to: NodeId, meta: Option<(&SnapshotMeta, ConfState)>) {
         let Snapshots { available, wanted } = self.snapshots.get_mut();
         match meta {
             None => {

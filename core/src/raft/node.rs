@@ -85,7 +85,7 @@ pub(crate) struct RaftNode {
 }
 
 impl RaftNode {
-    pub fn new(config: RaftConfig) -> Result<RaftNode, String> {
+    pub(crate) fn new(config: RaftConfig) -> Result<RaftNode, String> {
         let hard_state = raft::eraftpb::HardState {
             term: config.hard_state.term.0,
             vote: config.hard_state.vote.map_or(0, |node| node.0),
@@ -141,7 +141,7 @@ impl RaftNode {
     }
 
     /// Advances the time by one tick.
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         self.wait_for_lost_entries();
         let term = self.raw.raft.term;
@@ -164,7 +164,7 @@ impl RaftNode {
     }
 
     /// Starts an election now, if this member is a voter.
-    pub fn campaign(&mut self) {
+    pub(crate) fn campaign(&mut self) {
         // raft-rs checks this only when the timeout expires. A member that was removed meanwhile
         // could win, without being in the configuration that it would lead.
         let may_win = self.raw.raft.promotable() || is_on(Mutation::RemovedCampaigns);
@@ -179,7 +179,7 @@ impl RaftNode {
 
     /// Hands the leadership to a member, which campaigns as soon as it has all entries. Nothing can
     /// be proposed meanwhile.
-    pub fn transfer_leadership(&mut self, to: NodeId) {
+    pub(crate) fn transfer_leadership(&mut self, to: NodeId) {
         self.raw.transfer_leader(to.0);
         self.adjust_election();
     }
@@ -188,33 +188,33 @@ impl RaftNode {
     /// entries until it has arrived. Acknowledged writes stay safe, since the snapshot includes the
     /// log's last entry. Does nothing if a snapshot is on its way already, if there is no leader,
     /// or if the log has no entry of the leader's term.
-    pub fn request_snapshot(&mut self) {
+    pub(crate) fn request_snapshot(&mut self) {
         let _ = self.raw.request_snapshot();
         self.adjust_election();
     }
 
     /// Gives up the leadership.
-    pub fn step_down(&mut self) {
+    pub(crate) fn step_down(&mut self) {
         let raft = &mut self.raw.raft;
         raft.become_follower(raft.term, raft::INVALID_ID);
         self.adjust_election();
     }
 
     /// Whether it is requesting votes. If it campaigned again, it would lose those that it has.
-    pub fn is_candidate(&self) -> bool {
+    pub(crate) fn is_candidate(&self) -> bool {
         self.raw.raft.state == StateRole::Candidate
     }
 
     /// Whether other members have entries on disk, as a quorum, that this leader has not. With
     /// another leader, they could proceed without this member.
-    pub fn holds_up_others(&self) -> bool {
+    pub(crate) fn holds_up_others(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         self.is_leader() && log.committed > log.persisted
     }
 
     /// Forgets a leader that is probably dead, so that this member votes for another one at once.
     /// If the leader is alive, its next heartbeat restores it.
-    pub fn forget_leader(&mut self) {
+    pub(crate) fn forget_leader(&mut self) {
         if !self.is_leader() {
             self.raw.raft.leader_id = 0;
         }
@@ -222,7 +222,7 @@ impl RaftNode {
     }
 
     /// Handles a message from a peer.
-    pub fn step(&mut self, from: NodeId, mut message: Message) -> Result<(), Refused> {
+    pub(crate) fn step(&mut self, from: NodeId, mut message: Message) -> Result<(), Refused> {
         let receiver = Receiver {
             id: NodeId(self.raw.raft.id),
             term: self.raw.raft.term,
@@ -272,7 +272,7 @@ impl RaftNode {
 
     /// Proposes an entry. A later leader may still overwrite it: the returned term and index
     /// identify it.
-    pub fn propose(&mut self, commands: Vec<u8>) -> Result<(Term, LogIndex), ProposeError> {
+    pub(crate) fn propose(&mut self, commands: Vec<u8>) -> Result<(Term, LogIndex), ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
@@ -291,69 +291,69 @@ impl RaftNode {
 
     /// Requests a read index. The answer may never come: then request it again, with another
     /// context.
-    pub fn read_index(&mut self, context: u128) {
+    pub(crate) fn read_index(&mut self, context: u128) {
         self.raw.read_index(context.to_le_bytes().to_vec());
         self.adjust_election();
     }
 
     /// Drops entries up to `index` from memory.
-    pub fn truncate(&mut self, index: LogIndex) {
+    pub(crate) fn truncate(&mut self, index: LogIndex) {
         self.raw.raft.mut_store().truncate(index);
     }
 
     /// As leader: the payload of the entries that are not committed yet, in bytes.
-    pub fn uncommitted_bytes(&self) -> u64 {
+    pub(crate) fn uncommitted_bytes(&self) -> u64 {
         self.raw.raft.uncommitted_size() as u64
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         Some(NodeId(self.raw.raft.leader_id)).filter(|leader| leader.0 != 0)
     }
 
-    pub fn term(&self) -> Term {
+    pub(crate) fn term(&self) -> Term {
         Term(self.raw.raft.term)
     }
 
     /// The term of the last entry. A log that ends with an entry of a leader's term has everything
     /// that the leader had when it wrote that entry.
-    pub fn last_term(&self) -> Term {
+    pub(crate) fn last_term(&self) -> Term {
         Term(self.raw.raft.raft_log.last_term())
     }
 
     /// The promises of this member: its term, and its vote in that term.
-    pub fn promises(&self) -> (Term, Option<NodeId>) {
+    pub(crate) fn promises(&self) -> (Term, Option<NodeId>) {
         let now = self.raw.raft.hard_state();
         (Term(now.term), (now.vote != 0).then_some(NodeId(now.vote)))
     }
 
-    pub fn committed(&self) -> LogIndex {
+    pub(crate) fn committed(&self) -> LogIndex {
         LogIndex(self.raw.raft.raft_log.committed)
     }
 
-    pub fn truncated(&self) -> (LogIndex, Term) {
+    pub(crate) fn truncated(&self) -> (LogIndex, Term) {
         self.raw.store().truncated()
     }
 
-    pub fn last_index(&self) -> LogIndex {
+    pub(crate) fn last_index(&self) -> LogIndex {
         LogIndex(self.raw.store().last())
     }
 
     /// The entries from `first` to `last`, both included.
-    pub fn entries(&self, first: LogIndex, last: LogIndex) -> Vec<LogEntry> {
+    pub(crate) fn entries(&self, first: LogIndex, last: LogIndex) -> Vec<LogEntry> {
         self.raw.store().entries_between(first, last).cloned().map(from_raft).collect()
     }
 
     /// Returns about how many bytes the entries after `index` have.
-    pub fn bytes_behind(&self, index: LogIndex) -> u64 {
+    pub(crate) fn bytes_behind(&self, index: LogIndex) -> u64 {
         self.bytes_between(index, self.last_index())
     }
 
     /// Returns about how many bytes the entries after `index` have, up to `last`.
-    pub fn bytes_between(&self, index: LogIndex, last: LogIndex) -> u64 {
+    pub(crate) fn bytes_between(&self, index: LogIndex, last: LogIndex) -> u64 {
         self.raw.store().bytes_between(index, last)
     }
 

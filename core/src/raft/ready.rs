@@ -40,7 +40,7 @@ pub(crate) struct Ready {
 impl RaftNode {
     /// Returns what is to be done, if anything. The entries in it are in the in-memory log from
     /// then on.
-    pub fn ready(&mut self) -> Option<Ready> {
+    pub(crate) fn ready(&mut self) -> Option<Ready> {
         if !self.raw.has_ready() {
             return None;
         }
@@ -141,13 +141,13 @@ impl RaftNode {
     }
 
     /// Tells Raft that everything up to the ready with this number is on disk.
-    pub fn persisted(&mut self, number: u64) {
+    pub(crate) fn persisted(&mut self, number: u64) {
         self.raw.on_persist_ready(number);
         self.adjust_election();
     }
 
     /// Tells Raft that all entries up to `index` are applied.
-    pub fn applied(&mut self, index: LogIndex) {
+    pub(crate) fn applied(&mut self, index: LogIndex) {
         self.raw.advance_apply_to(index.0);
         self.adjust_election();
     }

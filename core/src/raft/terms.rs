@@ -32,7 +32,7 @@ pub(crate) fn highest_term(now: Tick) -> Term {
 impl RaftNode {
     /// Sets the lowest term in which this member campaigns from now on, and the highest one that it
     /// accepts.
-    pub fn see_time(&mut self, earliest: Term, highest: Term) {
+    pub(crate) fn see_time(&mut self, earliest: Term, highest: Term) {
         (self.earliest_term, self.highest_term) = (earliest.0, highest.0);
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct Position {
 
 impl RaftNode {
     /// As leader: returns the position of a member, unless it receives or requests a snapshot.
-    pub fn position_of(&self, peer: NodeId) -> Option<Position> {
+    pub(crate) fn position_of(&self, peer: NodeId) -> Option<Position> {
         let progress = self.raw.raft.prs().get(peer.0).filter(|_| self.is_leader())?;
         let sent = LogIndex(progress.next_idx.saturating_sub(1));
         let has = match progress.state {
@@ -36,13 +36,13 @@ impl RaftNode {
     }
 
     /// As leader: the other members that have sent something lately, in order.
-    pub fn active_peers(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn active_peers(&self) -> impl Iterator<Item = NodeId> {
         self.heard.keys().copied().filter(|peer| self.is_heard(peer.0))
     }
 
     /// Sends the committed entries that follow the entry `after`. If there are any, they must
     /// continue at the member's [`Position::sent`], which must not be paused.
-    pub fn send_truncated(&mut self, peer: NodeId, after: (LogIndex, Term), entries: &[LogEntry]) {
+    pub(crate) fn send_truncated(&mut self, peer: NodeId, after: (LogIndex, Term), entries: &[LogEntry]) {
         let raft = &mut self.raw.raft;
         if let Some((last, progress)) = entries.last().zip(raft.mut_prs().get_mut(peer.0)) {
             assert_eq!(progress.next_idx, after.0.0 + 1, "entries are sent in order");
@@ -63,7 +63,7 @@ impl RaftNode {
     }
 
     /// The term of an entry in the log, or of the last truncated one.
-    pub fn term_at(&self, index: LogIndex) -> Term {
+    pub(crate) fn term_at(&self, index: LogIndex) -> Term {
         Term(self.raw.raft.raft_log.term(index.0).unwrap_or_default())
     }
 }

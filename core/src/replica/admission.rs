@@ -30,7 +30,7 @@ pub(crate) struct RefusedCounts {
 
 impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
-    pub fn write(&mut self, command: &Command, waiter: Waiter, turn: &mut Turn) {
+    pub(crate) fn write(&mut self, command: &Command, waiter: Waiter, turn: &mut Turn) {
         match self.admit(command, &[], turn) {
             Ok(()) => self.write_admitted(command, &[], waiter),
             Err(error) => turn.answers.push((waiter, Err(error))),
@@ -38,12 +38,12 @@ impl Replica {
     }
 
     /// Accepts a write that [`Replica::admit`] has just allowed.
-    pub fn write_admitted(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+    pub(crate) fn write_admitted(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
         self.proposals.push(command, receipts, waiter);
     }
 
     /// Fails if the leader must refuse a write.
-    pub fn admit(&mut self, command: &Command, receipts: &[Receipt], turn: &mut Turn) -> Result<(), Error> {
+    pub(crate) fn admit(&mut self, command: &Command, receipts: &[Receipt], turn: &mut Turn) -> Result<(), Error> {
         if !self.raft.is_leader() || self.reachability.leads_alone() || self.health.is_wrong() {
             return Err(Error::NoLeader);
         }
@@ -71,13 +71,13 @@ impl Replica {
     }
 
     /// Takes the current bounds of the buckets, if they have changed.
-    pub fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>) {
+    pub(crate) fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>) {
         if let Some(bounds) = bounds {
             self.admission.bounds = bounds;
         }
     }
 
-    pub fn refused_counts(&self) -> RefusedCounts {
+    pub(crate) fn refused_counts(&self) -> RefusedCounts {
         self.admission.refused
     }
 }

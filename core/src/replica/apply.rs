@@ -24,26 +24,26 @@ pub(super) struct StoreProgress {
 }
 
 impl StoreProgress {
-    pub fn recovered(applied: LogIndex, clock: AppliedClock) -> StoreProgress {
+    pub(super) fn recovered(applied: LogIndex, clock: AppliedClock) -> StoreProgress {
         StoreProgress { applied, clock, to_apply: Vec::new(), unapplied: VecDeque::new(), unapplied_bytes: 0 }
     }
 
-    pub fn clock(&self) -> AppliedClock {
+    pub(super) fn clock(&self) -> AppliedClock {
         self.clock
     }
 
     /// The size of the committed entries that are not applied yet.
-    pub fn unapplied_bytes(&self) -> usize {
+    pub(super) fn unapplied_bytes(&self) -> usize {
         self.unapplied_bytes
     }
 
     /// Returns whether all committed entries are applied.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.unapplied.is_empty() && self.to_apply.is_empty() && self.unapplied_bytes == 0
     }
 
     /// Adds a committed entry.
-    pub fn committed(&mut self, entry: Committed) {
+    pub(super) fn committed(&mut self, entry: Committed) {
         let bytes = entry.commands.len();
         self.unapplied_bytes += bytes;
         self.unapplied.push_back((entry.index, bytes));
@@ -59,12 +59,12 @@ impl StoreProgress {
     }
 
     /// Notes the clock of a snapshot that the store has installed.
-    pub fn snapshot_stored(&mut self, clock: AppliedClock) {
+    pub(super) fn snapshot_stored(&mut self, clock: AppliedClock) {
         self.clock = clock;
     }
 
     /// Notes that the installation of a snapshot up to `index` is complete.
-    pub fn snapshot_installed(&mut self, index: LogIndex) {
+    pub(super) fn snapshot_installed(&mut self, index: LogIndex) {
         self.applied = index;
     }
 }
@@ -90,7 +90,7 @@ impl Replica {
     }
 
     /// The store has applied all entries up to `index`: answers the writes in them.
-    pub fn applied(
+    pub(crate) fn applied(
         &mut self,
         index: LogIndex,
         clock: AppliedClock,
@@ -110,33 +110,33 @@ impl Replica {
     }
 
     /// The index of the last applied entry.
-    pub fn applied_index(&self) -> LogIndex {
+    pub(crate) fn applied_index(&self) -> LogIndex {
         self.store.applied
     }
 
     /// The version of the last applied write. 0 if there was none.
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         self.store.clock.version
     }
 
     /// The size of the committed entries that are not applied yet.
-    pub fn unapplied_bytes(&self) -> usize {
+    pub(crate) fn unapplied_bytes(&self) -> usize {
         self.store.unapplied_bytes
     }
 
     /// Returns whether this member has a leader that sends it new entries.
-    pub fn is_led(&self) -> bool {
+    pub(crate) fn is_led(&self) -> bool {
         let has_leader = self.raft.leader().is_some() && self.raft.last_term() == self.raft.term();
         has_leader && self.raft.configuration().has(self.node)
     }
 
     /// Returns whether the store has all committed entries, as far as this replica can know.
-    pub fn is_up_to_date(&self) -> bool {
+    pub(crate) fn is_up_to_date(&self) -> bool {
         self.is_led() && self.store.applied == self.raft.committed()
     }
 
     /// Returns whether this member leads, and has applied all entries of its log.
-    pub fn has_applied_all(&self) -> bool {
+    pub(crate) fn has_applied_all(&self) -> bool {
         self.leads_since().is_some()
             && self.store.applied == self.raft.last_index()
             && self.proposals.gathered_bytes() == 0

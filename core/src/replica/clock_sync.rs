@@ -30,12 +30,12 @@ pub(super) struct ProposedStamps {
 
 impl ProposedStamps {
     /// Notes an entry with commands.
-    pub fn proposed(&mut self, index: LogIndex) {
+    pub(super) fn proposed(&mut self, index: LogIndex) {
         self.last = index;
     }
 
     /// Notes an entry without commands.
-    pub fn proposed_bare(&mut self, index: LogIndex) {
+    pub(super) fn proposed_bare(&mut self, index: LogIndex) {
         (self.last_bare, self.last) = (index, index);
     }
 }
@@ -51,12 +51,12 @@ pub(super) struct EntryHeader {
 
 impl EntryHeader {
     /// Returns this header with an earlier time, if there is one.
-    pub fn not_after(self, clock_ms: Option<u64>) -> EntryHeader {
+    pub(super) fn not_after(self, clock_ms: Option<u64>) -> EntryHeader {
         let clock_ms = clock_ms.map_or(self.stamp.clock_ms, |clock_ms| clock_ms.min(self.stamp.clock_ms));
         EntryHeader { stamp: Stamp { clock_ms, ..self.stamp }, ..self }
     }
 
-    pub fn payload(self, commands: EntryBuilder) -> Vec<u8> {
+    pub(super) fn payload(self, commands: EntryBuilder) -> Vec<u8> {
         let entry = commands.in_cluster_of(self.format);
         if self.ends_outage { entry.ending_outage() } else { entry }.finish(self.epoch, self.stamp)
     }
@@ -139,7 +139,7 @@ impl Replica {
     }
 
     /// Answers a peer's request for a clock report.
-    pub fn answer_clock_request(&mut self, from: NodeId, round: Term, turn: &mut Turn) {
+    pub(crate) fn answer_clock_request(&mut self, from: NodeId, round: Term, turn: &mut Turn) {
         // The request of a new leader arrives before its first append.
         let elected = self.log.hard_state().vote.filter(|_| round == self.raft.term());
         if self.raft.leader().or(elected) == Some(from) {
@@ -156,7 +156,7 @@ impl Replica {
     /// Takes a peer's clock report. It cannot know the clock of leaders after its own term, so a
     /// report from a later term than this replica's is wrong, or too early. In the second case,
     /// this replica asks again.
-    pub fn receive_clock_report(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
+    pub(crate) fn receive_clock_report(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
         let newest = report.logged.term.max(report.counted.unwrap_or_default().term);
         if newest > self.raft.term() {
             return;

@@ -31,7 +31,7 @@ pub(super) struct LeaderLoss {
 
 impl LeaderLoss {
     /// Starts when this member learns of the loss. Returns `None` if this member has no vote.
-    pub fn new(group: GroupId, own: NodeId, gone: NodeId, voters: &[NodeId], now_ms: u64) -> Option<LeaderLoss> {
+    pub(super) fn new(group: GroupId, own: NodeId, gone: NodeId, voters: &[NodeId], now_ms: u64) -> Option<LeaderLoss> {
         let candidates: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != gone).collect();
         let place = candidates.iter().position(|candidate| *candidate == own)?;
         let rank = (place + group.0 as usize) % candidates.len();
@@ -39,7 +39,7 @@ impl LeaderLoss {
     }
 
     /// Returns whether to campaign now.
-    pub fn is_due(&mut self, now_ms: u64, tick_ms: u64) -> bool {
+    pub(super) fn is_due(&mut self, now_ms: u64, tick_ms: u64) -> bool {
         let before = self.tried;
         // Several missed tries count as one.
         while self.next_ms(tick_ms).is_some_and(|at_ms| now_ms >= at_ms) {
@@ -49,7 +49,7 @@ impl LeaderLoss {
     }
 
     /// The time of the next try, if there is one.
-    pub fn next_ms(&self, tick_ms: u64) -> Option<u64> {
+    pub(super) fn next_ms(&self, tick_ms: u64) -> Option<u64> {
         let (turn, within) = (self.tried / TRIES.len(), self.tried % TRIES.len());
         let ticks = self.rank + turn as u64 * self.candidates;
         (turn < TURNS_MAX).then_some(self.since_ms + ticks * tick_ms + TRIES[within] * tick_ms / 10)
@@ -59,7 +59,7 @@ impl LeaderLoss {
 impl Replica {
     /// A peer is gone, or no longer leads. If it was the leader, or may have been about to win an
     /// election, the other members elect a new leader soon.
-    pub fn peer_gone(&mut self, peer: NodeId, now_ms: u64) {
+    pub(crate) fn peer_gone(&mut self, peer: NodeId, now_ms: u64) {
         if self.raft.leader().is_none_or(|leader| leader == peer) {
             self.raft.forget_leader();
             self.leader_loss = LeaderLoss::new(self.group, self.node, peer, &self.raft.voters(), now_ms);

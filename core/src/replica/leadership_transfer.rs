@@ -13,7 +13,7 @@ const STALL_PATIENCE: u64 = 3;
 impl Replica {
     /// Transfers the leadership to the linked voter that has most of the log, among those that
     /// `may_lead`.
-    pub fn transfer_leadership(&mut self, peers_up: &BTreeSet<NodeId>, may_lead: impl Fn(NodeId) -> bool) {
+    pub(crate) fn transfer_leadership(&mut self, peers_up: &BTreeSet<NodeId>, may_lead: impl Fn(NodeId) -> bool) {
         let voters = self.raft.configuration().voters();
         let able = self.raft.matched().into_iter();
         let able = able.filter(|(peer, _)| peers_up.contains(peer) && voters.contains(peer) && may_lead(*peer));
@@ -24,7 +24,7 @@ impl Replica {
     }
 
     /// Transfers the leadership to this member, if it votes, has a state and is not behind.
-    pub fn transfer_leadership_to(&mut self, transferee: NodeId) {
+    pub(crate) fn transfer_leadership_to(&mut self, transferee: NodeId) {
         let may_lead = transferee != self.node && self.raft.configuration().voters().contains(&transferee);
         let has_state = !self.health.is_stateless(transferee);
         if may_lead && has_state && !self.raft.is_handing_over() && self.raft.has_caught_up(transferee) {
@@ -47,7 +47,7 @@ impl Replica {
     /// leadership, or steps down if that fails for long, so that the others elect a leader.
     ///
     /// If no majority of the others is faster, nothing changes.
-    pub fn yield_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool, turn: &Turn) {
+    pub(crate) fn yield_leadership(&mut self, may_lead: impl Fn(NodeId) -> bool, turn: &Turn) {
         if !self.raft.holds_up_others() || is_on(Mutation::HangingDiskLeads) {
             return;
         }

@@ -39,19 +39,19 @@ struct Confirmation {
 impl Membership {
     /// Starts with the voters that were found on disk. They are not confirmed, because a restart
     /// forgets earlier confirmations, unless the group was founded with them.
-    pub fn recovered(voters: Vec<NodeId>, founders: &[Founder]) -> Membership {
+    pub(super) fn recovered(voters: Vec<NodeId>, founders: &[Founder]) -> Membership {
         let is_founded = voters.iter().copied().eq(founders.iter().map(|founder| founder.id));
         let is_wanted = !is_founded && !voters.is_empty();
         Membership { confirmation: Confirmation { is_wanted, entry: None, voters }, reported_ms: None }
     }
 
     /// Starts again with the configuration of an installed snapshot.
-    pub fn state_replaced(&mut self, voters: Vec<NodeId>, founders: &[Founder]) {
+    pub(super) fn state_replaced(&mut self, voters: Vec<NodeId>, founders: &[Founder]) {
         self.confirmation = Membership::recovered(voters, founders).confirmation;
     }
 
     /// Notes the voters of a new configuration.
-    pub fn configuration_changed(&mut self, voters: &[NodeId]) {
+    pub(super) fn configuration_changed(&mut self, voters: &[NodeId]) {
         self.confirmation.is_wanted = voters != self.confirmation.voters;
         self.confirmation.entry = None;
     }
@@ -60,7 +60,7 @@ impl Membership {
 impl Replica {
     /// Takes the next step towards the cluster's members, if this member leads and no other step is
     /// under way. Returns reports for the system group.
-    pub fn reconcile(&mut self, members: &Members, turn: &mut Turn) -> Vec<SystemWrite> {
+    pub(crate) fn reconcile(&mut self, members: &Members, turn: &mut Turn) -> Vec<SystemWrite> {
         if !self.raft.is_settled() || self.is_installing() {
             return Vec::new();
         }
@@ -119,7 +119,7 @@ impl Replica {
     }
 
     /// Returns whether a majority may not have the current configuration on disk.
-    pub fn has_unconfirmed_configuration(&self) -> bool {
+    pub(crate) fn has_unconfirmed_configuration(&self) -> bool {
         self.membership.confirmation.is_wanted
     }
 

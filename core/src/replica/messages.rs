@@ -10,7 +10,7 @@ use crate::wire::envelope::{Body, Envelope};
 impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the
     /// peer sends it again.
-    pub fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
+    pub(crate) fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
         if self.can_take(from, &message, turn) {
             self.step_raft(from, message, turn);
         }

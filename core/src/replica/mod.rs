@@ -101,7 +101,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     /// Lets a tick of Raft pass.
-    pub fn tick(&mut self, timing: &Timing) {
+    pub(crate) fn tick(&mut self, timing: &Timing) {
         let was_leader = self.raft.is_leader();
         self.raft.tick();
         self.update_reachability(timing);
@@ -114,7 +114,7 @@ impl Replica {
 
     /// Ends a turn: proposes the writes of the turn, asks for read indexes, and then does what Raft
     /// asks for until there is nothing left to do.
-    pub fn finish(&mut self, turn: &mut Turn) {
+    pub(crate) fn finish(&mut self, turn: &mut Turn) {
         self.replace_lost_leader(turn);
         self.notice_role(turn);
         self.settle_clock(turn);
@@ -135,7 +135,7 @@ impl Replica {
     }
 
     /// The status of this replica and its group, for operators.
-    pub fn status(&self, now_ms: u64) -> GroupStatus {
+    pub(crate) fn status(&self, now_ms: u64) -> GroupStatus {
         GroupStatus {
             group: self.group,
             leader: self.raft.leader(),
@@ -150,7 +150,7 @@ impl Replica {
     }
 
     /// Lists the kinds of work that this replica has not finished.
-    pub fn unfinished(&self) -> Vec<&'static str> {
+    pub(crate) fn unfinished(&self) -> Vec<&'static str> {
         // The pattern names every field, so that a new table cannot escape this check.
         let Replica {
             proposals,

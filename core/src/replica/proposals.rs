@@ -59,26 +59,26 @@ struct ProposedEntry {
 
 impl Proposals {
     /// `entry_bytes_max` limits the size of an entry.
-    pub fn new(entry_bytes_max: usize, logged_format: u16) -> Proposals {
+    pub(super) fn new(entry_bytes_max: usize, logged_format: u16) -> Proposals {
         let (gathered, proposed, applying) = Default::default();
         Proposals { entry_bytes_max, logged_format, gathered, proposed, applying, handed_over_until_ms: None }
     }
 
     /// Returns whether no requester waits for a write.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.gathered.iter().all(|gathered| gathered.waiters.is_empty())
             && self.proposed.is_empty()
             && self.applying.is_empty()
     }
 
     /// Returns whether an entry can hold the write.
-    pub fn fits(&self, command: &Command, receipts: &[Receipt]) -> bool {
+    pub(super) fn fits(&self, command: &Command, receipts: &[Receipt]) -> bool {
         ENTRY_HEADER_BYTES + COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts)
             <= self.entry_bytes_max
     }
 
     /// Adds a write to the next entry, or to another one if that is full.
-    pub fn push(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+    pub(super) fn push(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
         let bytes = COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts);
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
         let deletes_ranges = command.deletes_ranges();
@@ -106,13 +106,13 @@ impl Proposals {
     }
 
     /// The size of the entries that are not proposed yet.
-    pub fn gathered_bytes(&self) -> usize {
+    pub(super) fn gathered_bytes(&self) -> usize {
         self.gathered.iter().map(|gathered| gathered.entry.len()).sum()
     }
 
     /// Passes each gathered entry to `propose`, with its own time if it has one. If that fails, its error
     /// answers the writes in the entry.
-    pub fn flush(
+    pub(super) fn flush(
         &mut self,
         mut propose: impl FnMut(EntryBuilder, Option<u64>) -> Result<(Term, LogIndex), Error>,
         answers: &mut Vec<Answer>,
@@ -128,7 +128,7 @@ impl Proposals {
 
     /// Returns whether a requester waits for the entry that was committed at `index`. If another
     /// leader's entry took the place of one from here, the outcome of its writes is unknown.
-    pub fn committed(&mut self, index: LogIndex, term: Term, answers: &mut Vec<Answer>) -> bool {
+    pub(super) fn committed(&mut self, index: LogIndex, term: Term, answers: &mut Vec<Answer>) -> bool {
         while let Some(first) = self.proposed.pop_front_if(|first| first.index <= index) {
             if (first.index, first.term) == (index, term) {
                 self.applying.push_back(first);
@@ -140,7 +140,7 @@ impl Proposals {
     }
 
     /// Returns the requesters of an applied entry, in the order of its commands.
-    pub fn applied(&mut self, index: LogIndex) -> Vec<Waiter> {
+    pub(super) fn applied(&mut self, index: LogIndex) -> Vec<Waiter> {
         self.applying.pop_front_if(|first| first.index == index).map_or(Vec::new(), |entry| entry.waiters)
     }
 
@@ -150,7 +150,7 @@ impl Proposals {
     ///
     /// A transferee has all entries, and soon commits them. So after a transfer, proposed writes
     /// wait for that until `handed_over_until_ms`.
-    pub fn lose_leadership(&mut self, handed_over_until_ms: Option<u64>, answers: &mut Vec<Answer>) {
+    pub(super) fn lose_leadership(&mut self, handed_over_until_ms: Option<u64>, answers: &mut Vec<Answer>) {
         let gathered = self.gathered.drain(..).flat_map(|gathered| gathered.waiters);
         answers.extend(gathered.map(|waiter| (waiter, Err(Error::NoLeader))));
         self.handed_over_until_ms = handed_over_until_ms;
@@ -160,7 +160,7 @@ impl Proposals {
     }
 
     /// Answers the writes that wait for the next leader, if their time has passed at `now_ms`.
-    pub fn end_hand_over(&mut self, now_ms: u64, answers: &mut Vec<Answer>) {
+    pub(super) fn end_hand_over(&mut self, now_ms: u64, answers: &mut Vec<Answer>) {
         if self.handed_over_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             self.give_up(answers);
         }
@@ -175,12 +175,12 @@ impl Proposals {
 
 impl Replica {
     /// Like [`Replica::write_admitted`], for a write that takes effect at a time since the last turn.
-    pub fn write_admitted_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+    pub(crate) fn write_admitted_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
         self.proposals.push_at(stamp_ms, command, receipts, waiter);
     }
 
     /// Returns the index up to which the log has all accepted writes, once they are proposed.
-    pub fn index_of_accepted_writes(&self) -> Option<LogIndex> {
+    pub(crate) fn index_of_accepted_writes(&self) -> Option<LogIndex> {
         self.proposals.gathered.is_empty().then(|| self.raft.last_index())
     }
 

@@ -19,14 +19,14 @@ pub(crate) enum Purge {
 
 impl Purge {
     /// Notes that there may be something to remove.
-    pub fn request(&mut self) {
+    pub(crate) fn request(&mut self) {
         if *self == Purge::Idle {
             *self = Purge::Due;
         }
     }
 
     /// Starts a job if there may be something to remove, and no job is running.
-    pub fn start_if_due(&mut self, group: GroupId, out: &mut Vec<Output>) {
+    pub(crate) fn start_if_due(&mut self, group: GroupId, out: &mut Vec<Output>) {
         if *self == Purge::Due {
             *self = Purge::Running;
             out.push(Output::Storage(StorageJob::Purge { group, limit: KEYS_PER_JOB_MAX }));
@@ -34,7 +34,7 @@ impl Purge {
     }
 
     /// Notes that a job has ended, and whether there is `more` to remove.
-    pub fn finished(&mut self, more: bool) {
+    pub(crate) fn finished(&mut self, more: bool) {
         *self = if more { Purge::Due } else { Purge::Idle };
     }
 }

@@ -55,7 +55,7 @@ struct RaftView<'a> {
 
 impl Reachability {
     /// Notes that a member has sent something.
-    pub fn heard(&mut self, from: NodeId) {
+    pub(crate) fn heard(&mut self, from: NodeId) {
         self.heard.insert(from, self.ticks);
     }
 
@@ -101,19 +101,19 @@ impl Reachability {
     }
 
     /// Returns whether this replica leads without a majority. Its proposals might be lost.
-    pub fn leads_alone(&self) -> bool {
+    pub(crate) fn leads_alone(&self) -> bool {
         self.leads_alone
     }
 
     /// Returns whether requests should go to another node, because this one has been without a
     /// leader for too long.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.is_lost
     }
 
     /// Notes that a leader refused a request: it has lost its majority, or transfers its
     /// leadership.
-    pub fn refused(&mut self, leader: NodeId) {
+    pub(crate) fn refused(&mut self, leader: NodeId) {
         self.refused = Some((leader, self.ticks));
     }
 
@@ -122,7 +122,7 @@ impl Reachability {
     }
 
     /// Returns a member that may reach a leader that this replica does not reach.
-    pub fn relay(&self, timing: &Timing) -> Option<NodeId> {
+    pub(crate) fn relay(&self, timing: &Timing) -> Option<NodeId> {
         // At most one relay per tick: two members without a leader would ask each other all the
         // time.
         if !self.needs_relay || self.failed_relay.is_some_and(|(_, at)| at == self.ticks) {
@@ -136,7 +136,7 @@ impl Reachability {
     }
 
     /// Notes that a relay reaches no leader. The next tick chooses another one.
-    pub fn relay_failed(&mut self, relay: NodeId) {
+    pub(crate) fn relay_failed(&mut self, relay: NodeId) {
         self.failed_relay = Some((relay, self.ticks));
     }
 
@@ -147,12 +147,12 @@ impl Reachability {
 
     /// Returns whether this replica has been without a leader for so long that it has probed the
     /// others, and those in reach have answered.
-    pub fn has_probed(&self, timing: &Timing) -> bool {
+    pub(crate) fn has_probed(&self, timing: &Timing) -> bool {
         self.ticks - self.led >= timing.election_ticks as u64
     }
 
     /// Returns whether a member was heard within an election timeout.
-    pub fn is_heard_lately(&self, member: NodeId, timing: &Timing) -> bool {
+    pub(crate) fn is_heard_lately(&self, member: NodeId, timing: &Timing) -> bool {
         self.is_heard(member, timing.election_ticks as u64)
     }
 }
@@ -182,7 +182,7 @@ impl Replica {
     /// Asks the other voters for a sign of life while no leader is in reach: followers hear nothing
     /// from each other. A question about the clock serves as the probe, because every member of any
     /// version answers it, with or without a leader.
-    pub fn probe(&self, turn: &mut Turn) {
+    pub(crate) fn probe(&self, turn: &mut Turn) {
         if self.raft.leader() == Some(self.node) || !self.reachability.is_probe_due(&turn.config.timing) {
             return;
         }
@@ -194,7 +194,12 @@ impl Replica {
 
     /// Returns the peer that gets requests for the leader: the leader itself if it is in reach.
     /// Otherwise, if `may_relay`, another member that may reach it.
-    pub fn route_to_leader(&self, linked: &BTreeSet<NodeId>, timing: &Timing, may_relay: bool) -> Option<NodeId> {
+    pub(crate) fn route_to_leader(
+        &self,
+        linked: &BTreeSet<NodeId>,
+        timing: &Timing,
+        may_relay: bool,
+    ) -> Option<NodeId> {
         let reachability = &self.reachability;
         let takes_requests = |leader: &NodeId| linked.contains(leader) && reachability.takes_requests(*leader, timing);
         let relay = || reachability.relay(timing).filter(|relay| may_relay && linked.contains(relay));

@@ -56,7 +56,7 @@ struct Round {
 impl Reads {
     /// `boot` must be different at each start of the node. Otherwise, an answer to a question from
     /// before a crash could match a new one.
-    pub fn new(node: u64, boot: u64) -> Reads {
+    pub(super) fn new(node: u64, boot: u64) -> Reads {
         // Rounds count in the low half. 2^32 rounds a second for a century do not reach the high
         // half.
         let next_context = (u128::from(node.rotate_left(32) ^ boot) << 64) | 1;
@@ -64,30 +64,30 @@ impl Reads {
     }
 
     /// Returns whether no linearizable read waits.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.new.is_empty() && self.round.is_none() && self.confirmed.is_empty()
     }
 
     /// Returns whether no read of any kind waits.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.is_idle() && self.stale.is_empty()
     }
 
-    pub fn push_stale(&mut self, id: RequestId, op: ReadOp) {
+    pub(super) fn push_stale(&mut self, id: RequestId, op: ReadOp) {
         self.stale.push((id, op));
     }
 
-    pub fn take_stale(&mut self) -> Vec<(RequestId, ReadOp)> {
+    pub(super) fn take_stale(&mut self) -> Vec<(RequestId, ReadOp)> {
         std::mem::take(&mut self.stale)
     }
 
-    pub fn push(&mut self, read: WaitingRead) {
+    pub(super) fn push(&mut self, read: WaitingRead) {
         self.new.push(read);
     }
 
     /// Returns the context for a question to Raft, if one is due: for a new round, or for the
     /// current one again.
-    pub fn ask(&mut self, now_ms: u64, term: Term, retry_ms: u64) -> Option<u128> {
+    pub(super) fn ask(&mut self, now_ms: u64, term: Term, retry_ms: u64) -> Option<u128> {
         match &mut self.round {
             Some(round) if round.term == term && now_ms < round.asked_ms + retry_ms => return None,
             // A repeated question also serves the reads that came since.
@@ -107,13 +107,13 @@ impl Reads {
     }
 
     /// Returns whether a round is under way.
-    pub fn is_asking(&self) -> bool {
+    pub(super) fn is_asking(&self) -> bool {
         self.round.is_some()
     }
 
     /// Takes Raft's answer: everything that was committed when it was asked is at or before
     /// `index`. Returns whether this ended the round.
-    pub fn confirm(&mut self, context: u128, index: LogIndex, now_ms: u64) -> bool {
+    pub(super) fn confirm(&mut self, context: u128, index: LogIndex, now_ms: u64) -> bool {
         let Some(round) = self.round.take_if(|round| round.context == context) else { return false };
         let confirmed = self.confirmed.entry(index);
         let confirmed = confirmed.or_insert(Confirmed { since_ms: now_ms, reads: Vec::new() });
@@ -123,7 +123,7 @@ impl Reads {
 
     /// Forgets reads that were answered at their deadline. Otherwise, the store would have to
     /// execute them all at once when there is a leader again. `late` is sorted.
-    pub fn forget(&mut self, late: &[RequestId]) {
+    pub(super) fn forget(&mut self, late: &[RequestId]) {
         let is_waited_for = |read: &WaitingRead| late.binary_search(&read.id).is_err();
         self.new.retain(is_waited_for);
         if let Some(round) = &mut self.round {
@@ -138,7 +138,7 @@ impl Reads {
 
     /// Takes the reads that need a leader: those without a read index, and those whose index is not
     /// known to be committed.
-    pub fn take_leaderless(&mut self, committed: LogIndex) -> Vec<WaitingRead> {
+    pub(super) fn take_leaderless(&mut self, committed: LogIndex) -> Vec<WaitingRead> {
         let mut leaderless = std::mem::take(&mut self.new);
         leaderless.extend(self.round.take().into_iter().flat_map(|round| round.reads));
         leaderless.append(&mut self.take_behind(committed));
@@ -146,14 +146,14 @@ impl Reads {
     }
 
     /// Takes the reads that wait for entries after `last`.
-    pub fn take_behind(&mut self, last: LogIndex) -> Vec<WaitingRead> {
+    pub(super) fn take_behind(&mut self, last: LogIndex) -> Vec<WaitingRead> {
         let behind = self.confirmed.split_off(&LogIndex(last.0 + 1));
         behind.into_values().flat_map(|confirmed| confirmed.reads).collect()
     }
 
     /// Takes the reads that have had their index since `since_ms` or longer, except those that stay
     /// here.
-    pub fn take_late(&mut self, since_ms: u64) -> Vec<WaitingRead> {
+    pub(super) fn take_late(&mut self, since_ms: u64) -> Vec<WaitingRead> {
         let (mut late, mut emptied) = (Vec::new(), Vec::new());
         // Rounds end one after the other, so a higher index is known later.
         let known_long = self.confirmed.iter_mut().take_while(|(_, confirmed)| confirmed.since_ms <= since_ms);
@@ -168,7 +168,7 @@ impl Reads {
     }
 
     /// Takes the reads that the store can answer now.
-    pub fn ready(&mut self, applied: LogIndex) -> Vec<WaitingRead> {
+    pub(super) fn ready(&mut self, applied: LogIndex) -> Vec<WaitingRead> {
         let mut ready = Vec::new();
         while let Some(first) = self.confirmed.first_entry()
             && (*first.key() <= applied || (is_on(Mutation::ServedOneEarly) && first.key().0 == applied.0 + 1))

@@ -12,27 +12,27 @@ use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {
     /// Returns the time from which reads count the remaining times to live.
-    pub fn clock_estimate_ms(&self, now: crate::Tick) -> u64 {
+    pub(crate) fn clock_estimate_ms(&self, now: crate::Tick) -> u64 {
         self.clock.estimate_ms(now)
     }
 
     /// Answers a read from the current state of the store, which may be stale.
-    pub fn read_stale(&mut self, id: RequestId, op: ReadOp) {
+    pub(crate) fn read_stale(&mut self, id: RequestId, op: ReadOp) {
         self.reads.push_stale(id, op);
     }
 
     /// Answers a read once the store has everything that is committed now.
-    pub fn read_linearizable(&mut self, read: WaitingRead) {
+    pub(crate) fn read_linearizable(&mut self, read: WaitingRead) {
         self.reads.push(read);
     }
 
     /// Forgets reads that were answered at their deadline. `late` is sorted.
-    pub fn forget_reads(&mut self, late: &[RequestId]) {
+    pub(crate) fn forget_reads(&mut self, late: &[RequestId]) {
         self.reads.forget(late);
     }
 
     /// Takes the reads that wait for a leader.
-    pub fn take_leaderless_reads(&mut self) -> Vec<WaitingRead> {
+    pub(crate) fn take_leaderless_reads(&mut self) -> Vec<WaitingRead> {
         self.reads.take_leaderless(self.raft.committed())
     }
 

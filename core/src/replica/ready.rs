@@ -32,37 +32,37 @@ struct Unsynced {
 }
 
 impl LogProgress {
-    pub fn recovered(hard_state: HardState, mark: u64) -> LogProgress {
+    pub(super) fn recovered(hard_state: HardState, mark: u64) -> LogProgress {
         LogProgress { hard_state, mark, durable_term: Term(0), unsynced: VecDeque::new() }
     }
 
-    pub fn hard_state(&self) -> HardState {
+    pub(super) fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    pub fn durable_term(&self) -> Term {
+    pub(super) fn durable_term(&self) -> Term {
         self.durable_term
     }
 
     /// Returns whether everything that was given to the log is on disk.
-    pub fn is_synced(&self) -> bool {
+    pub(super) fn is_synced(&self) -> bool {
         self.unsynced.is_empty()
     }
 
-    pub fn write_hard_state(&mut self, group: GroupId, hard_state: HardState, log: &mut LogWriter) {
+    pub(super) fn write_hard_state(&mut self, group: GroupId, hard_state: HardState, log: &mut LogWriter) {
         log.push(Record::HardState(group, hard_state));
         self.hard_state = hard_state;
         self.mark = log.mark();
     }
 
     /// Appends a record of this replica to the log.
-    pub fn write(&mut self, record: Record, log: &mut LogWriter) {
+    pub(super) fn write(&mut self, record: Record, log: &mut LogWriter) {
         log.push(record);
         self.mark = log.mark();
     }
 
     /// Notes that the last hard state is on disk.
-    pub fn hard_state_synced(&mut self) {
+    pub(super) fn hard_state_synced(&mut self) {
         self.durable_term = self.hard_state.term;
     }
 }
@@ -150,7 +150,7 @@ impl Replica {
 
     /// Describes what the log has of this replica, without its entries. Must not be called while a
     /// snapshot is being installed.
-    pub fn checkpoint(&self) -> GroupCheckpoint {
+    pub(crate) fn checkpoint(&self) -> GroupCheckpoint {
         assert!(!self.snapshots.is_install_running(), "the log in memory is ahead of the one on disk");
         GroupCheckpoint {
             hard_state: self.log.hard_state,

@@ -94,31 +94,31 @@ impl Replica {
     }
 
     /// The time since which this replica leads, as of its last turn.
-    pub fn led_since_ms(&self) -> Option<u64> {
+    pub(crate) fn led_since_ms(&self) -> Option<u64> {
         self.role.leadership.map(|leadership| leadership.since_ms)
     }
 
     /// The time since which this replica leads. `None` if it leads only until another member can,
     /// because its state is wrong.
-    pub fn leads_since(&self) -> Option<u64> {
+    pub(crate) fn leads_since(&self) -> Option<u64> {
         let leadership = self.role.leadership.filter(|leadership| leadership.term == self.raft.term())?;
         (self.raft.is_leader() && !self.health.is_wrong()).then_some(leadership.since_ms)
     }
 
     /// Returns whether this replica leads other members.
-    pub fn leads_others(&self) -> bool {
+    pub(crate) fn leads_others(&self) -> bool {
         self.raft.is_leader() && self.raft.voters().len() > 1
     }
 
     /// Returns whether the other members need this replica: it leads them, owes them replies, or
     /// has no successor yet, so that they may still send it writes.
-    pub fn is_needed(&self) -> bool {
+    pub(crate) fn is_needed(&self) -> bool {
         let awaits_successor = self.role.handed_over.is_some_and(|term| self.raft.last_term() <= term);
         self.leads_others() || !self.proposals.is_idle() || awaits_successor
     }
 
     /// How often the group's leader has changed since the start.
-    pub fn leader_changes(&self) -> u64 {
+    pub(crate) fn leader_changes(&self) -> u64 {
         self.role.leader_changes
     }
 }

@@ -112,7 +112,7 @@ pub(super) struct PartResult {
 
 impl Scrub {
     /// Takes the awaited part if its entry is among these, and the position of the entry.
-    pub fn take_part_due_among(&mut self, entries: &[Committed]) -> Option<(usize, Part)> {
+    pub(super) fn take_part_due_among(&mut self, entries: &[Committed]) -> Option<(usize, Part)> {
         let part = self.awaited.as_ref()?;
         let is_last = |entry: &Committed| entry.index == part.index && entry.term == part.term;
         let last = entries.iter().position(is_last)?;
@@ -120,33 +120,33 @@ impl Scrub {
     }
 
     /// Expects the entry of this part.
-    pub fn expect(&mut self, part: Part) {
+    pub(super) fn expect(&mut self, part: Part) {
         self.awaited = Some(part);
     }
 
     /// Returns whether the store is reading a part.
-    pub fn is_reading(&self) -> bool {
+    pub(super) fn is_reading(&self) -> bool {
         self.reading.is_some()
     }
 
     /// Notes the part that the store reads from now on.
-    pub fn start_reading(&mut self, part: Part) {
+    pub(super) fn start_reading(&mut self, part: Part) {
         self.reading = Some(part);
     }
 
     /// Takes the part that the store has read.
-    pub fn end_reading(&mut self) -> Option<Part> {
+    pub(super) fn end_reading(&mut self) -> Option<Part> {
         self.reading.take()
     }
 
     /// Returns whether this replica still has a part to read.
-    pub fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.awaited.is_some() || self.is_reading()
     }
 
     /// As a leader since `led_since_ms`: returns the start of the next part, if it is due. Passes
     /// start every `interval_ms`.
-    pub fn due(&mut self, now_ms: u64, led_since_ms: u64, interval_ms: u64) -> Option<Bytes> {
+    pub(super) fn due(&mut self, now_ms: u64, led_since_ms: u64, interval_ms: u64) -> Option<Bytes> {
         if interval_ms == 0 {
             return None;
         }
@@ -176,13 +176,13 @@ impl Scrub {
 
     /// The order in which groups are scrubbed: first those in the middle of a pass, then those
     /// whose last pass is the oldest.
-    pub fn rank(&self) -> (bool, Option<u64>) {
+    pub(super) fn rank(&self) -> (bool, Option<u64>) {
         (self.pass.is_none(), self.begun_ms)
     }
 
     /// Starts the scrub of a part at this index. Returns the members to ask: those that are in
     /// reach and have answered lately.
-    pub fn begin(
+    pub(super) fn begin(
         &mut self,
         index: LogIndex,
         members: &[NodeId],
@@ -202,7 +202,7 @@ impl Scrub {
     }
 
     /// Returns whether a part is being compared.
-    pub fn is_comparing(&self) -> bool {
+    pub(super) fn is_comparing(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.round.is_some())
     }
 
@@ -211,7 +211,7 @@ impl Scrub {
     }
 
     /// Notes that the leader's own store has read the part.
-    pub fn read(&mut self, index: LogIndex, bytes: u64, next: Option<Bytes>) {
+    pub(super) fn read(&mut self, index: LogIndex, bytes: u64, next: Option<Bytes>) {
         if let Some(round) = self.round(index) {
             round.next = Some(next);
             self.status.bytes += bytes;
@@ -219,7 +219,7 @@ impl Scrub {
     }
 
     /// Takes the hash of a replica.
-    pub fn answered(&mut self, from: NodeId, index: LogIndex, hash: u64) {
+    pub(super) fn answered(&mut self, from: NodeId, index: LogIndex, hash: u64) {
         if let Some(round) = self.round(index).filter(|round| round.asked.contains(&from)) {
             round.hashes.insert(from, hash);
         }
@@ -227,7 +227,12 @@ impl Scrub {
 
     /// Ends the part once the leader itself, `own`, has read it, and all others have answered or
     /// are too late.
-    pub fn end_part(&mut self, now_ms: u64, own: NodeId, is_quorum: impl Fn(&BTreeSet<NodeId>) -> bool) -> PartResult {
+    pub(super) fn end_part(
+        &mut self,
+        now_ms: u64,
+        own: NodeId,
+        is_quorum: impl Fn(&BTreeSet<NodeId>) -> bool,
+    ) -> PartResult {
         let Some(pass) = &mut self.pass else { return PartResult::default() };
         let is_over = |round: &mut Round| {
             round.next.is_some() && (round.hashes.len() == round.asked.len() || now_ms >= round.until_ms)
@@ -278,19 +283,19 @@ impl Scrub {
     }
 
     /// Ends everything that belongs to the last term.
-    pub fn stand_down(&mut self) {
+    pub(super) fn stand_down(&mut self) {
         self.awaited = None;
         (self.pass, self.begun_ms, self.ended_ms, self.has_difference) = (None, None, None, false);
         self.status = ScrubStatus { differences: self.status.differences, ..ScrubStatus::default() };
     }
 
     /// Notes that a snapshot has replaced the state.
-    pub fn state_replaced(&mut self) {
+    pub(super) fn state_replaced(&mut self) {
         self.awaited = None;
     }
 
     /// The progress, and the results so far.
-    pub fn status(&self, now_ms: u64) -> ScrubStatus {
+    pub(super) fn status(&self, now_ms: u64) -> ScrubStatus {
         let finished_ms_ago = self.ended_ms.map(|ended_ms| now_ms.saturating_sub(ended_ms));
         ScrubStatus { finished_ms_ago, ..self.status.clone() }
     }

@@ -22,17 +22,17 @@ const PATIENCE: u64 = 5;
 
 impl Replica {
     /// Returns whether this replica, as a leader, is scrubbing a part.
-    pub fn is_scrubbing(&self) -> bool {
+    pub(crate) fn is_scrubbing(&self) -> bool {
         self.scrub.is_comparing()
     }
 
     /// The order in which a shard scrubs its groups.
-    pub fn scrub_rank(&self) -> (bool, Option<u64>) {
+    pub(crate) fn scrub_rank(&self) -> (bool, Option<u64>) {
         self.scrub.rank()
     }
 
     /// As a leader: ends the scrub of a part if all have answered, or are too late.
-    pub fn end_scrubbed_part(&mut self, turn: &mut Turn) {
+    pub(crate) fn end_scrubbed_part(&mut self, turn: &mut Turn) {
         let (group, raft) = (self.group, &self.raft);
         let is_quorum = |side: &BTreeSet<NodeId>| raft.is_quorum(&side.iter().copied().collect::<Vec<_>>());
         let findings = self.scrub.end_part(turn.now.mono_ms, self.node, is_quorum);
@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// As a leader: starts the scrub of the next part, if it is due. Returns whether it did.
-    pub fn scrub_next_part(&mut self, turn: &mut Turn) -> bool {
+    pub(crate) fn scrub_next_part(&mut self, turn: &mut Turn) -> bool {
         let Some(led_since_ms) = self.leads_since() else { return false };
         let limits = &turn.config.scrub;
         let Some(position) = self.scrub.due(turn.now.mono_ms, led_since_ms, limits.interval_ms) else { return false };
@@ -73,7 +73,7 @@ impl Replica {
 
     /// The leader asks for the hash of a part. If the part's entry was already given to the store,
     /// it is too late.
-    pub fn asked_to_scrub(&mut self, part: Part) {
+    pub(crate) fn asked_to_scrub(&mut self, part: Part) {
         if self.may_be_led_by(part.leader, part.term) && !self.is_installing() && part.index > self.handed_to_store() {
             self.scrub.expect(part);
         }
@@ -90,7 +90,7 @@ impl Replica {
     }
 
     /// The store has read a part: sends its hash to the leader, or takes it as the leader.
-    pub fn scrubbed(&mut self, index: LogIndex, digest: Option<Digest>, turn: &mut Turn) {
+    pub(crate) fn scrubbed(&mut self, index: LogIndex, digest: Option<Digest>, turn: &mut Turn) {
         let (Some(part), Some(digest)) = (self.scrub.end_reading(), digest) else { return };
         if part.term != self.raft.term() {
             return;

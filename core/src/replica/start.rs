@@ -38,7 +38,7 @@ pub(crate) struct GroupOnDisk {
 
 impl Replica {
     /// Recovers a replica from disk, and writes its state into the log of the new epoch.
-    pub fn recover(
+    pub(crate) fn recover(
         group: GroupId,
         config: &Config,
         seed: u64,

@@ -42,18 +42,18 @@ pub(crate) struct Turn<'a> {
 
 impl Turn<'_> {
     /// Returns a new ticket.
-    pub fn ticket(&mut self) -> Ticket {
+    pub(crate) fn ticket(&mut self) -> Ticket {
         *self.tickets += 1;
         Ticket(*self.tickets)
     }
 
     /// Returns whether the log's disk has stalled for so long that this node should not lead.
-    pub fn is_log_stalled(&self) -> bool {
+    pub(crate) fn is_log_stalled(&self) -> bool {
         self.log_sync_wait_ms >= self.config.timing.election_ms()
     }
 
     /// Requests a turn at this time.
-    pub fn wake_at(&mut self, at_ms: u64) {
+    pub(crate) fn wake_at(&mut self, at_ms: u64) {
         *self.wake_ms = Some(self.wake_ms.map_or(at_ms, |other_ms| other_ms.min(at_ms)));
     }
 }

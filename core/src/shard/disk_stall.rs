@@ -23,14 +23,14 @@ pub(super) enum DiskChange {
 
 impl LogDisk {
     /// Notes that the disk has synced a write.
-    pub fn synced(&mut self, now: Tick) -> Option<DiskChange> {
+    pub(super) fn synced(&mut self, now: Tick) -> Option<DiskChange> {
         let wait_ms = self.wait_ms(now);
         self.waits_since_ms = None;
         std::mem::take(&mut self.is_reported).then_some(DiskChange::Recovered(wait_ms))
     }
 
     /// Notes at the end of a turn whether the log waits for a sync.
-    pub fn end_turn(&mut self, is_waiting: bool, now: Tick, timing: &Timing) -> Option<DiskChange> {
+    pub(super) fn end_turn(&mut self, is_waiting: bool, now: Tick, timing: &Timing) -> Option<DiskChange> {
         match is_waiting {
             true => _ = self.waits_since_ms.get_or_insert(now.mono_ms),
             false => self.waits_since_ms = None,
@@ -41,12 +41,12 @@ impl LogDisk {
     }
 
     /// How long the log has been waiting for a sync, in milliseconds.
-    pub fn wait_ms(&self, now: Tick) -> u64 {
+    pub(super) fn wait_ms(&self, now: Tick) -> u64 {
         self.waits_since_ms.map_or(0, |since_ms| now.mono_ms.saturating_sub(since_ms))
     }
 
     /// Returns whether the log has been waiting for longer than followers wait for a leader.
-    pub fn is_stalled(&self, now: Tick, timing: &Timing) -> bool {
+    pub(super) fn is_stalled(&self, now: Tick, timing: &Timing) -> bool {
         self.wait_ms(now) >= timing.election_ms()
     }
 }

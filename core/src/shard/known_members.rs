@@ -32,17 +32,17 @@ struct UnconfirmedMembers {
 
 impl KnownMembers {
     /// Starts with the members from the state on disk.
-    pub fn new(own: Option<Arc<Members>>) -> KnownMembers {
+    pub(super) fn new(own: Option<Arc<Members>>) -> KnownMembers {
         KnownMembers { own, heard: None }
     }
 
     /// The members from the current state. The shards learn them a turn later.
-    pub fn own(&self) -> Option<&Members> {
+    pub(super) fn own(&self) -> Option<&Members> {
         self.own.as_deref()
     }
 
     /// Takes the members from a new state. Returns them if the shards need to know.
-    pub fn applied(&mut self, members: Arc<Members>) -> Option<Arc<Members>> {
+    pub(super) fn applied(&mut self, members: Arc<Members>) -> Option<Arc<Members>> {
         let heard = self.heard.take_if(|heard| heard.members.changes() <= members.changes());
         // If there was no state, the shards got the peer's members as they are.
         let was_known = self.own.is_none() && heard.is_some_and(|heard| heard.members == members);
@@ -52,7 +52,7 @@ impl KnownMembers {
 
     /// Takes the members from a peer. Returns the members that the shards need to know, if they
     /// have changed.
-    pub fn take_from_peer(&mut self, members: Arc<Members>, now_ms: u64) -> Option<Arc<Members>> {
+    pub(super) fn take_from_peer(&mut self, members: Arc<Members>, now_ms: u64) -> Option<Arc<Members>> {
         let known = self.heard.as_ref().map(|heard| &heard.members).or(self.own.as_ref());
         let is_news = known.is_none_or(|known| known.changes() < members.changes());
         is_news.then(|| {
@@ -68,7 +68,11 @@ impl KnownMembers {
 
     /// Drops the members from a peer if an up-to-date state has not confirmed them for long. Then
     /// returns those from the state.
-    pub fn drop_unconfirmed(&mut self, now_ms: u64, is_up_to_date: impl FnOnce() -> bool) -> Option<Arc<Members>> {
+    pub(super) fn drop_unconfirmed(
+        &mut self,
+        now_ms: u64,
+        is_up_to_date: impl FnOnce() -> bool,
+    ) -> Option<Arc<Members>> {
         let heard = self.heard.as_mut()?;
         if self.own.is_some() && is_up_to_date() {
             heard.unconfirmed_ms += now_ms.saturating_sub(heard.checked_at_ms);

@@ -26,7 +26,7 @@ pub(super) struct LeadershipOffer {
 
 impl LeadershipOffer {
     /// Returns whether this member recently got the offer and did not accept it.
-    pub fn was_declined_by(&self, id: NodeId, groups: &[GroupStatus], own: NodeId, now_ms: u64) -> bool {
+    pub(super) fn was_declined_by(&self, id: NodeId, groups: &[GroupStatus], own: NodeId, now_ms: u64) -> bool {
         let still_led = groups.iter().any(|group| group.group == self.group && group.leader == Some(own));
         self.to == id && still_led && now_ms < self.at_ms + DECLINED_MS
     }

@@ -20,7 +20,7 @@ pub(super) struct LeaderBalance {
 }
 
 impl LeaderBalance {
-    pub fn new(now_ms: u64) -> LeaderBalance {
+    pub(super) fn new(now_ms: u64) -> LeaderBalance {
         LeaderBalance { checked_ms: now_ms, last_offer: None }
     }
 }

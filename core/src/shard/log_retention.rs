@@ -72,18 +72,18 @@ impl Shard {
 
 impl Retention {
     /// Notes that the store has synced everything up to these entries.
-    pub fn persisted(&mut self, applied: BTreeMap<GroupId, LogIndex>) {
+    pub(super) fn persisted(&mut self, applied: BTreeMap<GroupId, LogIndex>) {
         (self.step, self.durable) = (Step::Persisted, applied);
     }
 
     /// Notes that the store needs more time.
-    pub fn still_persisting(&mut self, now_ms: u64) {
+    pub(super) fn still_persisting(&mut self, now_ms: u64) {
         (self.step, self.next_try_ms) = (Step::Waiting, now_ms + CHECK_AGAIN_MS);
     }
 
     /// Notes that a snapshot up to this index has replaced a group's state, durably. The former
     /// state may have had later entries.
-    pub fn state_replaced(&mut self, group: GroupId, index: LogIndex) {
+    pub(super) fn state_replaced(&mut self, group: GroupId, index: LogIndex) {
         self.durable.insert(group, index);
     }
 

@@ -82,28 +82,28 @@ pub(super) struct Requests {
 impl Requests {
     /// `boot` must be different at each start of the node. Otherwise, an answer to a write from
     /// before a crash could match a new one.
-    pub fn new(boot: u64) -> Requests {
+    pub(super) fn new(boot: u64) -> Requests {
         Requests { next_forward: boot, ..Default::default() }
     }
 
     /// Returns the number of requests, without those that wait for a change.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.pending.len() - self.watching
     }
 
     /// Returns whether nothing is left of any request.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         let Requests { pending, forwards, leaderless, refused, watching, next_forward: _, own_ids: _ } = self;
         pending.is_empty() && forwards.is_empty() && leaderless.is_empty() && refused.is_empty() && *watching == 0
     }
 
     /// Returns how many requests wait for a change.
-    pub fn watching(&self) -> usize {
+    pub(super) fn watching(&self) -> usize {
         self.watching
     }
 
     /// Adds a request.
-    pub fn insert(&mut self, id: RequestId, pending: Pending) {
+    pub(super) fn insert(&mut self, id: RequestId, pending: Pending) {
         if matches!(pending.stage, Stage::Leader { .. }) {
             self.leaderless.push(id);
         }
@@ -113,12 +113,12 @@ impl Requests {
     }
 
     /// Adds a peer's request, with an id of this shard.
-    pub fn insert_of_peer(&mut self, forwarder: Forwarder, deadline_ms: u64, stage: Stage) -> RequestId {
+    pub(super) fn insert_of_peer(&mut self, forwarder: Forwarder, deadline_ms: u64, stage: Stage) -> RequestId {
         self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: Some(forwarder) })
     }
 
     /// Adds a request that the shard makes to itself.
-    pub fn insert_own(&mut self, deadline_ms: u64, stage: Stage) -> RequestId {
+    pub(super) fn insert_own(&mut self, deadline_ms: u64, stage: Stage) -> RequestId {
         self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: None })
     }
 
@@ -129,17 +129,17 @@ impl Requests {
         id
     }
 
-    pub fn get(&self, id: RequestId) -> Option<&Pending> {
+    pub(super) fn get(&self, id: RequestId) -> Option<&Pending> {
         self.pending.get(&id).map(|pending| &**pending)
     }
 
-    pub fn get_mut(&mut self, id: RequestId) -> Option<&mut Pending> {
+    pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut Pending> {
         self.pending.get_mut(&id).map(|pending| &mut **pending)
     }
 
     /// Lets a request wait for a leader again. If the leader itself has refused it, it waits until
     /// the next tick. Otherwise, the two nodes would exchange it as fast as the network allows.
-    pub fn wait_for_leader(&mut self, id: RequestId, stage: Stage, is_refused_by_leader: bool) {
+    pub(super) fn wait_for_leader(&mut self, id: RequestId, stage: Stage, is_refused_by_leader: bool) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.stage = stage;
             if is_refused_by_leader { self.refused.push(id) } else { self.leaderless.push(id) }
@@ -147,32 +147,32 @@ impl Requests {
     }
 
     /// Lets a tick pass: refused requests are tried again.
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.leaderless.append(&mut self.refused);
     }
 
     /// Returns the number of a message that forwards this request.
-    pub fn forward(&mut self, id: RequestId) -> u64 {
+    pub(super) fn forward(&mut self, id: RequestId) -> u64 {
         let forward = self.unanswered_forward();
         self.forwards.insert(forward, id);
         forward
     }
 
     /// Returns the number of a message whose answer does not matter.
-    pub fn unanswered_forward(&mut self) -> u64 {
+    pub(super) fn unanswered_forward(&mut self) -> u64 {
         self.next_forward = self.next_forward.wrapping_add(1);
         self.next_forward
     }
 
     /// Returns the request that was forwarded to this peer with this number, and forgets the
     /// number.
-    pub fn forwarded(&mut self, peer: NodeId, forward: u64) -> Option<RequestId> {
+    pub(super) fn forwarded(&mut self, peer: NodeId, forward: u64) -> Option<RequestId> {
         let id = *self.forwards.get(&forward)?;
         let waits = self.pending.get(&id)?.stage.sent_to().is_some_and(|(to, _)| to == peer);
         waits.then(|| self.forwards.remove(&forward)).flatten()
     }
 
-    pub fn remove(&mut self, id: RequestId) -> Option<Pending> {
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
         if let Some((_, forward)) = pending.stage.sent_to() {
             self.forwards.remove(&forward);
@@ -182,7 +182,7 @@ impl Requests {
     }
 
     /// Takes a request back from a peer. Returns its former stage.
-    pub fn take_back(&mut self, id: RequestId) -> Option<Stage> {
+    pub(super) fn take_back(&mut self, id: RequestId) -> Option<Stage> {
         let pending = self.pending.get_mut(&id)?;
         let (_, forward) = pending.stage.sent_to()?;
         self.forwards.remove(&forward);
@@ -190,14 +190,14 @@ impl Requests {
     }
 
     /// Returns the reads that a peer did not answer in time, sorted.
-    pub fn unanswered(&self, now_ms: u64) -> Vec<RequestId> {
+    pub(super) fn unanswered(&self, now_ms: u64) -> Vec<RequestId> {
         let is_late = |stage: &Stage| matches!(stage, Stage::ReadingAt { until_ms, .. } if *until_ms <= now_ms);
         self.pending.iter().filter(|(_, pending)| is_late(&pending.stage)).map(|(&id, _)| id).collect()
     }
 
     /// Returns the requests whose deadline has passed, or that have waited too long for a leader,
     /// sorted.
-    pub fn late(&self, now_ms: u64) -> Vec<RequestId> {
+    pub(super) fn late(&self, now_ms: u64) -> Vec<RequestId> {
         let late = self.pending.iter().filter(|(_, pending)| {
             let leader_is_late = matches!(pending.stage, Stage::Leader { until_ms, .. } if until_ms <= now_ms);
             pending.deadline_ms <= now_ms || leader_is_late
@@ -206,26 +206,26 @@ impl Requests {
     }
 
     /// Takes the requests that wait for a leader. The caller puts back those that still do.
-    pub fn take_leaderless(&mut self) -> Vec<RequestId> {
+    pub(super) fn take_leaderless(&mut self) -> Vec<RequestId> {
         std::mem::take(&mut self.leaderless)
     }
 
     /// Puts back requests that still wait for a leader.
-    pub fn keep_leaderless(&mut self, ids: Vec<RequestId>) {
+    pub(super) fn keep_leaderless(&mut self, ids: Vec<RequestId>) {
         self.leaderless.extend(ids);
     }
 
     /// Returns the requests that wait for an answer of this peer.
-    pub fn with_peer(&self, peer: NodeId) -> Vec<RequestId> {
+    pub(super) fn with_peer(&self, peer: NodeId) -> Vec<RequestId> {
         let with = self.pending.iter().filter(|(_, pending)| pending.stage.sent_to().is_some_and(|(to, _)| to == peer));
         with.map(|(&id, _)| id).collect()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
         self.pending.iter().map(|(&id, pending)| (id, &**pending))
     }
 
-    pub fn all(&self) -> Vec<RequestId> {
+    pub(super) fn all(&self) -> Vec<RequestId> {
         self.pending.keys().copied().collect()
     }
 }

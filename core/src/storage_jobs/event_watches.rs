@@ -25,13 +25,13 @@ pub(super) struct EventWatches {
 }
 
 impl EventWatches {
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         let EventWatches { ranges, reads, by_watcher } = self;
         ranges.is_idle() && reads.is_empty() && by_watcher.is_empty()
     }
 
     /// Does a [`KeyspaceRead::Events`] or a [`KeyspaceRead::Wake`].
-    pub fn read(&mut self, machine: &mut Machine, ticket: Ticket, op: ReadOp, answers: &mut Answers) {
+    pub(super) fn read(&mut self, machine: &mut Machine, ticket: Ticket, op: ReadOp, answers: &mut Answers) {
         let ReadOp::Keyspace { bucket, read, .. } = op else { unreachable!("the worker reads changes itself") };
         let answer = match *read {
             KeyspaceRead::Events(read) => self.read_or_wait(machine, ticket, &bucket, read),
@@ -69,7 +69,7 @@ impl EventWatches {
     }
 
     /// Ends the wait of a read, and returns its reply.
-    pub fn end(&mut self, machine: &Machine, ticket: Ticket) -> Option<Reply> {
+    pub(super) fn end(&mut self, machine: &Machine, ticket: Ticket) -> Option<Reply> {
         self.answer(machine, ticket, machine.histories())
     }
 
@@ -93,14 +93,14 @@ impl EventWatches {
     }
 
     /// Forgets the reads of a group, which the shard has answered.
-    pub fn forget_group(&mut self, group: GroupId) {
+    pub(super) fn forget_group(&mut self, group: GroupId) {
         for ticket in self.ranges.remove_all(group, &|_| true) {
             self.forget(group, ticket);
         }
     }
 
     /// Answers the reads that the changes since `before` concern.
-    pub fn answer_changes(&mut self, machine: &Machine, before: &Histories) -> Vec<(Ticket, Reply)> {
+    pub(super) fn answer_changes(&mut self, machine: &Machine, before: &Histories) -> Vec<(Ticket, Reply)> {
         let (group, mut answers) = (machine.group(), Vec::new());
         for name in self.ranges.buckets(group) {
             let tickets = match (before.get(&name), machine.watched_history(&name)) {

@@ -53,7 +53,7 @@ pub(crate) struct PendingMembers {
 
 impl PendingMembers {
     /// Returns a member to remove, if the leader has been waiting for it for `timeout_ms`.
-    pub fn give_up(&mut self, view: &View, timeout_ms: u64) -> Option<NodeId> {
+    pub(crate) fn give_up(&mut self, view: &View, timeout_ms: u64) -> Option<NodeId> {
         let now_ms = view.now_ms;
         let awaited: BTreeSet<NodeId> = view.awaited().map(|member| member.id).collect();
         self.since_ms.retain(|id, _| awaited.contains(id));
@@ -68,7 +68,7 @@ impl PendingMembers {
 
     /// Refuses a new member while the leader is waiting for too many others. Repeating the request
     /// for an existing place is always allowed.
-    pub fn accept(
+    pub(crate) fn accept(
         &mut self,
         view: &View,
         (name, address, incarnation): (&str, &str, Option<Incarnation>),

@@ -27,16 +27,16 @@ pub(crate) struct RevokedNames {
 }
 
 impl RevokedNames {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.certificates.is_empty() && self.tokens.is_empty()
     }
 
-    pub fn contains(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         let hash = xxh3_64(name.as_bytes());
         self.certificates.contains(&hash) || self.tokens.contains(&hash)
     }
 
-    pub fn insert(&mut self, identity: &Identity) {
+    pub(super) fn insert(&mut self, identity: &Identity) {
         let hash = xxh3_64(identity.name.as_bytes());
         self.tokens.retain(|other| *other != hash);
         if identity.token.is_none() {
@@ -49,7 +49,7 @@ impl RevokedNames {
 
     /// Refuses a new identity whose revocation could not be remembered. A revocation never fails
     /// for that reason.
-    pub fn check_room(&self, new: &Identity, existing: &Identities) -> Result<(), Error> {
+    pub(super) fn check_room(&self, new: &Identity, existing: &Identities) -> Result<(), Error> {
         let needs_room = |identity: &Identity| {
             identity.token.is_none() && !self.certificates.contains(&xxh3_64(identity.name.as_bytes()))
         };
@@ -62,14 +62,14 @@ impl RevokedNames {
         Ok(())
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u16_le(self.certificates.len() as u16);
         self.certificates.iter().for_each(|hash| out.put_u64_le(*hash));
         out.put_u16_le(self.tokens.len() as u16);
         self.tokens.iter().for_each(|hash| out.put_u64_le(*hash));
     }
 
-    pub fn take(input: &mut Cursor) -> Result<RevokedNames, DecodeError> {
+    pub(super) fn take(input: &mut Cursor) -> Result<RevokedNames, DecodeError> {
         let certificates = (0..input.u16()?).map(|_| input.u64()).collect::<Result<_, _>>()?;
         let tokens = (0..input.u16()?).map(|_| input.u64()).collect::<Result<_, _>>()?;
         Ok(RevokedNames { certificates, tokens })

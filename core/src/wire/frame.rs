@@ -37,7 +37,7 @@ pub struct FrameError(pub &'static str);
 pub(crate) struct OpenFrame(usize);
 
 impl OpenFrame {
-    pub fn start(&self) -> usize {
+    pub(crate) fn start(&self) -> usize {
         self.0
     }
 }

@@ -13,7 +13,7 @@ enum Job {
 }
 
 /// A completed job.
-pub enum Done {
+pub(crate) enum Done {
     Synced { shard: u32, ticket: Ticket },
     Prepared { shard: u32, segment: SegmentId },
     Failed { shard: u32, ticket: Ticket },
@@ -21,7 +21,7 @@ pub enum Done {
 
 /// What a crash leaves of the write in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Torn {
+pub(crate) enum Torn {
     /// Nothing.
     Lost,
     /// Its first block.
@@ -32,7 +32,7 @@ pub enum Torn {
 
 /// The disk of a node.
 #[derive(Default)]
-pub struct Disk {
+pub(crate) struct Disk {
     files: BTreeMap<SegmentId, Vec<u8>>,
     jobs: VecDeque<Job>,
     /// While set, the disk completes nothing.
@@ -42,24 +42,24 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn write(&mut self, shard: u32, ticket: Ticket, write: &LogWrite) {
+    pub(crate) fn write(&mut self, shard: u32, ticket: Ticket, write: &LogWrite) {
         let mut bytes = vec![0; write.len()];
         write.encode_into(&mut bytes);
         let (segment, offset) = (write.segment, write.offset as usize);
         self.jobs.push_back(Job::Write { shard, ticket, segment, offset, bytes });
     }
 
-    pub fn prepare(&mut self, shard: u32, config: LogConfig, segment: SegmentId) {
+    pub(crate) fn prepare(&mut self, shard: u32, config: LogConfig, segment: SegmentId) {
         self.jobs.push_back(Job::Prepare { shard, config, segment });
     }
 
-    pub fn remove(&mut self, segment: SegmentId) {
+    pub(crate) fn remove(&mut self, segment: SegmentId) {
         let removed = self.files.remove(&segment);
         assert!(removed.is_some(), "segment {segment} is released once");
     }
 
     /// Completes all jobs, unless the disk is held.
-    pub fn work(&mut self) -> Vec<Done> {
+    pub(crate) fn work(&mut self) -> Vec<Done> {
         let mut done = Vec::new();
         while !self.held
             && let Some(job) = self.jobs.pop_front()
@@ -83,12 +83,12 @@ impl Disk {
     }
 
     /// Whether `work` would complete a job.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         !self.held && !self.jobs.is_empty()
     }
 
     /// Loses the power. Unsynced writes are lost, completely or in part.
-    pub fn crash(&mut self, torn: Torn) {
+    pub(crate) fn crash(&mut self, torn: Torn) {
         for job in std::mem::take(&mut self.jobs) {
             if let Job::Write { segment, offset, bytes, .. } = job {
                 match torn {
@@ -101,7 +101,7 @@ impl Disk {
     }
 
     /// Recovers the log as a starting node does, and seals an unfinished tail.
-    pub fn recover(&mut self, config: &LogConfig) -> Result<RecoveredLog, Damage> {
+    pub(crate) fn recover(&mut self, config: &LogConfig) -> Result<RecoveredLog, Damage> {
         let found = self.scan(config)?;
         for seal in &found.seals {
             self.put(seal.segment, seal.offset as usize, &seal.bytes);
@@ -110,7 +110,7 @@ impl Disk {
     }
 
     /// Returns what a starting node would find.
-    pub fn scan(&self, config: &LogConfig) -> Result<RecoveredLog, Damage> {
+    pub(crate) fn scan(&self, config: &LogConfig) -> Result<RecoveredLog, Damage> {
         let mut scan = LogScan::new(config.cluster, config.node);
         for (&segment, bytes) in &self.files {
             scan.segment(segment, bytes)?;
@@ -119,27 +119,27 @@ impl Disk {
     }
 
     /// Returns the segments in order.
-    pub fn segments(&self) -> impl Iterator<Item = SegmentId> {
+    pub(crate) fn segments(&self) -> impl Iterator<Item = SegmentId> {
         self.files.keys().copied()
     }
 
     /// Adds a complete file that is synced.
-    pub fn add(&mut self, segment: SegmentId, bytes: Vec<u8>) {
+    pub(crate) fn add(&mut self, segment: SegmentId, bytes: Vec<u8>) {
         assert!(self.files.insert(segment, bytes).is_none(), "segment {segment} is new");
     }
 
     /// Flips one bit.
-    pub fn damage(&mut self, segment: SegmentId, offset: usize) {
+    pub(crate) fn damage(&mut self, segment: SegmentId, offset: usize) {
         self.files.get_mut(&segment).expect("the segment is there")[offset] ^= 1;
     }
 
     /// Returns the present files, for a later `restore`.
-    pub fn copy(&self) -> BTreeMap<SegmentId, Vec<u8>> {
+    pub(crate) fn copy(&self) -> BTreeMap<SegmentId, Vec<u8>> {
         self.files.clone()
     }
 
     /// Rolls the disk back to a copy.
-    pub fn restore(&mut self, files: BTreeMap<SegmentId, Vec<u8>>) {
+    pub(crate) fn restore(&mut self, files: BTreeMap<SegmentId, Vec<u8>>) {
         self.files = files;
     }
 

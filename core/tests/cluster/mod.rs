@@ -1,15 +1,15 @@
 //! A cluster in a single thread. The test controls every step: which message arrives, which sync
 //! completes, and for which node time passes.
 
-pub mod disk;
-pub mod network;
-pub mod node;
-pub mod reports;
-pub mod script;
-pub mod store;
-pub mod trace;
-pub mod words;
-pub mod writes;
+pub(crate) mod disk;
+pub(crate) mod network;
+pub(crate) mod node;
+pub(crate) mod reports;
+pub(crate) mod script;
+pub(crate) mod store;
+pub(crate) mod trace;
+pub(crate) mod words;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ use trace::Trace;
 const ROUNDS_MAX: usize = 2000;
 
 /// The nodes, and the messages between them.
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub settings: Settings,
     pub nodes: BTreeMap<u64, Node>,
     pub network: Network,
@@ -41,7 +41,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new() -> Cluster {
+    pub(crate) fn new() -> Cluster {
         Cluster {
             settings: Settings {
                 groups: 1,
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Creates nodes 1..=count and starts them, all connected.
-    pub fn add_nodes(&mut self, count: u64, shards: u32) {
+    pub(crate) fn add_nodes(&mut self, count: u64, shards: u32) {
         assert!(self.nodes.is_empty(), "nodes are added once");
         self.settings.founders = (1..=count).map(Founder::numbered).collect();
         for id in 1..=count {
@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// Creates a node with an id that the members gave it, and starts it.
-    pub fn add_joined(&mut self, id: u64, shards: u32) {
+    pub(crate) fn add_joined(&mut self, id: u64, shards: u32) {
         self.nodes.insert(id, Node::joined(id, shards, self.settings.clone()));
         self.start(id);
     }
@@ -97,12 +97,12 @@ impl Cluster {
         }
     }
 
-    pub fn node(&mut self, id: u64) -> &mut Node {
+    pub(crate) fn node(&mut self, id: u64) -> &mut Node {
         self.nodes.get_mut(&id).expect("there is such a node")
     }
 
     /// Starts a node on its disk and store, with another number of shards if one is given.
-    pub fn restart(&mut self, id: u64, shards: Option<u32>) {
+    pub(crate) fn restart(&mut self, id: u64, shards: Option<u32>) {
         let node = self.node(id);
         assert!(!node.is_running(), "only a stopped node can be started");
         node.shards = shards.unwrap_or(node.shards);
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Makes a stopped node the only member. Nodes that are created later join it.
-    pub fn continue_alone(&mut self, id: u64) {
+    pub(crate) fn continue_alone(&mut self, id: u64) {
         match self.node(id).continue_alone() {
             Ok(epoch) => {
                 self.settings.epoch = epoch;
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// Stops a node without warning.
-    pub fn crash(&mut self, id: u64, torn: Torn, keep: Option<usize>) {
+    pub(crate) fn crash(&mut self, id: u64, torn: Torn, keep: Option<usize>) {
         self.node(id).crash(torn, keep);
         let others: Vec<u64> = self.nodes.keys().copied().filter(|&other| other != id).collect();
         for other in others {
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// Connects two nodes, and tells both.
-    pub fn connect(&mut self, a: u64, b: u64) {
+    pub(crate) fn connect(&mut self, a: u64, b: u64) {
         if self.node(a).epoch() != self.node(b).epoch() {
             return self.trace.line(format!("{a} and {b} are of different epochs"));
         }
@@ -158,7 +158,7 @@ impl Cluster {
     }
 
     /// Breaks the link between two nodes, and tells both.
-    pub fn disconnect(&mut self, a: u64, b: u64) {
+    pub(crate) fn disconnect(&mut self, a: u64, b: u64) {
         for (from, to) in [(a, b), (b, a)] {
             if self.network.connected((from, to)) {
                 self.node(from).tell(&Input::PeerDown(NodeId(to)));
@@ -170,25 +170,25 @@ impl Cluster {
     }
 
     /// Tells a node that it is about to stop.
-    pub fn hand_over(&mut self, id: u64) {
+    pub(crate) fn hand_over(&mut self, id: u64) {
         self.node(id).tell(&Input::HandOver);
         self.turn(id, false);
     }
 
     /// Tells a node that the process of a peer has ended.
-    pub fn gone(&mut self, id: u64, peer: u64) {
+    pub(crate) fn gone(&mut self, id: u64, peer: u64) {
         self.node(id).tell(&Input::PeerGone(NodeId(peer)));
         self.turn(id, false);
     }
 
     /// Advances the time of one node by a tick, and runs its turn.
-    pub fn tick(&mut self, id: u64) {
+    pub(crate) fn tick(&mut self, id: u64) {
         let ms = self.settings.timing.tick_ms;
         self.pass_time(id, ms);
     }
 
     /// Advances the time of one node, and runs only one turn after that.
-    pub fn pass_time(&mut self, id: u64, ms: u64) {
+    pub(crate) fn pass_time(&mut self, id: u64, ms: u64) {
         let now = &mut self.node(id).now;
         (now.mono_ms, now.wall_ms) = (now.mono_ms + ms, now.wall_ms + ms);
         self.node(id).tell(&Input::Tick);
@@ -196,7 +196,7 @@ impl Cluster {
     }
 
     /// Advances the time of this node alone, until it requests votes.
-    pub fn campaign(&mut self, id: u64) {
+    pub(crate) fn campaign(&mut self, id: u64) {
         self.campaigned.clear();
         for _ in 0..2 * self.settings.timing.election_ticks {
             self.tick(id);
@@ -209,7 +209,7 @@ impl Cluster {
     }
 
     /// Sends a request to a node, and runs its turn unless the caller collects several requests.
-    pub fn request(
+    pub(crate) fn request(
         &mut self,
         id: u64,
         bucket_group: GroupId,
@@ -232,18 +232,18 @@ impl Cluster {
         request
     }
 
-    pub fn write(&mut self, id: u64, deadline_ms: u64, command: Command) {
+    pub(crate) fn write(&mut self, id: u64, deadline_ms: u64, command: Command) {
         let group = command.group(self.settings.groups);
         self.request(id, group, deadline_ms, Operation::Write(command), true);
     }
 
-    pub fn read(&mut self, id: u64, deadline_ms: u64, group: GroupId, mode: ReadMode, op: ReadOp) {
+    pub(crate) fn read(&mut self, id: u64, deadline_ms: u64, group: GroupId, mode: ReadMode, op: ReadOp) {
         self.request(id, group, deadline_ms, Operation::Read(group, mode, op), true);
     }
 
     /// Delivers all frames in transit, or those of one direction, and runs a turn of each receiver.
     /// Returns the number of frames.
-    pub fn deliver(&mut self, only: Option<Pair>) -> usize {
+    pub(crate) fn deliver(&mut self, only: Option<Pair>) -> usize {
         let frames = self.network.take(only);
         let count = frames.len();
         let mut receivers = Vec::new();
@@ -260,13 +260,13 @@ impl Cluster {
     }
 
     /// Completes the jobs of a node's disk and store, and runs its turn.
-    pub fn work(&mut self, id: u64) {
+    pub(crate) fn work(&mut self, id: u64) {
         self.node(id).work();
         self.turn(id, false);
     }
 
     /// Delivers messages and completes jobs until nothing more happens without time passing.
-    pub fn stabilize(&mut self) {
+    pub(crate) fn stabilize(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut delivered = self.deliver(None);
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
@@ -283,7 +283,7 @@ impl Cluster {
     }
 
     /// Repeats this many times: all nodes tick, then everything is delivered and completed.
-    pub fn run(&mut self, ticks: usize) {
+    pub(crate) fn run(&mut self, ticks: usize) {
         for _ in 0..ticks {
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
                 self.tick(id);
@@ -293,7 +293,7 @@ impl Cluster {
     }
 
     /// Runs a turn of a node, and handles its outputs.
-    pub fn turn(&mut self, id: u64, all: bool) {
+    pub(crate) fn turn(&mut self, id: u64, all: bool) {
         for seen in self.node(id).turn(all) {
             match seen {
                 Seen::Sent { shard, to, envelopes } => {

@@ -7,18 +7,18 @@ use bytes::Bytes;
 use drey_core::wire::{Envelope, frame};
 
 /// The sender and the receiver.
-pub type Pair = (u64, u64);
+pub(crate) type Pair = (u64, u64);
 
 /// What one turn of one shard sends.
 #[derive(Clone)]
-pub struct Frame {
+pub(crate) struct Frame {
     pub shard: u32,
     pub bytes: Bytes,
 }
 
 /// The queues of all directions.
 #[derive(Default)]
-pub struct Network {
+pub(crate) struct Network {
     queues: BTreeMap<Pair, VecDeque<Frame>>,
     /// The number of frames that each shard has sent in each direction, on the present link.
     sequences: BTreeMap<(Pair, u32), u64>,
@@ -31,23 +31,23 @@ pub struct Network {
 
 impl Network {
     /// Connects a direction with a new link.
-    pub fn connect(&mut self, pair: Pair) {
+    pub(crate) fn connect(&mut self, pair: Pair) {
         *self.links.entry(pair).or_default() += 1;
         self.sequences.retain(|(of, _), _| *of != pair);
         self.cut.remove(&pair);
     }
 
     /// Breaks a link. Its frames in transit are lost.
-    pub fn disconnect(&mut self, pair: Pair) {
+    pub(crate) fn disconnect(&mut self, pair: Pair) {
         self.queues.remove(&pair);
         self.cut.insert(pair);
     }
 
-    pub fn connected(&self, pair: Pair) -> bool {
+    pub(crate) fn connected(&self, pair: Pair) -> bool {
         !self.cut.contains(&pair)
     }
 
-    pub fn send(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope]) {
+    pub(crate) fn send(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope]) {
         if self.blocked.contains(&pair) || self.cut.contains(&pair) {
             return;
         }
@@ -61,7 +61,7 @@ impl Network {
 
     /// Takes the frames in transit, in the order of the nodes, except for held directions. With
     /// `only`, takes those of that direction, even if it is held.
-    pub fn take(&mut self, only: Option<Pair>) -> Vec<(Pair, Frame)> {
+    pub(crate) fn take(&mut self, only: Option<Pair>) -> Vec<(Pair, Frame)> {
         let mut taken = Vec::new();
         for (&pair, queue) in &mut self.queues {
             if only.map_or(!self.held.contains(&pair), |only| only == pair) {
@@ -72,12 +72,12 @@ impl Network {
     }
 
     /// Loses the frames in transit in a direction. Returns their number.
-    pub fn lose(&mut self, pair: Pair) -> usize {
+    pub(crate) fn lose(&mut self, pair: Pair) -> usize {
         self.queues.remove(&pair).map_or(0, |queue| queue.len())
     }
 
     /// Duplicates the frames in transit in a direction. Returns their number.
-    pub fn duplicate(&mut self, pair: Pair) -> usize {
+    pub(crate) fn duplicate(&mut self, pair: Pair) -> usize {
         let queue = self.queues.entry(pair).or_default();
         let frames: Vec<Frame> = queue.iter().cloned().collect();
         let count = frames.len();
@@ -85,7 +85,7 @@ impl Network {
         count
     }
 
-    pub fn hold(&mut self, pair: Pair, held: bool) {
+    pub(crate) fn hold(&mut self, pair: Pair, held: bool) {
         if held {
             self.held.insert(pair)
         } else {
@@ -93,17 +93,17 @@ impl Network {
         };
     }
 
-    pub fn block(&mut self, pair: Pair) {
+    pub(crate) fn block(&mut self, pair: Pair) {
         self.blocked.insert(pair);
         self.queues.remove(&pair);
     }
 
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.blocked.clear();
     }
 
     /// Returns the number of frames in transit in each direction.
-    pub fn under_way(&self) -> impl Iterator<Item = (Pair, usize)> {
+    pub(crate) fn under_way(&self) -> impl Iterator<Item = (Pair, usize)> {
         self.queues.iter().filter(|(_, queue)| !queue.is_empty()).map(|(&pair, queue)| (pair, queue.len()))
     }
 }

@@ -29,11 +29,11 @@ use super::store::SharedStore;
 const SUBMITTED: u64 = 1 << 62;
 
 /// The time that wall clocks show when a test begins.
-pub const WALL_MS: u64 = 1_700_000_000_000;
+pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
 
 /// The settings that all nodes of a cluster have in common.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     pub groups: u32,
     /// Grows with each recovery from a lost quorum.
     pub epoch: u64,
@@ -48,7 +48,7 @@ pub struct Settings {
 }
 
 /// A node, running or stopped.
-pub struct Node {
+pub(crate) struct Node {
     pub id: u64,
     pub shards: u32,
     pub disk: Disk,
@@ -101,7 +101,7 @@ impl Executor {
 }
 
 /// What others can observe of a node's turn.
-pub enum Seen {
+pub(crate) enum Seen {
     Sent {
         shard: u32,
         to: u64,
@@ -140,7 +140,7 @@ impl Effects for Performed {
 }
 
 impl Node {
-    pub fn new(id: u64, shards: u32, settings: Settings) -> Node {
+    pub(crate) fn new(id: u64, shards: u32, settings: Settings) -> Node {
         Node {
             id,
             shards,
@@ -157,7 +157,7 @@ impl Node {
         }
     }
 
-    pub fn config(&self, shard: u32) -> Config {
+    pub(crate) fn config(&self, shard: u32) -> Config {
         Config {
             node: NodeId(self.id),
             cluster: ClusterId(7),
@@ -177,18 +177,18 @@ impl Node {
     }
 
     /// Returns the cluster's data format, as far as this node knows it.
-    pub fn cluster_format(&self) -> u16 {
+    pub(crate) fn cluster_format(&self) -> u16 {
         let shards = self.running.iter().flat_map(|running| &running.shards);
         let members = shards.filter_map(|executor| executor.worker.group(SYSTEM_GROUP)?.members());
         members.map(|members| members.format()).max().unwrap_or_default()
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
     /// Starts the node on its disk and store.
-    pub fn start(&mut self) -> Result<(), String> {
+    pub(crate) fn start(&mut self) -> Result<(), String> {
         self.starts += 1;
         let found = self.disk.recover(&self.config(0).log_config()).map_err(|damage| damage.to_string())?;
         let mut shards = Vec::new();
@@ -213,7 +213,7 @@ impl Node {
     }
 
     /// Makes a stopped node the only member, like `drey start --recover`. Returns the new epoch.
-    pub fn continue_alone(&mut self) -> Result<u64, String> {
+    pub(crate) fn continue_alone(&mut self) -> Result<u64, String> {
         let config = self.config(0);
         let found = self.disk.scan(&config.log_config()).map_err(|damage| damage.to_string())?;
         let (node, epoch) = (config.node, config.epoch + 1);
@@ -232,12 +232,12 @@ impl Node {
     }
 
     /// The cluster's epoch, as far as this node knows.
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.settings.epoch
     }
 
     /// Loses the power. The store keeps the first `keep` of the batches that were not persisted.
-    pub fn crash(&mut self, torn: Torn, keep: Option<usize>) {
+    pub(crate) fn crash(&mut self, torn: Torn, keep: Option<usize>) {
         self.running = None;
         self.disk.crash(torn);
         self.disk.held = false;
@@ -247,23 +247,23 @@ impl Node {
     }
 
     /// Creates a node that joins, and learns everything from the others.
-    pub fn joined(id: u64, shards: u32, settings: Settings) -> Node {
+    pub(crate) fn joined(id: u64, shards: u32, settings: Settings) -> Node {
         Node::new(id, shards, Settings { founders: Vec::new(), ..settings })
     }
 
     /// Returns the number of the shard that has a group.
-    pub fn shard_of(&self, group: GroupId) -> u32 {
+    pub(crate) fn shard_of(&self, group: GroupId) -> u32 {
         shard_of(group, self.shards).0
     }
 
     /// Returns the inbox of a shard. The node must be running.
-    pub fn inbox(&mut self, shard: u32) -> &mut Inbox {
+    pub(crate) fn inbox(&mut self, shard: u32) -> &mut Inbox {
         let running = self.running.as_mut().expect("the node runs");
         &mut running.shards[shard as usize].inbox
     }
 
     /// Returns the status of each shard.
-    pub fn statuses(&mut self) -> Vec<(u32, ShardStatus)> {
+    pub(crate) fn statuses(&mut self) -> Vec<(u32, ShardStatus)> {
         let now = self.now;
         let shards = self.running.iter_mut().flat_map(|running| &mut running.shards);
         let status = |(number, executor): (usize, &mut Executor)| {
@@ -279,7 +279,7 @@ impl Node {
     }
 
     /// Returns the copies that it sends or receives, and the number of blocks in its spools.
-    pub fn copies(&self) -> (Vec<CopyStatus>, usize) {
+    pub(crate) fn copies(&self) -> (Vec<CopyStatus>, usize) {
         let shards = || self.running.iter().flat_map(|running| &running.shards);
         (
             shards().flat_map(|executor| executor.shard.copies()).collect(),
@@ -288,20 +288,20 @@ impl Node {
     }
 
     /// Returns why a shard has stopped serving, if one has.
-    pub fn failed(&self) -> Option<String> {
+    pub(crate) fn failed(&self) -> Option<String> {
         let shards = &self.running.as_ref()?.shards;
         shards.iter().find_map(|executor| executor.shard.failed().map(str::to_owned))
     }
 
     /// Passes an input to all shards.
-    pub fn tell(&mut self, input: &Input) {
+    pub(crate) fn tell(&mut self, input: &Input) {
         for executor in self.running.iter_mut().flat_map(|running| &mut running.shards) {
             executor.inbox.push(input.clone());
         }
     }
 
     /// Receives a frame. Returns false if it was ignored.
-    pub fn receive(&mut self, from: u64, frame: Frame) -> bool {
+    pub(crate) fn receive(&mut self, from: u64, frame: Frame) -> bool {
         let shards = self.shards;
         let Some(running) = &mut self.running else { return false };
         let reader = running.readers.entry((from, frame.shard)).or_default();
@@ -314,7 +314,7 @@ impl Node {
     }
 
     /// Completes the jobs of the disk and the storage thread, unless they are held.
-    pub fn work(&mut self) {
+    pub(crate) fn work(&mut self) {
         let Some(running) = &mut self.running else { return };
         for done in self.disk.work() {
             let (shard, input) = match done {
@@ -335,7 +335,7 @@ impl Node {
     }
 
     /// Runs a turn of each shard that has something to do, or of all shards if `all` is set.
-    pub fn turn(&mut self, all: bool) -> Vec<Seen> {
+    pub(crate) fn turn(&mut self, all: bool) -> Vec<Seen> {
         let mut seen = Vec::new();
         for number in 0..self.shards {
             let now = self.now;
@@ -403,13 +403,13 @@ impl Node {
     }
 
     /// Returns what a group's clock shows and when a key is due, according to the store.
-    pub fn clock(&self, group: GroupId) -> Option<AppliedClock> {
+    pub(crate) fn clock(&self, group: GroupId) -> Option<AppliedClock> {
         let running = self.running.as_ref()?;
         running.shards[self.shard_of(group) as usize].worker.group(group).map(Machine::clock)
     }
 
     /// Returns how many keys of a bucket are in the store, expired or not.
-    pub fn stored_keys(&self, group: GroupId, bucket: &BucketName) -> usize {
+    pub(crate) fn stored_keys(&self, group: GroupId, bucket: &BucketName) -> usize {
         let Some(running) = &self.running else { return 0 };
         let machine = running.shards[self.shard_of(group) as usize].worker.group(group).expect("the group is here");
         let created = machine.buckets()[bucket].created_version;
@@ -424,14 +424,14 @@ impl Node {
     }
 
     /// Whether a shard, the disk or the store has something to do and is not held.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         let Some(running) = &self.running else { return false };
         let busy = |executor: &Executor| !executor.inbox.is_empty() || (!self.store_held && !executor.jobs.is_empty());
         running.shards.iter().any(busy) || self.disk.has_work()
     }
 
     /// Returns the hash of a group's applied state.
-    pub fn state_hash(&self, group: GroupId) -> Option<u64> {
+    pub(crate) fn state_hash(&self, group: GroupId) -> Option<u64> {
         let running = self.running.as_ref()?;
         let executor = &running.shards[self.shard_of(group) as usize];
         Some(executor.worker.state_hash(group).expect("a memory store does not fail"))

@@ -7,7 +7,7 @@ use super::trace::time;
 use super::words::Words;
 
 /// Prints what each replica's store knows about the time, and how many keys of a bucket it has.
-pub fn clocks(cluster: &mut Cluster, words: &Words) {
+pub(crate) fn clocks(cluster: &mut Cluster, words: &Words) {
     let bucket = words.bucket(1);
     let group = group_of(&bucket, cluster.settings.groups);
     let mut lines = Vec::new();
@@ -23,7 +23,7 @@ pub fn clocks(cluster: &mut Cluster, words: &Words) {
 }
 
 /// Prints the limits that are in use or have refused something.
-pub fn limits(cluster: &mut Cluster, id: u64) {
+pub(crate) fn limits(cluster: &mut Cluster, id: u64) {
     for (_, status) in cluster.node(id).statuses() {
         for limit in status.limits.into_iter().filter(|limit| limit.used > 0 || limit.refused > 0) {
             let (name, used, max, refused) = (limit.name, limit.used, limit.max, limit.refused);
@@ -33,7 +33,7 @@ pub fn limits(cluster: &mut Cluster, id: u64) {
 }
 
 /// Prints the copies that each node knows of, and the size of its spool.
-pub fn copies(cluster: &mut Cluster) {
+pub(crate) fn copies(cluster: &mut Cluster) {
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         let (copies, blocks) = cluster.node(id).copies();
         for copy in copies {
@@ -52,7 +52,7 @@ pub fn copies(cluster: &mut Cluster) {
     }
 }
 
-pub fn status(cluster: &mut Cluster, only: Option<u64>) {
+pub(crate) fn status(cluster: &mut Cluster, only: Option<u64>) {
     for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         if only.is_some_and(|only| only != id) {
             continue;
@@ -90,7 +90,7 @@ pub fn status(cluster: &mut Cluster, only: Option<u64>) {
     }
 }
 
-pub fn log_dump(cluster: &mut Cluster, id: u64) {
+pub(crate) fn log_dump(cluster: &mut Cluster, id: u64) {
     let node = cluster.node(id);
     let config = node.config(0).log_config();
     match node.disk.scan(&config) {
@@ -117,7 +117,7 @@ pub fn log_dump(cluster: &mut Cluster, id: u64) {
 }
 
 /// Prints whether the running replicas of each group hold the same state.
-pub fn compare(cluster: &mut Cluster) {
+pub(crate) fn compare(cluster: &mut Cluster) {
     for group in all_groups(cluster.settings.groups) {
         if !cluster.trace.shows(group) {
             continue;

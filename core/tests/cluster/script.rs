@@ -22,7 +22,7 @@ use super::words::{DEADLINE_MS, Words, duration_ms, key, number, pair};
 use super::writes::{command, system};
 
 /// The cluster of a script, and the copies of disks that the script has made.
-pub struct Script {
+pub(crate) struct Script {
     cluster: Cluster,
     copies: std::collections::BTreeMap<u64, Copy>,
 }
@@ -34,12 +34,12 @@ struct Copy {
 }
 
 impl Script {
-    pub fn new() -> Script {
+    pub(crate) fn new() -> Script {
         Script { cluster: Cluster::new(), copies: Default::default() }
     }
 
     /// Runs one command, and returns what happened.
-    pub fn run(&mut self, line: &str) -> String {
+    pub(crate) fn run(&mut self, line: &str) -> String {
         let words = Words::parse(line);
         self.command(&words);
         self.cluster.trace.take()

@@ -8,22 +8,22 @@ use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSe
 
 /// A handle to the store.
 #[derive(Clone)]
-pub struct SharedStore(Arc<Mutex<MemoryStore>>);
+pub(crate) struct SharedStore(Arc<Mutex<MemoryStore>>);
 
 impl SharedStore {
-    pub fn new() -> SharedStore {
+    pub(crate) fn new() -> SharedStore {
         SharedStore(Arc::new(Mutex::new(MemoryStore::with_crashes())))
     }
 
     /// Keeps only the first `keep` of the batches that were not persisted, or all if none is given.
-    pub fn crash(&self, keep: Option<usize>) {
+    pub(crate) fn crash(&self, keep: Option<usize>) {
         let mut store = self.lock();
         let batches = store.batches_since_persist();
         store.crash(keep.unwrap_or(batches).min(batches));
     }
 
     /// Returns an independent copy of the present state.
-    pub fn copy(&self) -> SharedStore {
+    pub(crate) fn copy(&self) -> SharedStore {
         SharedStore(Arc::new(Mutex::new(self.lock().clone())))
     }
 

@@ -11,7 +11,7 @@ use super::node::WALL_MS;
 
 /// The lines since the last call of `take`, and what they show.
 #[derive(Default)]
-pub struct Trace {
+pub(crate) struct Trace {
     lines: Vec<String>,
     /// Whether to show each message that is sent.
     pub messages: bool,
@@ -33,14 +33,14 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub fn line(&mut self, line: String) {
+    pub(crate) fn line(&mut self, line: String) {
         if !self.mute {
             self.lines.push(line);
         }
     }
 
     /// Returns the lines; `ok` if there are none.
-    pub fn take(&mut self) -> String {
+    pub(crate) fn take(&mut self) -> String {
         if self.lines.is_empty() {
             return "ok\n".into();
         }
@@ -48,11 +48,11 @@ impl Trace {
     }
 
     /// Returns how often each reply came while replies were counted.
-    pub fn take_answers(&mut self) -> BTreeMap<String, usize> {
+    pub(crate) fn take_answers(&mut self) -> BTreeMap<String, usize> {
         std::mem::take(&mut self.answers)
     }
 
-    pub fn shows(&self, group: GroupId) -> bool {
+    pub(crate) fn shows(&self, group: GroupId) -> bool {
         group.0 != 0 || self.system_group
     }
 
@@ -60,13 +60,13 @@ impl Trace {
         if self.name_groups { format!(" (group {group})") } else { String::new() }
     }
 
-    pub fn note(&mut self, id: u64, note: String) {
+    pub(crate) fn note(&mut self, id: u64, note: String) {
         if self.log {
             self.line(format!("{id} {note}"));
         }
     }
 
-    pub fn message(&mut self, id: u64, to: u64, envelope: &Envelope) {
+    pub(crate) fn message(&mut self, id: u64, to: u64, envelope: &Envelope) {
         if !self.messages || !self.shows(envelope.group) {
             return;
         }
@@ -103,7 +103,7 @@ impl Trace {
         self.line(format!("{what}{}", self.of(envelope.group)));
     }
 
-    pub fn answer(&mut self, id: u64, request: RequestId, reply: &Result<Reply, Error>) {
+    pub(crate) fn answer(&mut self, id: u64, request: RequestId, reply: &Result<Reply, Error>) {
         if self.count_answers {
             let first_words: String = answer(reply).split([',', '(']).next().unwrap_or_default().into();
             *self.answers.entry(first_words).or_default() += 1;
@@ -112,7 +112,7 @@ impl Trace {
         }
     }
 
-    pub fn event(&mut self, id: u64, event: &Event) {
+    pub(crate) fn event(&mut self, id: u64, event: &Event) {
         let (group, line) = match event {
             Event::BecameLeader(group, term) => (*group, format!("{id} leads in term {term}")),
             Event::BecameFollower(group, term, Some(leader)) => {
@@ -172,7 +172,7 @@ impl Trace {
 }
 
 /// Formats a clock's time, counted from the beginning of the test.
-pub fn time(ms: u64) -> String {
+pub(crate) fn time(ms: u64) -> String {
     match ms.checked_sub(WALL_MS) {
         Some(since) => format!("{}.{:03} s", since / 1000, since % 1000),
         None => format!("-{}.{:03} s", (WALL_MS - ms) / 1000, (WALL_MS - ms) % 1000),

@@ -9,7 +9,7 @@ use drey_core::{Incarnation, NodeId, Version};
 use super::words::{Words, duration_ms, key, number};
 
 /// Parses a write to a bucket: `put NODE BUCKET KEY VALUE`, for example.
-pub fn command(words: &Words) -> Command {
+pub(crate) fn command(words: &Words) -> Command {
     let bucket = words.bucket(2);
     let (condition, return_previous) = (words.condition(), words.has("previous"));
     let write = match words.at(0) {
@@ -64,7 +64,7 @@ pub fn command(words: &Words) -> Command {
 }
 
 /// Parses `join NODE NAME [disk=N] [non-voting]` or `leave NODE MEMBER`.
-pub fn system(words: &Words) -> SystemWrite {
+pub(crate) fn system(words: &Words) -> SystemWrite {
     match words.at(0) {
         "join" => SystemWrite::Join {
             name: words.at(2).to_owned(),
@@ -96,7 +96,7 @@ fn op(word: &str) -> BatchOp {
 }
 
 /// Parses `a..c`, where either bound may be missing.
-pub fn range(word: &str) -> KeyRange {
+pub(crate) fn range(word: &str) -> KeyRange {
     let (start, end) = word.split_once("..").expect("START..END");
     let bound = |text: &str| (!text.is_empty()).then(|| Bytes::from(text.to_owned()));
     KeyRange::new(bound(start), bound(end)).expect("a good range")

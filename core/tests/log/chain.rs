@@ -8,21 +8,21 @@ use super::choices::Choices;
 use super::disk::Disk;
 use super::node::{CLUSTER, NODE, recover};
 
-pub const GROUP: GroupId = GroupId(4);
+pub(super) const GROUP: GroupId = GroupId(4);
 
-pub fn config(segment_bytes: u64) -> LogConfig {
+pub(super) fn config(segment_bytes: u64) -> LogConfig {
     LogConfig { cluster: CLUSTER, node: NODE, shards: 1, segment_bytes }
 }
 
-pub fn entry(index: u64, data: impl Into<Bytes>) -> LogEntry {
+pub(super) fn entry(index: u64, data: impl Into<Bytes>) -> LogEntry {
     LogEntry { index: LogIndex(index), term: Term(1), kind: 0, data: data.into(), context: Bytes::new() }
 }
 
-pub fn append(index: u64, bytes: usize) -> Record {
+pub(super) fn append(index: u64, bytes: usize) -> Record {
     Record::Append(GROUP, vec![entry(index, vec![index as u8; bytes])])
 }
 
-pub struct Chain {
+pub(super) struct Chain {
     pub writer: LogWriter,
     pub disk: Disk,
     tickets: u64,
@@ -31,11 +31,11 @@ pub struct Chain {
 }
 
 impl Chain {
-    pub fn new(segment_bytes: u64) -> Chain {
+    pub(super) fn new(segment_bytes: u64) -> Chain {
         Chain::with(config(segment_bytes), 1, Disk::default())
     }
 
-    pub fn with(config: LogConfig, epoch: u32, disk: Disk) -> Chain {
+    pub(super) fn with(config: LogConfig, epoch: u32, disk: Disk) -> Chain {
         let writer = LogWriter::new(config, epoch, 0);
         let mut chain = Chain { writer, disk, tickets: 0, released: Vec::new(), earlier_released: 0 };
         assert!(chain.turn(config).is_none(), "nothing to write yet");
@@ -71,19 +71,19 @@ impl Chain {
     }
 
     /// Starts the next write.
-    pub fn begin(&mut self) -> Option<(Ticket, LogWrite)> {
+    pub(super) fn begin(&mut self) -> Option<(Ticket, LogWrite)> {
         self.turn(config(self.segment_bytes()))
     }
 
     /// Makes the next write, and syncs it.
-    pub fn write(&mut self) -> Option<LogWrite> {
+    pub(super) fn write(&mut self) -> Option<LogWrite> {
         let (ticket, write) = self.begin()?;
         self.disk.sync(write.segment);
         self.writer.synced(ticket).expect("it is under way");
         Some(write)
     }
 
-    pub fn push_and_write(&mut self, record: Record) -> LogWrite {
+    pub(super) fn push_and_write(&mut self, record: Record) -> LogWrite {
         self.writer.push(record);
         self.write().expect("there is something to write")
     }
@@ -92,12 +92,12 @@ impl Chain {
         self.disk.files.values().next().map_or(16 << 10, |file| file.seen().len() as u64)
     }
 
-    pub fn recover(&self) -> Result<RecoveredLog, Damage> {
+    pub(super) fn recover(&self) -> Result<RecoveredLog, Damage> {
         recover(&self.disk)
     }
 
     /// Returns the indexes of the recovered entries.
-    pub fn entries(&self) -> Vec<u64> {
+    pub(super) fn entries(&self) -> Vec<u64> {
         let recovered = self.recover().expect("nothing is broken");
         recovered.groups.get(&GROUP).map_or(vec![], |log| log.entries.iter().map(|entry| entry.index.0).collect())
     }

@@ -2,19 +2,19 @@
 //! fuzzer can mutate them.
 
 /// Turns bytes into choices. When the bytes are used up, every choice is the first one.
-pub struct Choices<'a>(&'a [u8]);
+pub(super) struct Choices<'a>(&'a [u8]);
 
 impl<'a> Choices<'a> {
-    pub fn new(bytes: &'a [u8]) -> Choices<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Choices<'a> {
         Choices(bytes)
     }
 
-    pub fn used_up(&self) -> bool {
+    pub(super) fn used_up(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns a number below `n`, which must be at least 1.
-    pub fn below(&mut self, n: usize) -> usize {
+    pub(super) fn below(&mut self, n: usize) -> usize {
         let mut number = 0;
         let mut covered = 1;
         while covered < n {
@@ -27,12 +27,12 @@ impl<'a> Choices<'a> {
     }
 
     /// Returns true with a probability of 1 in `n`.
-    pub fn one_in(&mut self, n: usize) -> bool {
+    pub(super) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == n - 1
     }
 
     /// Removes and returns one of the items.
-    pub fn take<T>(&mut self, items: &mut Vec<T>) -> Option<T> {
+    pub(super) fn take<T>(&mut self, items: &mut Vec<T>) -> Option<T> {
         if items.is_empty() { None } else { Some(items.swap_remove(self.below(items.len()))) }
     }
 }

@@ -11,7 +11,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// A file, both as it is on the disk and as processes see it.
 #[derive(Clone, Default)]
-pub struct File {
+pub(super) struct File {
     synced: Vec<u8>,
     writes: Vec<Write>,
 }
@@ -24,7 +24,7 @@ struct Write {
 
 impl File {
     /// Returns what a process reads.
-    pub fn seen(&self) -> Vec<u8> {
+    pub(super) fn seen(&self) -> Vec<u8> {
         let mut bytes = self.synced.clone();
         for write in &self.writes {
             bytes[write.offset..write.offset + write.bytes.len()].copy_from_slice(&write.bytes);
@@ -32,12 +32,12 @@ impl File {
         bytes
     }
 
-    pub fn write(&mut self, offset: usize, bytes: Vec<u8>) {
+    pub(super) fn write(&mut self, offset: usize, bytes: Vec<u8>) {
         assert!(offset + bytes.len() <= self.synced.len(), "a write within the file");
         self.writes.push(Write { offset, bytes });
     }
 
-    pub fn sync(&mut self) {
+    pub(super) fn sync(&mut self) {
         self.synced = self.seen();
         self.writes.clear();
     }
@@ -75,7 +75,7 @@ impl File {
 
 /// A data directory.
 #[derive(Clone, Default)]
-pub struct Disk {
+pub(super) struct Disk {
     pub files: BTreeMap<SegmentId, File>,
     /// Released segments that still have their names. They will be deleted or recycled.
     released: Vec<SegmentId>,
@@ -86,25 +86,25 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn release(&mut self, segment: SegmentId) {
+    pub(super) fn release(&mut self, segment: SegmentId) {
         assert!(self.files.contains_key(&segment), "{segment} was released, and is not there");
         self.released.push(segment);
     }
 
     /// Whether a segment was released, or is deleted already.
-    pub fn is_released(&self, segment: SegmentId) -> bool {
+    pub(super) fn is_released(&self, segment: SegmentId) -> bool {
         self.released.contains(&segment) || !self.files.contains_key(&segment)
     }
 
     /// Deletes one of the released files.
-    pub fn delete_released(&mut self, choices: &mut Choices) {
+    pub(super) fn delete_released(&mut self, choices: &mut Choices) {
         if let Some(segment) = choices.take(&mut self.released) {
             self.files.remove(&segment);
         }
     }
 
     /// Begins to prepare a segment, by renaming a released file if there is one.
-    pub fn prepare(&mut self, config: LogConfig, segment: SegmentId, choices: &mut Choices) {
+    pub(super) fn prepare(&mut self, config: LogConfig, segment: SegmentId, choices: &mut Choices) {
         assert!(!self.files.contains_key(&segment), "{segment} is there already");
         let old = if choices.one_in(4) { None } else { choices.take(&mut self.released) };
         let mut file = match old.and_then(|old| self.files.remove(&old)) {
@@ -121,45 +121,45 @@ impl Disk {
         self.preparing.push((segment, old));
     }
 
-    pub fn prepared(&mut self, segment: SegmentId) {
+    pub(super) fn prepared(&mut self, segment: SegmentId) {
         self.preparing.retain(|(preparing, _)| *preparing != segment);
         self.sync(segment);
     }
 
-    pub fn write(&mut self, write: &LogWrite) {
+    pub(super) fn write(&mut self, write: &LogWrite) {
         // The previous content of the buffer must not matter.
         let mut bytes = vec![0xa5; write.len()];
         write.encode_into(&mut bytes);
         self.file(write.segment).write(write.offset as usize, bytes);
     }
 
-    pub fn seal(&mut self, seal: &SealWrite) {
+    pub(super) fn seal(&mut self, seal: &SealWrite) {
         self.file(seal.segment).write(seal.offset as usize, seal.bytes.clone());
     }
 
-    pub fn sync(&mut self, segment: SegmentId) {
+    pub(super) fn sync(&mut self, segment: SegmentId) {
         self.file(segment).sync();
     }
 
     /// Loses a file.
-    pub fn remove(&mut self, segment: SegmentId) {
+    pub(super) fn remove(&mut self, segment: SegmentId) {
         self.files.remove(&segment);
     }
 
     /// Loses the end of a file.
-    pub fn cut(&mut self, segment: SegmentId, length: usize) {
+    pub(super) fn cut(&mut self, segment: SegmentId, length: usize) {
         self.sync(segment);
         self.file(segment).synced.truncate(length);
     }
 
     /// Flips a bit.
-    pub fn flip(&mut self, segment: SegmentId, byte: usize, bit: usize) {
+    pub(super) fn flip(&mut self, segment: SegmentId, byte: usize, bit: usize) {
         self.sync(segment);
         self.file(segment).synced[byte] ^= 1 << bit;
     }
 
     /// Overwrites a part of a file, and syncs it.
-    pub fn overwrite(&mut self, segment: SegmentId, offset: usize, bytes: &[u8]) {
+    pub(super) fn overwrite(&mut self, segment: SegmentId, offset: usize, bytes: &[u8]) {
         self.sync(segment);
         self.file(segment).write(offset, bytes.to_vec());
         self.sync(segment);
@@ -170,7 +170,7 @@ impl Disk {
     }
 
     /// Loses the power.
-    pub fn lose_power(&mut self, choices: &mut Choices) {
+    pub(super) fn lose_power(&mut self, choices: &mut Choices) {
         for file in self.files.values_mut() {
             file.lose_power(choices);
         }
@@ -189,7 +189,7 @@ impl Disk {
     }
 
     /// Kills the process. What it wrote remains.
-    pub fn kill(&mut self, choices: &mut Choices) {
+    pub(super) fn kill(&mut self, choices: &mut Choices) {
         for file in self.files.values_mut() {
             file.killed(choices);
         }

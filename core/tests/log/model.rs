@@ -6,11 +6,11 @@ use drey_core::GroupId;
 use drey_core::log::{GroupLog, LogEntry, Record};
 use drey_core::{LogIndex, Term};
 
-pub type Groups = BTreeMap<GroupId, GroupLog>;
+pub(super) type Groups = BTreeMap<GroupId, GroupLog>;
 
 /// The smallest change of a group. A crash keeps all steps up to some point.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub(super) enum Step {
     /// A record without entries.
     Record(Record),
     /// Adds one entry, and removes everything behind it.
@@ -18,7 +18,7 @@ pub enum Step {
 }
 
 /// Returns the steps of a record. A record that only repeats something has none.
-pub fn steps(record: &Record) -> Vec<Step> {
+pub(super) fn steps(record: &Record) -> Vec<Step> {
     match record {
         Record::Append(group, entries) => entries.iter().map(|entry| Step::Append(*group, entry.clone())).collect(),
         Record::Carried(..) => vec![],
@@ -30,7 +30,7 @@ pub fn steps(record: &Record) -> Vec<Step> {
     }
 }
 
-pub fn apply(groups: &mut Groups, step: &Step) {
+pub(super) fn apply(groups: &mut Groups, step: &Step) {
     match step {
         Step::Append(group, entry) => {
             let log = groups.entry(*group).or_default();
@@ -60,11 +60,11 @@ pub fn apply(groups: &mut Groups, step: &Step) {
 }
 
 /// The term of the last entry, which may be truncated.
-pub fn last_term(log: &GroupLog) -> Term {
+pub(super) fn last_term(log: &GroupLog) -> Term {
     log.entries.last().map_or(log.truncated.1, |entry| entry.term)
 }
 
 /// The term of an entry, or of the last truncated one.
-pub fn term_at(log: &GroupLog, index: LogIndex) -> Term {
+pub(super) fn term_at(log: &GroupLog, index: LogIndex) -> Term {
     log.entries.iter().find(|entry| entry.index == index).map_or(log.truncated.1, |entry| entry.term)
 }

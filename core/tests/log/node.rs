@@ -16,14 +16,14 @@ use super::choices::Choices;
 use super::disk::Disk;
 use super::model::{self, Groups, Step};
 
-pub const CLUSTER: ClusterId = ClusterId(77);
-pub const NODE: NodeId = NodeId(3);
+pub(super) const CLUSTER: ClusterId = ClusterId(77);
+pub(super) const NODE: NodeId = NodeId(3);
 const GROUPS: u32 = 5;
 const SHARDS_MAX: usize = 3;
 
 /// Counts what happened, so that a test can check that each fault has occurred.
 #[derive(Debug, Default)]
-pub struct Fired {
+pub(super) struct Fired {
     pub batches: usize,
     pub crashes: usize,
     pub tails_cut: usize,
@@ -40,7 +40,7 @@ pub struct Fired {
 
 /// A batch that was written and synced.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub(super) struct Written {
     pub segment: SegmentId,
     pub offset: u64,
     pub bytes: usize,
@@ -48,7 +48,7 @@ pub struct Written {
 
 /// How a shard's groups reached their present state.
 #[derive(Default)]
-pub struct History {
+pub(super) struct History {
     pub start: Groups,
     pub steps: Vec<Step>,
     /// For each batch, how many of the steps are synced with it, together with everything that was
@@ -66,7 +66,7 @@ struct Shard {
     earlier_released: Option<usize>,
 }
 
-pub struct Node {
+pub(super) struct Node {
     segment_bytes: u64,
     pub disk: Disk,
     shards: Vec<Shard>,
@@ -84,7 +84,7 @@ pub struct Node {
 }
 
 /// Recovers the log like a starting node.
-pub fn recover(disk: &Disk) -> Result<RecoveredLog, Damage> {
+pub(super) fn recover(disk: &Disk) -> Result<RecoveredLog, Damage> {
     let mut scan = LogScan::new(CLUSTER, NODE);
     for (segment, file) in &disk.files {
         scan.segment(*segment, &file.seen())?;
@@ -93,7 +93,7 @@ pub fn recover(disk: &Disk) -> Result<RecoveredLog, Damage> {
 }
 
 impl Node {
-    pub fn new(segment_bytes: u64, choices: &mut Choices) -> Node {
+    pub(super) fn new(segment_bytes: u64, choices: &mut Choices) -> Node {
         let mut node = Node {
             segment_bytes,
             disk: Disk::default(),
@@ -111,12 +111,12 @@ impl Node {
     }
 
     /// Returns the present shard of a group.
-    pub fn shard_of(&self, group: GroupId) -> u32 {
+    pub(super) fn shard_of(&self, group: GroupId) -> u32 {
         group.0 % self.shards.len() as u32
     }
 
     /// Returns how many batches a shard needed to carry everything over, and to attest that.
-    pub fn carried_at(&self, shard: u32) -> usize {
+    pub(super) fn carried_at(&self, shard: u32) -> usize {
         self.shards[shard as usize].earlier_released.unwrap_or(usize::MAX)
     }
 
@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Does one random thing.
-    pub fn act(&mut self, choices: &mut Choices) {
+    pub(super) fn act(&mut self, choices: &mut Choices) {
         let shard = choices.below(self.shards.len());
         match choices.below(20) {
             0..=5 => self.write(choices),
@@ -146,7 +146,7 @@ impl Node {
     }
 
     /// Completes everything that is in progress.
-    pub fn settle(&mut self, choices: &mut Choices) {
+    pub(super) fn settle(&mut self, choices: &mut Choices) {
         for shard in 0..self.shards.len() {
             for _ in 0..100_000 {
                 self.turn(shard, choices);

@@ -18,7 +18,7 @@ const BODY_CHECKSUM_AT: usize = 72;
 const HEADER_CHECKSUM_AT: usize = 92;
 
 /// Returns a node after a number of random steps, with everything synced.
-pub fn settled(segment_bytes: u64, choices: &mut Choices, acts: usize) -> Node {
+pub(super) fn settled(segment_bytes: u64, choices: &mut Choices, acts: usize) -> Node {
     let mut node = Node::new(segment_bytes, choices);
     for _ in 0..acts {
         if choices.used_up() {
@@ -31,7 +31,7 @@ pub fn settled(segment_bytes: u64, choices: &mut Choices, acts: usize) -> Node {
 }
 
 /// Damages a log in some places, and checks that recovery returns one of the allowed results.
-pub fn break_and_recover(bytes: &[u8]) {
+pub(super) fn break_and_recover(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
     let acts = choices.below(2000);
     let node = settled([16 << 10, 64 << 10][choices.below(2)], &mut choices, acts);
@@ -142,7 +142,7 @@ fn judge(node: &Node, broken: &super::disk::Disk) {
 }
 
 /// Changes a log in any way and corrects its checksums. Recovery must still end.
-pub fn forge_and_recover(bytes: &[u8]) {
+pub(super) fn forge_and_recover(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
     let acts = choices.below(300);
     let node = settled(16 << 10, &mut choices, acts);

@@ -54,12 +54,16 @@ pub(crate) enum TlsAcceptance {
 }
 
 impl Trust {
-    pub fn new(keyring: Option<Arc<Keyring>>, certificates: Option<Arc<Certificates>>, rules: TrustRules) -> Trust {
+    pub(crate) fn new(
+        keyring: Option<Arc<Keyring>>,
+        certificates: Option<Arc<Certificates>>,
+        rules: TrustRules,
+    ) -> Trust {
         Trust { keyring, certificates, rules, logged: Mutex::default() }
     }
 
     /// Logs whom the node trusts although its operator may not expect it, at each start.
-    pub fn warn(&self, address: SocketAddr) {
+    pub(crate) fn warn(&self, address: SocketAddr) {
         if matches!(self.credentials(), Some(Credentials::Certificates(_))) {
             tracing::warn!(
                 "there is no cluster secret, so every server certificate from the CA in --tls-ca can act as a member, \
@@ -82,20 +86,20 @@ impl Trust {
 
     /// Returns how this node authenticates itself to members, and verifies them. The cluster secret
     /// comes first.
-    pub fn credentials(&self) -> Option<Credentials> {
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
         choose_credentials(self.keyring.clone(), self.certificates.clone())
     }
 
     /// Returns the credentials for requests to other members, and whether they are optional.
     #[cfg(feature = "join")]
-    pub fn as_client(&self) -> (Option<Credentials>, bool) {
+    pub(crate) fn as_client(&self) -> (Option<Credentials>, bool) {
         (self.credentials(), self.rules.insecure)
     }
 
     /// Returns whether peers and administrators must prove that they belong to the cluster. On a
     /// loopback address, `--allow-plaintext` exempts members with certificates, so that they can
     /// change over to TLS.
-    pub fn is_required(&self) -> bool {
+    pub(crate) fn is_required(&self) -> bool {
         let is_changing_over = self.keyring.is_none() && self.rules.plaintext_clients && self.rules.is_local;
         self.credentials().is_some() && !self.rules.insecure && !is_changing_over
     }
@@ -103,7 +107,7 @@ impl Trust {
     /// Returns the access rules of a cluster with these members. `is_known` means that they are
     /// from the system group, and `has_caught_up` that this node has applied everything that the group
     /// had decided before it started.
-    pub fn access(&self, members: Arc<Members>, is_known: bool, has_caught_up: bool) -> AccessRules {
+    pub(crate) fn access(&self, members: Arc<Members>, is_known: bool, has_caught_up: bool) -> AccessRules {
         let TrustRules { insecure, anonymous_clients, is_local, .. } = self.rules;
         let refuses_anonymous = anonymous_clients == AnonymousClients::Refused;
         let is_open = (is_local || insecure) && !refuses_anonymous;
@@ -123,7 +127,7 @@ impl Trust {
     }
 
     /// Returns whether clients must use TLS.
-    pub fn requires_tls(&self) -> bool {
+    pub(crate) fn requires_tls(&self) -> bool {
         self.certificates.is_some() && !self.rules.plaintext_clients
     }
 
@@ -134,7 +138,7 @@ impl Trust {
 
     /// Returns the settings for a TLS connection whose client asks for the server `name`. Only
     /// clients with the cluster secret ask for the name in the members' certificates.
-    pub fn accept(&self, name: Option<&str>) -> Result<TlsAcceptance, &'static str> {
+    pub(crate) fn accept(&self, name: Option<&str>) -> Result<TlsAcceptance, &'static str> {
         let certificates = self.certificates.as_ref().and_then(|certificates| certificates.server());
         match (&self.keyring, certificates) {
             (Some(keyring), None) => Ok(TlsAcceptance::Secret(keyring.server())),
@@ -146,7 +150,7 @@ impl Trust {
 
     /// Returns how the other side authenticated itself in a connection with the operator's
     /// certificates.
-    pub fn judge(&self, connection: &CommonState) -> Result<Proof, String> {
+    pub(crate) fn judge(&self, connection: &CommonState) -> Result<Proof, String> {
         let Some(certificate) = connection.peer_certificates().and_then(<[_]>::first) else {
             return Ok(Proof::Nothing);
         };
@@ -168,7 +172,7 @@ impl Trust {
 
     /// Reads the files again if they have changed. If that fails, the previous secrets and
     /// certificates stay in use.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(keyring) = &self.keyring {
             reload("cluster secrets", keyring.refresh(), &mut logged.trouble[0]);

@@ -168,21 +168,21 @@ impl TaskPool {
 
     /// Starts the thread that starts all others, and ends after them. A thread of a shard would
     /// pass its CPU on to them.
-    pub fn start(self: &Arc<Self>) -> io::Result<(Started, JoinHandle<()>)> {
+    pub(crate) fn start(self: &Arc<Self>) -> io::Result<(Started, JoinHandle<()>)> {
         let pool = Arc::clone(self);
         let thread = threads::spawn("drey-tasks", move || thread::scope(|scope| pool.start_threads(scope)))?;
         Ok((Started(Arc::clone(self)), thread))
     }
 
     /// Adds a round. Each bucket has one at a time.
-    pub fn submit(&self, owner: Owner, leaves_threads: bool, job: Job) {
+    pub(crate) fn submit(&self, owner: Owner, leaves_threads: bool, job: Job) {
         let mut state = self.state();
         state.jobs_of(owner, leaves_threads).rounds.push_back(job);
         self.wake(state);
     }
 
     /// Adds another job, unless its owner has too many.
-    pub fn try_submit(&self, owner: Owner, leaves_threads: bool, job: Job) -> Result<(), Error> {
+    pub(crate) fn try_submit(&self, owner: Owner, leaves_threads: bool, job: Job) -> Result<(), Error> {
         let mut state = self.state();
         if state.is_closed || state.jobs_of(owner, leaves_threads).others.len() >= WAITING_MAX {
             state.refused += 1;
@@ -194,7 +194,7 @@ impl TaskPool {
     }
 
     /// Returns the use of the threads, for the status of the node.
-    pub fn status(&self) -> LimitStatus {
+    pub(crate) fn status(&self) -> LimitStatus {
         let state = self.state();
         let max = state.threads_max as u64;
         LimitStatus { name: "task_threads", used: state.busy_threads as u64, max, refused: state.refused }

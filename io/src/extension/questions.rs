@@ -47,7 +47,7 @@ struct Question {
 }
 
 impl Questions {
-    pub fn take(&mut self, request: Request, links: &Links, shared: &Shared, now_ms: u64) {
+    pub(crate) fn take(&mut self, request: Request, links: &Links, shared: &Shared, now_ms: u64) {
         match request {
             Request::Ask(question, caller) => {
                 self.unsent.push_back((now_ms + ANSWERED_WITHIN_MS, (question, caller)));
@@ -73,7 +73,7 @@ impl Questions {
     }
 
     /// Sends the questions for which the links have room.
-    pub fn send(&mut self, links: &Links, shared: &Shared, now_ms: u64) {
+    pub(crate) fn send(&mut self, links: &Links, shared: &Shared, now_ms: u64) {
         let has_room = |(peer, link): (&NodeId, &Rc<PeerLink>)| {
             link.waiting_bytes() <= LINK_BYTES_MAX || self.silent.contains(peer)
         };
@@ -100,7 +100,7 @@ impl Questions {
     }
 
     /// Ends the oldest questions that have all their answers, or whose time has passed.
-    pub fn finish(&mut self, now_ms: u64) {
+    pub(crate) fn finish(&mut self, now_ms: u64) {
         while let Some(oldest) = self.open.first_entry() {
             if now_ms < oldest.get().until_ms && !oldest.get().awaited.is_subset(&self.silent) {
                 break;

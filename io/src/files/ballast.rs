@@ -46,7 +46,7 @@ pub(crate) struct Disk {
 }
 
 impl Ballast {
-    pub fn of(config: &Config) -> Ballast {
+    pub(crate) fn of(config: &Config) -> Ballast {
         let segments_bytes = 2 * u64::from(config.shard_count()) * config.log.segment_bytes;
         let small_bytes = segments_bytes.saturating_sub(2 * config.log.segment_bytes) + SMALL_FILES_BYTES;
         Ballast {
@@ -59,14 +59,14 @@ impl Ballast {
     }
 
     /// Deletes the file if a node cannot start and accept deletes without its space.
-    pub fn release_for_start(&self, reserve_bytes: u64) {
+    pub(crate) fn release_for_start(&self, reserve_bytes: u64) {
         if disk_space::free_bytes(&self.path).is_some_and(|free| free < self.full_bytes(reserve_bytes)) {
             self.resize(0);
         }
     }
 
     /// Adapts the file to the disk.
-    pub fn update(&mut self, disk: Disk) {
+    pub(crate) fn update(&mut self, disk: Disk) {
         let bytes = fs::metadata(&self.path).map_or(0, |file| file.len());
         let wanted = self.wanted_bytes(bytes, disk, Instant::now());
         if wanted != bytes {

@@ -74,7 +74,7 @@ pub(crate) struct DamagedStore {
 
 impl DamagedStore {
     /// Returns the damaged store, if there is one. A node calls this when it starts.
-    pub fn find(data_dir: &Path, groups: u32) -> Option<DamagedStore> {
+    pub(crate) fn find(data_dir: &Path, groups: u32) -> Option<DamagedStore> {
         // After an error, the next start tries again.
         let _ = remove(&data_dir.join(REMOVED));
         let missing = Mutex::new(all_groups(groups).collect());
@@ -83,7 +83,7 @@ impl DamagedStore {
 
     /// Records the data that the new store has on disk: for each group the last entry, or 0 without
     /// data. Deletes the damaged store when no group is missing.
-    pub fn persisted(&self, applied: &[(GroupId, LogIndex)]) {
+    pub(crate) fn persisted(&self, applied: &[(GroupId, LogIndex)]) {
         let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
         let was_incomplete = !missing.is_empty();
         for (group, _) in applied.iter().filter(|(_, index)| index.0 > 0) {

@@ -37,13 +37,13 @@ pub(crate) struct DamagedSegment {
 }
 
 impl LogScrub {
-    pub fn new(directory: &Path, owner: (ClusterId, NodeId), interval: Duration) -> LogScrub {
+    pub(crate) fn new(directory: &Path, owner: (ClusterId, NodeId), interval: Duration) -> LogScrub {
         let next_pass = Instant::now() + interval.min(FIRST_AFTER);
         LogScrub { directory: directory.to_owned(), owner, next_pass, left: Vec::new() }
     }
 
     /// Verifies one segment, if one is due. With an interval of zero, does nothing.
-    pub fn step(&mut self, interval: Duration) -> Result<Option<DamagedSegment>, StartError> {
+    pub(crate) fn step(&mut self, interval: Duration) -> Result<Option<DamagedSegment>, StartError> {
         if interval.is_zero() {
             return Ok(None);
         }

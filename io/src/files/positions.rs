@@ -48,30 +48,30 @@ pub(crate) struct PositionsFile {
 
 impl PositionsFile {
     /// Reads the file when the node starts.
-    pub fn open(data_dir: &Path, epoch: u32, groups: u32) -> PositionsFile {
+    pub(crate) fn open(data_dir: &Path, epoch: u32, groups: u32) -> PositionsFile {
         let positions = load(data_dir, epoch).unwrap_or_default();
         let damaged = DamagedStore::find(data_dir, groups);
         PositionsFile { path: data_dir.join(FILE), epoch, positions: Mutex::new(positions), damaged }
     }
 
     /// Takes the positions that a shard starts with. [`Self::confirm`] saves them.
-    pub fn start_with(&self, found: Positions) {
+    pub(crate) fn start_with(&self, found: Positions) {
         self.positions.lock().unwrap_or_else(PoisonError::into_inner).update(found);
     }
 
     /// Marks the file as written by this start, which has succeeded.
-    pub fn confirm(&self) -> Result<(), IdentityError> {
+    pub(crate) fn confirm(&self) -> Result<(), IdentityError> {
         self.save(&self.positions.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Saves the latest positions of a shard. They are on disk when this returns.
-    pub fn update(&self, latest: Positions) -> Result<(), IdentityError> {
+    pub(crate) fn update(&self, latest: Positions) -> Result<(), IdentityError> {
         let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
         if positions.update(latest) { self.save(&positions) } else { Ok(()) }
     }
 
     /// Records the data that a shard's store has on disk: see [`DamagedStore::persisted`].
-    pub fn persisted(&self, applied: &[(GroupId, LogIndex)]) {
+    pub(crate) fn persisted(&self, applied: &[(GroupId, LogIndex)]) {
         self.damaged.iter().for_each(|damaged| damaged.persisted(applied));
     }
 

@@ -64,7 +64,7 @@ impl Activity {
     }
 
     /// Returns the steps that ended after `since_ms`, the oldest first.
-    pub fn since(&self, since_ms: u64) -> Vec<ActivityStep> {
+    pub(crate) fn since(&self, since_ms: u64) -> Vec<ActivityStep> {
         let steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         steps.iter().filter(|step| step.at_ms > since_ms).copied().collect()
     }
@@ -78,13 +78,13 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub fn new(executors: &[Arc<ExecutorMetrics>], usage: Usage) -> Recorder {
+    pub(crate) fn new(executors: &[Arc<ExecutorMetrics>], usage: Usage) -> Recorder {
         Recorder { began: Instant::now(), totals: totals(executors), cpu_time: usage.process.cpu_time }
     }
 
     /// Adds a step to `activity`, if the last one is long enough ago. `usage` was measured just
     /// now.
-    pub fn record(&mut self, activity: &Activity, executors: &[Arc<ExecutorMetrics>], usage: Usage) {
+    pub(crate) fn record(&mut self, activity: &Activity, executors: &[Arc<ExecutorMetrics>], usage: Usage) {
         let took = self.began.elapsed();
         if took < STEP_MIN {
             return;

@@ -33,7 +33,7 @@ struct LastCount {
 impl BucketSizes {
     /// Returns the largest buckets of these groups. `read` performs a read of a group, with a time
     /// limit in milliseconds.
-    pub async fn largest<R>(
+    pub(crate) async fn largest<R>(
         &self,
         groups: impl Iterator<Item = GroupId>,
         read: impl Fn(GroupId, ReadOp, u64) -> R,

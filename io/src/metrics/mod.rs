@@ -187,7 +187,7 @@ pub(crate) struct ReadRounds(BTreeMap<GroupId, Instant>);
 
 impl ReadRounds {
     /// Records the start or the end of a round.
-    pub fn observe(&mut self, round: ReadRound, metrics: &ExecutorMetrics) {
+    pub(crate) fn observe(&mut self, round: ReadRound, metrics: &ExecutorMetrics) {
         match round {
             ReadRound::Began(group) => drop(self.0.insert(group, Instant::now())),
             ReadRound::Confirmed(group, _) => {

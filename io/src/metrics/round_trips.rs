@@ -33,7 +33,7 @@ struct PeerTimer {
 
 impl RoundTrips {
     /// Starts to time a message to a peer, if it is a heartbeat.
-    pub fn sent(&self, to: NodeId, envelope: &Envelope, metrics: &ExecutorMetrics) {
+    pub(crate) fn sent(&self, to: NodeId, envelope: &Envelope, metrics: &ExecutorMetrics) {
         if !is(envelope, MessageKind::Heartbeat) {
             return;
         }
@@ -45,7 +45,7 @@ impl RoundTrips {
     }
 
     /// Records the round trip, if a message from a peer is the response to the timed heartbeat.
-    pub fn received(&self, from: NodeId, envelope: &Envelope) {
+    pub(crate) fn received(&self, from: NodeId, envelope: &Envelope) {
         if is(envelope, MessageKind::HeartbeatResponse)
             && let Some(peer) = self.peers.borrow_mut().get_mut(&from)
             && let Some((_, sent)) = peer.heartbeat.take_if(|(group, _)| *group == envelope.group)
@@ -55,14 +55,14 @@ impl RoundTrips {
     }
 
     /// Ignores the timed heartbeat, because the link to the peer was lost.
-    pub fn lost(&self, peer: NodeId) {
+    pub(crate) fn lost(&self, peer: NodeId) {
         if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
             peer.heartbeat = None;
         }
     }
 
     /// Forgets a peer that is no longer a member.
-    pub fn forget(&self, peer: NodeId, metrics: &ExecutorMetrics) {
+    pub(crate) fn forget(&self, peer: NodeId, metrics: &ExecutorMetrics) {
         self.peers.borrow_mut().remove(&peer);
         metrics.remove_peer(peer);
     }

@@ -7,4 +7,4 @@ pub mod hyper_io;
 pub mod listener;
 pub mod open_files;
 pub mod resolve;
-pub mod stream;
+pub(crate) mod stream;

@@ -38,7 +38,7 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     /// Does the work once, and starts the thread that repeats it.
-    pub fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
+    pub(crate) fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
         let settings = vec![config.live(); node.mailboxes.len()];
         let mut done = LastRun { members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
         let interval = Duration::from_millis(config.scrub.interval_ms);

@@ -39,13 +39,13 @@ struct ServedGroups {
 }
 
 impl ShardReadiness {
-    pub fn new(shards: u32) -> ShardReadiness {
+    pub(crate) fn new(shards: u32) -> ShardReadiness {
         ShardReadiness { shards: (0..shards).map(|_| ServedGroups::default()).collect() }
     }
 
     /// Records which groups a shard can serve, and whether it is catching up. A shard that stops
     /// reports no groups.
-    pub fn report(&self, shard: u32, served: impl Iterator<Item = GroupId>, is_catching_up: bool) {
+    pub(crate) fn report(&self, shard: u32, served: impl Iterator<Item = GroupId>, is_catching_up: bool) {
         let (mut system, mut buckets) = (0, 0);
         served.for_each(|group| *if group == SYSTEM_GROUP { &mut system } else { &mut buckets } += 1);
         if let Some(shard) = self.shards.get(shard as usize) {
@@ -56,7 +56,7 @@ impl ShardReadiness {
     }
 
     /// Returns the readiness of the node. `groups` is the number of groups that hold buckets.
-    pub fn now(&self, groups: u32) -> Readiness {
+    pub(crate) fn now(&self, groups: u32) -> Readiness {
         let sum = |count: fn(&ServedGroups) -> &AtomicU64| -> u64 {
             self.shards.iter().map(|shard| count(shard).load(Ordering::Relaxed)).sum()
         };

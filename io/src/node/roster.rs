@@ -25,42 +25,42 @@ struct MemberList {
 
 impl Roster {
     /// Creates the list with which the node was founded or joined.
-    pub fn new(members: Members) -> Roster {
+    pub(crate) fn new(members: Members) -> Roster {
         let changes = AtomicU64::new(members.changes());
         let is_alone = AtomicBool::new(members.iter().count() == 1);
         Roster { known: Mutex::new(MemberList { members: Arc::new(members), certain: false }), changes, is_alone }
     }
 
     /// Replaces the list by that of the system group.
-    pub fn learn(&self, members: Arc<Members>) {
+    pub(crate) fn learn(&self, members: Arc<Members>) {
         self.changes.store(members.changes(), Ordering::Relaxed);
         self.is_alone.store(members.iter().count() == 1, Ordering::Relaxed);
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = MemberList { members, certain: true };
     }
 
     /// Returns all members.
-    pub fn members(&self) -> Arc<Members> {
+    pub(crate) fn members(&self) -> Arc<Members> {
         Arc::clone(&self.known.lock().unwrap_or_else(PoisonError::into_inner).members)
     }
 
     /// Returns all members, and whether the list is from the system group.
-    pub fn certain_members(&self) -> (Arc<Members>, bool) {
+    pub(crate) fn certain_members(&self) -> (Arc<Members>, bool) {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         (Arc::clone(&known.members), known.certain)
     }
 
     /// Returns the version of the list, which grows with each change.
-    pub fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 
     /// Returns whether this node is the only member.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.is_alone.load(Ordering::Relaxed)
     }
 
     /// Returns whether a node is a member, was removed, or is unknown.
-    pub fn peer_status(&self, id: NodeId) -> PeerStatus {
+    pub(crate) fn peer_status(&self, id: NodeId) -> PeerStatus {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match known.members.peer_status(id) {
             PeerStatus::Removed if !known.certain => PeerStatus::Unknown,

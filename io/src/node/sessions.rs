@@ -47,12 +47,12 @@ pub(crate) enum NextStep {
 
 impl Sessions {
     /// Returns the closed sessions of a node. `groups` is the number of groups that hold buckets.
-    pub fn new(groups: u32) -> Sessions {
+    pub(crate) fn new(groups: u32) -> Sessions {
         Sessions((0..=groups).map(|_| Mutex::default()).collect())
     }
 
     /// Begins a write.
-    pub fn begin(self: &Arc<Self>, group: GroupId) -> NextStep {
+    pub(crate) fn begin(self: &Arc<Self>, group: GroupId) -> NextStep {
         let mut state = self.of(group);
         match &mut *state {
             State::Closed => {
@@ -78,7 +78,7 @@ impl Sessions {
     }
 
     /// Closes the session of a write, because it has expired. The next write opens another one.
-    pub fn forget(&self, write: &SessionWrite) {
+    pub(crate) fn forget(&self, write: &SessionWrite) {
         let mut state = self.of(write.group);
         if matches!(&*state, State::Open(session) if session.id == write.session) {
             *state = State::Closed;
@@ -99,7 +99,7 @@ pub(crate) struct OpenSession {
 
 impl OpenSession {
     /// Records that the session is open under this id.
-    pub fn opened(self, id: u64) {
+    pub(crate) fn opened(self, id: u64) {
         *self.sessions.of(self.group) = State::Open(Session { id, next: 1, in_progress: BTreeSet::new() });
     }
 }
@@ -124,7 +124,7 @@ pub(crate) struct SessionWrite {
 
 impl SessionWrite {
     /// Returns the write's id.
-    pub fn id(&self) -> WriteId {
+    pub(crate) fn id(&self) -> WriteId {
         let first_unacked = match &*self.sessions.of(self.group) {
             State::Open(session) if session.id == self.session => session.in_progress.first().copied(),
             _ => None,

@@ -128,13 +128,13 @@ pub(crate) enum StopReason {
 
 impl Shared {
     /// Returns the resource usage when it was last measured.
-    pub fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether this node has applied everything that the system group had decided before it
     /// started.
-    pub fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         if !self.has_caught_up.load(Ordering::Relaxed) && self.readiness.now(self.identity.groups).cluster {
             self.has_caught_up.store(true, Ordering::Relaxed);
         }
@@ -142,13 +142,13 @@ impl Shared {
     }
 
     /// Returns this node's id.
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         NodeId(self.identity.node)
     }
 
     /// Returns the other founders that this node has never met. A node that has joined cannot tell
     /// which members took part before.
-    pub fn absent_founders(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn absent_founders(&self) -> BTreeSet<NodeId> {
         if self.identity.joined {
             return BTreeSet::new();
         }
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     /// Returns the handshake that this node sends to a peer.
-    pub fn hello(&self, to: NodeId, shard: ShardId) -> Hello {
+    pub(crate) fn hello(&self, to: NodeId, shard: ShardId) -> Hello {
         Hello {
             format: FORMAT,
             oldest: self.roster.members().format(),
@@ -179,7 +179,7 @@ impl Shared {
 
     /// Checks the handshake of a peer. The incarnation of a new peer is on disk before this
     /// returns.
-    pub fn check_handshake(&self, own: &Hello, peer: &Hello, origin: Origin) -> Result<(), HandshakeError> {
+    pub(crate) fn check_handshake(&self, own: &Hello, peer: &Hello, origin: Origin) -> Result<(), HandshakeError> {
         if self.trust.is_required() && !origin.authenticated {
             return Err(HandshakeError::Mismatch(
                 "members of this cluster need its secret: start with --cluster-secret-file".to_owned(),
@@ -200,7 +200,7 @@ impl Shared {
 
     /// Refuses a peer if another process uses a copy of its data directory: two nodes with one id
     /// would both vote. Only the process at the member's address is accepted.
-    pub fn refuse_copy(&self, hello: &Hello) -> Result<(), HandshakeError> {
+    pub(crate) fn refuse_copy(&self, hello: &Hello) -> Result<(), HandshakeError> {
         let linked = self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut processes = linked.iter().filter(|((peer, _), _)| *peer == hello.from).map(|(_, process)| *process);
         // Older versions do not identify their process.
@@ -216,13 +216,13 @@ impl Shared {
     }
 
     /// Records that a shard is linked to a process of a peer, until the result is dropped.
-    pub fn note_process(&self, peer: NodeId, shard: ShardId, process: u64) -> impl Drop {
+    pub(crate) fn note_process(&self, peer: NodeId, shard: ShardId, process: u64) -> impl Drop {
         self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner).insert((peer, shard), process);
         LinkedProcess { shared: self, link: (peer, shard) }
     }
 
     /// Records the program that a peer runs.
-    pub fn note_program(&self, peer: NodeId, program: Program) {
+    pub(crate) fn note_program(&self, peer: NodeId, program: Program) {
         self.programs.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, program);
     }
 
@@ -286,12 +286,12 @@ impl Shared {
     }
 
     /// Returns the settings that can change while the node runs.
-    pub fn settings(&self) -> MutexGuard<'_, LiveSettings> {
+    pub(crate) fn settings(&self) -> MutexGuard<'_, LiveSettings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops the node for this reason. If there are several, the first one counts.
-    pub fn end(&self, ending: StopReason) {
+    pub(crate) fn end(&self, ending: StopReason) {
         let _ = self.ending.set(ending);
     }
 }

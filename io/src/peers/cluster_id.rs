@@ -44,34 +44,34 @@ struct State {
 }
 
 impl ClusterIdAgreement {
-    pub fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
+    pub(crate) fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
         let state = Mutex::new(State { id: identity.agreed_cluster(), peers: BTreeMap::new() });
         ClusterIdAgreement { founding: identity.cluster(), data_dir, state }
     }
 
     /// Returns the id, unless the founders have not agreed yet.
-    pub fn agreed(&self) -> Option<ClusterId> {
+    pub(crate) fn agreed(&self) -> Option<ClusterId> {
         self.state().id
     }
 
     /// Returns the id to show: until the founders have agreed, the founding id.
-    pub fn shown(&self) -> ClusterId {
+    pub(crate) fn shown(&self) -> ClusterId {
         self.agreed().unwrap_or(self.founding)
     }
 
     /// Returns what this node says in a handshake.
-    pub fn announced(&self) -> AnnouncedId {
+    pub(crate) fn announced(&self) -> AnnouncedId {
         self.agreed().map_or(AnnouncedId::Pending, AnnouncedId::Agreed)
     }
 
     /// Returns whether a peer runs a version that knows only the founding id.
     #[cfg(feature = "join")]
-    pub fn is_unknown_to(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_unknown_to(&self, peer: NodeId) -> bool {
         self.state().peers.get(&peer) == Some(&AnnouncedId::Unsupported)
     }
 
     /// Records the id that a member announced in an accepted handshake.
-    pub fn record_announced(&self, peer: NodeId, announced: AnnouncedId, members: usize) {
+    pub(crate) fn record_announced(&self, peer: NodeId, announced: AnnouncedId, members: usize) {
         let mut state = self.state();
         state.peers.insert(peer, announced);
         let AnnouncedId::Agreed(id) = announced else { return };

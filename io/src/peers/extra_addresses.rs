@@ -17,12 +17,12 @@ pub(crate) struct PeerAddresses {
 }
 
 impl PeerAddresses {
-    pub fn new(configured: Vec<String>) -> PeerAddresses {
+    pub(crate) fn new(configured: Vec<String>) -> PeerAddresses {
         PeerAddresses { configured, reported: Mutex::default() }
     }
 
     /// Records the address that an authenticated member reports as its own.
-    pub fn report(&self, member: NodeId, address: &str) {
+    pub(crate) fn report(&self, member: NodeId, address: &str) {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         if !address.is_empty() && reported.get(&member).is_none_or(|known| known != address) {
             reported.insert(member, address.to_owned());
@@ -31,7 +31,7 @@ impl PeerAddresses {
 
     /// Returns the addresses at which this member may be. A configured name may have the addresses
     /// of several members.
-    pub async fn of(&self, member: NodeId) -> Vec<String> {
+    pub(crate) async fn of(&self, member: NodeId) -> Vec<String> {
         let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned();
         let mut all: Vec<String> = reported.into_iter().collect();
         for configured in &self.configured {

@@ -24,7 +24,7 @@ pub(crate) enum FoundingQuorum {
 pub(crate) struct AwaitedFounders(Mutex<BTreeSet<NodeId>>);
 
 impl AwaitedFounders {
-    pub fn new(identity: &Identity, quorum: FoundingQuorum) -> AwaitedFounders {
+    pub(crate) fn new(identity: &Identity, quorum: FoundingQuorum) -> AwaitedFounders {
         let others: Vec<_> = identity.members.iter().filter(|member| member.id != identity.node).collect();
         if quorum == FoundingQuorum::Majority || others.is_empty() {
             return AwaitedFounders::default();
@@ -35,7 +35,7 @@ impl AwaitedFounders {
     }
 
     /// Records that a founder has accepted a handshake that this node began.
-    pub fn accepted_by(&self, founder: NodeId) {
+    pub(crate) fn accepted_by(&self, founder: NodeId) {
         let mut awaited = self.awaited();
         if awaited.remove(&founder) && awaited.is_empty() {
             tracing::info!("all founders have accepted this node: the cluster is new");
@@ -43,7 +43,7 @@ impl AwaitedFounders {
     }
 
     /// Returns whether the node may have links.
-    pub fn have_all_accepted(&self) -> bool {
+    pub(crate) fn have_all_accepted(&self) -> bool {
         self.awaited().is_empty()
     }
 

@@ -62,7 +62,7 @@ pub(crate) struct PeerLink {
 
 impl PeerLink {
     /// Connects to a peer, and reconnects for as long as the executor runs.
-    pub fn start(handle: Rc<ShardHandle>, peer: Member) -> Rc<PeerLink> {
+    pub(crate) fn start(handle: Rc<ShardHandle>, peer: Member) -> Rc<PeerLink> {
         let (outbox, wake, dialing) = Default::default();
         let link = Rc::new(PeerLink { outbox, urgency: Cell::new(Urgency::Soon), wake, peer, dialing });
         let dialing = runtime::spawn(dial(Rc::clone(&link), handle));
@@ -71,12 +71,12 @@ impl PeerLink {
     }
 
     /// Returns the address of the peer.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.peer.address
     }
 
     /// Closes the link for good.
-    pub fn end(&self, handle: &ShardHandle) {
+    pub(crate) fn end(&self, handle: &ShardHandle) {
         if let Some(dialing) = self.dialing.take() {
             dialing.cancel();
         }
@@ -87,13 +87,13 @@ impl PeerLink {
     }
 
     /// Adds a message to the frame of this turn. Returns whether there was a link with room for it.
-    pub fn send(&self, envelope: &Envelope, urgency: Urgency, shared: &Shared) -> bool {
+    pub(crate) fn send(&self, envelope: &Envelope, urgency: Urgency, shared: &Shared) -> bool {
         let sent = self.outbox.borrow_mut().add(envelope).map(drop);
         self.note_sent(sent, urgency, shared)
     }
 
     /// Like [`PeerLink::send`], for a notice.
-    pub fn send_notice(&self, notice: &Notice, shared: &Shared) -> bool {
+    pub(crate) fn send_notice(&self, notice: &Notice, shared: &Shared) -> bool {
         let sent = self.outbox.borrow_mut().push_notice(notice);
         self.note_sent(sent, Urgency::Now, shared)
     }
@@ -106,12 +106,12 @@ impl PeerLink {
         sent.is_ok()
     }
 
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.outbox.borrow().waiting_bytes()
     }
 
     /// Sends the frame of the turn that has ended.
-    pub fn flush(&self, shared: &Shared) {
+    pub(crate) fn flush(&self, shared: &Shared) {
         let waiting_bytes = self.waiting_bytes();
         if waiting_bytes > 0 {
             shared.link_bytes.store(waiting_bytes as u64, Ordering::Relaxed);

@@ -79,7 +79,7 @@ struct State {
 
 impl ReadPool {
     /// Returns a pool, and a thread that ends after all its other threads.
-    pub fn start(cores: usize) -> io::Result<(ReadPool, JoinHandle<()>)> {
+    pub(crate) fn start(cores: usize) -> io::Result<(ReadPool, JoinHandle<()>)> {
         let started = Instant::now();
         let state = State {
             schedule: Schedule::new(cores, started),
@@ -95,7 +95,7 @@ impl ReadPool {
     }
 
     /// Adds jobs. The caller limits their number.
-    pub fn submit(&self, jobs: impl IntoIterator<Item = (Lane, ClientId, Job)>) {
+    pub(crate) fn submit(&self, jobs: impl IntoIterator<Item = (Lane, ClientId, Job)>) {
         let mut state = self.0.state();
         for (lane, client, job) in jobs {
             state.schedule.push(lane, client, job);
@@ -107,7 +107,7 @@ impl ReadPool {
 
     /// Notes a request of a client that does not use the pool. The pool then leaves most of the CPU
     /// time to such clients for a while.
-    pub fn give_way(&self) {
+    pub(crate) fn give_way(&self) {
         let until = self.0.started.elapsed() + GIVE_WAY_FOR;
         self.0.gives_way_until_us.store(until.as_micros() as u64, Ordering::Relaxed);
     }

@@ -73,13 +73,13 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    pub fn is_paced(&self) -> bool {
+    pub(super) fn is_paced(&self) -> bool {
         self.pause.is_some()
     }
 }
 
 impl<J> Schedule<J> {
-    pub fn new(cores: usize, now: Instant) -> Schedule<J> {
+    pub(super) fn new(cores: usize, now: Instant) -> Schedule<J> {
         let queue = |_| Queue {
             jobs: BTreeMap::new(),
             turns: Turns::default(),
@@ -90,7 +90,7 @@ impl<J> Schedule<J> {
         Schedule { queues: LANES.map(queue), cores, paced_at: now, last_lane: Lane::Ranges }
     }
 
-    pub fn push(&mut self, lane: Lane, client: ClientId, job: J) {
+    pub(super) fn push(&mut self, lane: Lane, client: ClientId, job: J) {
         let queue = &mut self.queues[lane as usize];
         let jobs = queue.jobs.entry(client).or_default();
         if jobs.is_empty() {
@@ -100,12 +100,12 @@ impl<J> Schedule<J> {
     }
 
     /// Returns when the next job can start, if there is one.
-    pub fn due(&self, now: Instant, gives_way: bool) -> Option<Instant> {
+    pub(super) fn due(&self, now: Instant, gives_way: bool) -> Option<Instant> {
         self.first(now, gives_way).map(|(due, _)| due)
     }
 
     /// Takes the next job, if it can start now.
-    pub fn next(&mut self, now: Instant, gives_way: bool) -> Next<J> {
+    pub(super) fn next(&mut self, now: Instant, gives_way: bool) -> Next<J> {
         let lane = match self.first(now, gives_way) {
             Some((due, _)) if due > now => return Next::At(due),
             Some((_, lane)) => lane,
@@ -132,7 +132,7 @@ impl<J> Schedule<J> {
     }
 
     /// Notes how long a job took, and its CPU time if it was paced.
-    pub fn finish(&mut self, ticket: Ticket, took: Duration, cpu: Option<Duration>) {
+    pub(super) fn finish(&mut self, ticket: Ticket, took: Duration, cpu: Option<Duration>) {
         let average = |average: Duration, sample: Duration| average - average / 16 + sample / 16;
         let queue = &mut self.queues[ticket.lane as usize];
         queue.running -= 1;

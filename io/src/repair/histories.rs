@@ -16,12 +16,12 @@ pub(super) struct HistoryArchive<'a> {
 }
 
 impl<'a> HistoryArchive<'a> {
-    pub fn new(write: &'a mut dyn FnMut(Bytes)) -> HistoryArchive<'a> {
+    pub(super) fn new(write: &'a mut dyn FnMut(Bytes)) -> HistoryArchive<'a> {
         HistoryArchive { writer: None, write }
     }
 
     /// Adds a bucket, if it has history.
-    pub fn add(&mut self, store: &dyn Read, machine: &Machine, name: &BucketName) -> Result<(), StoreError> {
+    pub(super) fn add(&mut self, store: &dyn Read, machine: &Machine, name: &BucketName) -> Result<(), StoreError> {
         // An archive cannot take back a part of a bucket.
         if !salvage_history(store, machine, name, &mut drop)? {
             return Ok(());
@@ -41,7 +41,7 @@ impl<'a> HistoryArchive<'a> {
         Ok(())
     }
 
-    pub fn end(self) {
+    pub(super) fn end(self) {
         self.writer.map(Writer::end).into_iter().for_each(self.write);
     }
 }

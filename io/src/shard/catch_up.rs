@@ -34,25 +34,25 @@ enum Progress {
 
 impl CatchUp {
     /// Returns the progress at the start of a node: no replica has caught up.
-    pub fn new(node: NodeId) -> CatchUp {
+    pub(crate) fn new(node: NodeId) -> CatchUp {
         CatchUp { node, groups: BTreeMap::new(), is_waiting: false }
     }
 
     /// Records the read index of a group.
-    pub fn heard(&mut self, group: GroupId, committed: LogIndex) {
+    pub(crate) fn heard(&mut self, group: GroupId, committed: LogIndex) {
         if let Some(progress @ Progress::Asked(_)) = self.groups.get_mut(&group) {
             *progress = Progress::Behind(committed);
         }
     }
 
     /// Returns whether a replica has a leader, but has not caught up.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting
     }
 
     /// Returns the groups that have a leader and whose replicas have caught up. Calls `ask` to
     /// request the read indexes of the others.
-    pub fn served_groups(&mut self, shard: &Shard, now_ms: u64, mut ask: impl FnMut(GroupId)) -> Vec<GroupId> {
+    pub(crate) fn served_groups(&mut self, shard: &Shard, now_ms: u64, mut ask: impl FnMut(GroupId)) -> Vec<GroupId> {
         let led: Vec<GroupId> = shard.led_groups().collect();
         let served = |group: &GroupId| {
             let is_known = matches!(self.groups.get(group), Some(Progress::CaughtUp));

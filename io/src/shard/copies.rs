@@ -32,12 +32,12 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    pub fn new(pool: Arc<ReadPool>) -> Copies {
+    pub(crate) fn new(pool: Arc<ReadPool>) -> Copies {
         Copies { pool, spool: None, publish_at_ms: 0 }
     }
 
     /// Gives the shard a spool, if the node has a disk.
-    pub fn open_spool(&mut self, shard: &mut Shard, node: &NodeHandle) {
+    pub(crate) fn open_spool(&mut self, shard: &mut Shard, node: &NodeHandle) {
         if let Some(directories) = &node.shared.directories {
             self.spool = Some(Arc::new(Mutex::new(SpoolFile::new(directories.data.clone()))));
             shard.enable_spool();
@@ -45,7 +45,7 @@ impl Copies {
     }
 
     /// Starts a job of the spool.
-    pub fn start(&self, job: SpoolJob, handle: &ShardHandle) {
+    pub(crate) fn start(&self, job: SpoolJob, handle: &ShardHandle) {
         let Some(spool) = self.spool.clone() else { return };
         let mailbox = handle.node.mailboxes[handle.shard.0 as usize].clone();
         let run = move || {
@@ -59,7 +59,7 @@ impl Copies {
     }
 
     /// Called after each turn.
-    pub fn follow(&mut self, shard: &mut Shard, handle: &ShardHandle, now_ms: u64) {
+    pub(crate) fn follow(&mut self, shard: &mut Shard, handle: &ShardHandle, now_ms: u64) {
         let own = &handle.metrics.copies;
         let sends_snapshots = shard.sends_snapshots();
         own.sends_snapshots.store(sends_snapshots, Ordering::Relaxed);

@@ -131,7 +131,7 @@ impl Effects for ShardEffects {
 
 impl ShardEffects {
     /// Passes the results of other threads to the inbox.
-    pub fn begin_turn(&mut self, now_ms: u64) {
+    pub(crate) fn begin_turn(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
         for stored in self.handle.stored.borrow_mut().drain(..) {
             self.storage.take(stored, now_ms, &self.handle);
@@ -146,7 +146,7 @@ impl ShardEffects {
     }
 
     /// Sends the messages of the turn that has ended, and starts its storage jobs.
-    pub fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         self.links.values().for_each(|link| link.flush(&self.handle.node.shared));
         self.storage.flush(self.now_ms, &self.handle);
     }
@@ -168,7 +168,7 @@ impl ShardEffects {
     }
 
     /// Opens links to all other members, and closes the links to and from removed members.
-    pub fn link(&mut self, members: &Members) {
+    pub(crate) fn link(&mut self, members: &Members) {
         let own = NodeId(self.handle.node.shared.identity.node);
         let wanted =
             |id: NodeId, link: &PeerLink| members.get(id).is_some_and(|member| member.address == link.address());

@@ -42,14 +42,14 @@ pub(crate) struct Paused {
 pub(crate) struct Latest(Mutex<Arc<StateView>>);
 
 impl Latest {
-    pub fn view(&self) -> Arc<StateView> {
+    pub(crate) fn view(&self) -> Arc<StateView> {
         Arc::clone(&locked(&self.0))
     }
 }
 
 impl Published {
     /// Returns the view, unless it is withdrawn.
-    pub fn use_latest(&self, user: User) -> Option<Arc<Latest>> {
+    pub(crate) fn use_latest(&self, user: User) -> Option<Arc<Latest>> {
         let mut current = locked(&self.0);
         let current = current.as_mut()?;
         current.used_at = Instant::now();
@@ -59,31 +59,31 @@ impl Published {
         Some(Arc::clone(&current.latest))
     }
 
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         locked(&self.0).is_some()
     }
 
     /// Publishes a view, because a read asks for one.
-    pub fn publish(&self, view: StateView) -> Arc<Latest> {
+    pub(crate) fn publish(&self, view: StateView) -> Arc<Latest> {
         let now = Instant::now();
         self.resume(Paused { used_at: now, read_at: now }, view)
     }
 
     /// Withdraws the view if only rounds use it.
-    pub fn pause(&self) -> Option<Paused> {
+    pub(crate) fn pause(&self) -> Option<Paused> {
         let paused =
             locked(&self.0).take_if(|current| current.is_used() && current.used_at > current.read_at + UNREAD_MAX);
         paused.map(|Current { used_at, read_at, .. }| Paused { used_at, read_at })
     }
 
-    pub fn resume(&self, Paused { used_at, read_at }: Paused, view: StateView) -> Arc<Latest> {
+    pub(crate) fn resume(&self, Paused { used_at, read_at }: Paused, view: StateView) -> Arc<Latest> {
         let latest = Arc::new(Latest(Mutex::new(Arc::new(view))));
         let _former = locked(&self.0).replace(Current { latest: Arc::clone(&latest), used_at, read_at });
         latest
     }
 
     /// Replaces an outdated view if reads use it, and withdraws it otherwise.
-    pub fn renew(&self, view: impl FnOnce() -> Option<StateView>) {
+    pub(crate) fn renew(&self, view: impl FnOnce() -> Option<StateView>) {
         let used = locked(&self.0).as_ref().filter(|current| current.is_used()).map(|used| Arc::clone(&used.latest));
         match used.and_then(|latest| Some((latest, Arc::new(view()?)))) {
             Some((latest, view)) => {
@@ -94,7 +94,7 @@ impl Published {
     }
 
     /// Withdraws the view, so that the engine can free all that it keeps.
-    pub fn withdraw(&self) {
+    pub(crate) fn withdraw(&self) {
         let _former = locked(&self.0).take();
     }
 }

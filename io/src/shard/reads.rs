@@ -47,12 +47,12 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub fn new(reader: Reader, pool: Arc<ReadPool>, mailbox: Sender<Mail>) -> Reads {
+    pub(crate) fn new(reader: Reader, pool: Arc<ReadPool>, mailbox: Sender<Mail>) -> Reads {
         Reads { reader, pool, mailbox, in_pool: 0, prefetches: Arc::default(), close_at_ms: 0 }
     }
 
     /// Starts reads on a view that was published after their admission, or was current at it.
-    pub fn start(&mut self, latest: &Arc<Latest>, admitted: Admitted, now_ms: u64, handle: &ShardHandle) {
+    pub(crate) fn start(&mut self, latest: &Arc<Latest>, admitted: Admitted, now_ms: u64, handle: &ShardHandle) {
         let Admitted { group, reads, clock_ms } = admitted;
         let started = without_panic(|| self.reader.begin(&latest.view(), group, reads, (now_ms, clock_ms)));
         let started = match started.flatten() {
@@ -79,7 +79,7 @@ impl Reads {
     }
 
     /// Ends reads without starting them.
-    pub fn refuse(&self, admitted: Admitted, handle: &ShardHandle) {
+    pub(crate) fn refuse(&self, admitted: Admitted, handle: &ShardHandle) {
         let results = admitted.reads.into_iter().map(|(ticket, _)| (ticket, Err(too_many()))).collect();
         handle.push(Input::Storage(self.reader.report(results)));
     }
@@ -94,19 +94,19 @@ impl Reads {
     }
 
     /// Takes the result of a read in the pool.
-    pub fn finish(&mut self, read: Result<FinishedRead, StoreError>, now_ms: u64, handle: &ShardHandle) {
+    pub(crate) fn finish(&mut self, read: Result<FinishedRead, StoreError>, now_ms: u64, handle: &ShardHandle) {
         self.in_pool -= 1;
         let result = read.and_then(|read| self.reader.complete(read, now_ms));
         handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.report(vec![result]))));
     }
 
     /// See [`Reader::follow`].
-    pub fn follow(&mut self, done: &mut StorageDone) {
+    pub(crate) fn follow(&mut self, done: &mut StorageDone) {
         self.reader.observe(done);
     }
 
     /// Fetches the keys that the commands of an entry will read, many at once.
-    pub fn prefetch(&self, latest: &Arc<Latest>, group: GroupId, commands: Bytes) {
+    pub(crate) fn prefetch(&self, latest: &Arc<Latest>, group: GroupId, commands: Bytes) {
         let room = PREFETCHES_MAX.saturating_sub(self.prefetches.load(Ordering::Relaxed));
         if room == 0 || commands.len() > PREFETCHED_ENTRY_BYTES_MAX {
             return;
@@ -134,7 +134,7 @@ impl Reads {
     }
 
     /// Ends a turn.
-    pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
+    pub(crate) fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
         if handle.take_has_bystander() {
             self.pool.give_way();
         }

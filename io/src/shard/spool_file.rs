@@ -26,12 +26,12 @@ pub(crate) struct SpoolFile {
 
 impl SpoolFile {
     /// Returns an empty spool, which will take space on the disk of this directory.
-    pub fn new(directory: PathBuf) -> SpoolFile {
+    pub(super) fn new(directory: PathBuf) -> SpoolFile {
         SpoolFile { directory, file: None, blocks: BTreeMap::new(), end: 0 }
     }
 
     /// Does a job. Blocks.
-    pub fn run(&mut self, job: SpoolJob) -> Option<SpoolDone> {
+    pub(super) fn run(&mut self, job: SpoolJob) -> Option<SpoolDone> {
         let (ticket, done) = match job {
             SpoolJob::Write(ticket, block) => {
                 let written = self.write(ticket, &block.encode()).inspect_err(|_| self.delete(ticket));

@@ -84,7 +84,7 @@ struct OrderedJobs {
 }
 
 impl StorageJobs {
-    pub fn new(
+    pub(crate) fn new(
         worker: Arc<dyn InlineWorker>,
         thread: mpsc::Sender<ToThread>,
         reads: Reads,
@@ -104,7 +104,7 @@ impl StorageJobs {
     }
 
     /// Adds a job of this turn.
-    pub fn push(&mut self, job: StorageJob) {
+    pub(crate) fn push(&mut self, job: StorageJob) {
         let StorageJob::Read { group, mut reads, now_ms, clock_ms } = job else {
             return self.ordered.of_turn.push(job);
         };
@@ -119,17 +119,17 @@ impl StorageJobs {
     }
 
     /// Adds a round of this turn.
-    pub fn push_round(&mut self, round: Round) {
+    pub(crate) fn push_round(&mut self, round: Round) {
         self.rounds.push(round);
     }
 
     /// Lets an open snapshot continue at an earlier chunk, before the jobs of this turn.
-    pub fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+    pub(crate) fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
         self.ordered.send(ToThread::Rewind(ticket, chunk));
     }
 
     /// Prepares an entry, or fetches the keys that it will read, if that is likely to help.
-    pub fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
+    pub(crate) fn prefetch(&mut self, group: GroupId, commands: Bytes, now_ms: u64) {
         if let Some(preparation) = Preparation::of(group, &commands) {
             // A busy thread gains nothing, and may lack the entries before this one.
             self.preparations.extend((self.ordered.in_thread == 0).then_some(preparation));
@@ -141,7 +141,7 @@ impl StorageJobs {
     }
 
     /// Starts the jobs of the turn that has ended.
-    pub fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
+    pub(crate) fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
         if !(self.admitted.is_empty() && self.rounds.is_empty())
             && let Some(latest) = self.view(if self.admitted.is_empty() { User::Round } else { User::Read })
         {
@@ -158,7 +158,7 @@ impl StorageJobs {
     }
 
     /// Passes a result from another thread on to the shard.
-    pub fn take(&mut self, stored: Stored, now_ms: u64, handle: &ShardHandle) {
+    pub(crate) fn take(&mut self, stored: Stored, now_ms: u64, handle: &ShardHandle) {
         match stored {
             Stored::Jobs(finished, count) => {
                 self.ordered.in_thread -= count;

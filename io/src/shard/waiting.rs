@@ -32,12 +32,12 @@ impl Default for Waiting {
 }
 
 impl Waiting {
-    pub fn insert(&mut self, id: RequestId, client: ClientId, sender: Sender) {
+    pub(super) fn insert(&mut self, id: RequestId, client: ClientId, sender: Sender) {
         self.callers.insert(id, (client, sender));
     }
 
     /// Takes the caller of a request that is answered.
-    pub fn remove(&mut self, id: RequestId) -> Option<Sender> {
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<Sender> {
         let (client, sender) = self.callers.remove(&id)?;
         let left = self.replies_left(client);
         let is_bystander = *left == 0;
@@ -47,7 +47,7 @@ impl Waiting {
     }
 
     /// Notes that a request needs the pool, and returns its client.
-    pub fn note_slow_read(&mut self, id: RequestId) -> ClientId {
+    pub(super) fn note_slow_read(&mut self, id: RequestId) -> ClientId {
         let client = self.callers.get(&id).map(|(client, _)| *client).unwrap_or_default();
         let left = self.replies_left(client);
         *left = left.saturating_add(SLOW_ONE_IN);
@@ -55,7 +55,7 @@ impl Waiting {
     }
 
     /// Returns whether a bystander has got a reply since the last call.
-    pub fn take_has_bystander(&mut self) -> bool {
+    pub(super) fn take_has_bystander(&mut self) -> bool {
         std::mem::take(&mut self.has_bystander)
     }
 

@@ -38,17 +38,22 @@ pub(crate) struct StoreSize {
 }
 
 impl AnyStore {
-    pub fn open(engine: Engine, path: &Path) -> Result<AnyStore, StoreError> {
+    pub(crate) fn open(engine: Engine, path: &Path) -> Result<AnyStore, StoreError> {
         AnyStore::open_with(engine, path, LsmOptions::default())
     }
 
     /// Verifies and opens a store. A B-tree only uses the reserve of `lsm`.
-    pub fn open_with(engine: Engine, path: &Path, lsm: LsmOptions) -> Result<AnyStore, StoreError> {
+    pub(crate) fn open_with(engine: Engine, path: &Path, lsm: LsmOptions) -> Result<AnyStore, StoreError> {
         AnyStore::open_verified(engine, path, lsm, Verify::Files)
     }
 
     /// Like [`AnyStore::open_with`], and verifies more or less of the files.
-    pub fn open_verified(engine: Engine, path: &Path, lsm: LsmOptions, depth: Verify) -> Result<AnyStore, StoreError> {
+    pub(crate) fn open_verified(
+        engine: Engine,
+        path: &Path,
+        lsm: LsmOptions,
+        depth: Verify,
+    ) -> Result<AnyStore, StoreError> {
         let open = || match engine {
             Engine::Lsm => Ok(AnyStore::Lsm(LsmStore::open_verified(path, lsm, depth)?)),
             Engine::Btree => {
@@ -65,7 +70,7 @@ impl AnyStore {
     }
 
     /// Reads all data, which verifies the checksums of its values.
-    pub fn verify(&self) -> Result<StoreSize, StoreError> {
+    pub(crate) fn verify(&self) -> Result<StoreSize, StoreError> {
         match self {
             AnyStore::Lsm(store) => count(store),
             AnyStore::Btree(store) => count(store),

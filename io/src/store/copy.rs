@@ -24,7 +24,7 @@ pub(crate) struct StoreCopy {
 
 impl StoreCopy {
     /// Copies the store in `directory`. First deletes a copy that was left behind.
-    pub fn of(directory: &Path) -> io::Result<StoreCopy> {
+    pub(crate) fn of(directory: &Path) -> io::Result<StoreCopy> {
         let mut path = directory.as_os_str().to_owned();
         path.push(COPY);
         let path = PathBuf::from(path);
@@ -37,7 +37,7 @@ impl StoreCopy {
     }
 
     /// Returns the path of the copy.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Counted<S> {
 }
 
 impl<S> Counted<S> {
-    pub fn new(inner: S, shard: ShardId) -> Counted<S> {
+    pub(crate) fn new(inner: S, shard: ShardId) -> Counted<S> {
         Counted { inner, counters: &COUNTERS[shard.0 as usize % COUNTERS.len()] }
     }
 }

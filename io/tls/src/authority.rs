@@ -32,7 +32,7 @@ pub(crate) struct Issued {
 
 impl Authority {
     /// Derives the authority from the secret. The same secret gives the same key everywhere.
-    pub fn of(secret: &ClusterSecret) -> Result<Authority, rcgen::Error> {
+    pub(crate) fn of(secret: &ClusterSecret) -> Result<Authority, rcgen::Error> {
         let mut pkcs8 = ED25519_PKCS8_PREFIX.to_vec();
         pkcs8.extend_from_slice(&derive_key(secret));
         let key = KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8))?;
@@ -45,7 +45,7 @@ impl Authority {
     }
 
     /// Issues a certificate for this process, with a key of its own.
-    pub fn issue(&self) -> Result<Issued, rcgen::Error> {
+    pub(crate) fn issue(&self) -> Result<Issued, rcgen::Error> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         let mut params = params("drey member", vec![MEMBER_NAME.to_owned()])?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

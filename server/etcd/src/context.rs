@@ -40,12 +40,12 @@ pub(crate) trait Responder: Sized + 'static {
 }
 
 impl StreamContext {
-    pub fn keyspace(&self) -> Keyspace<'_> {
+    pub(crate) fn keyspace(&self) -> Keyspace<'_> {
         Keyspace { call: &self.call, name: &self.name }
     }
 
     /// Encodes a response, whose memory the last read of the call holds.
-    pub async fn part(&self, response: impl Response) -> Served<Option<Outgoing>> {
+    pub(crate) async fn part(&self, response: impl Response) -> Served<Option<Outgoing>> {
         Ok(Some(self.call.reply_part(wire::encode(self.format, response, true).await?)))
     }
 }

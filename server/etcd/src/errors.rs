@@ -35,7 +35,7 @@ pub(crate) const AUTH_FAILED: Known =
     Known(Code::InvalidArgument, "authentication failed, invalid user ID or password");
 
 impl Failure {
-    pub fn new(code: Code, message: impl Into<String>) -> Failure {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Failure {
         Failure(Status::new(code, message))
     }
 }

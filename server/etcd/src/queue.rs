@@ -109,14 +109,14 @@ fn found_entry(mut results: Vec<TransactionResult>) -> Option<KeyValue> {
 }
 
 impl Place {
-    pub fn new(name: &[u8], lease: i64) -> Served<Place> {
+    pub(crate) fn new(name: &[u8], lease: i64) -> Served<Place> {
         let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = requests::key([name, suffix.as_bytes()].concat().into())?;
         Ok(Place { key, queue: keys_of(name)?, lease: lease.cast_unsigned() })
     }
 
     /// Takes the place, or keeps it, and waits until it is the first. Returns its key then.
-    pub async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, KeyValue), Error> {
+    pub(crate) async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, KeyValue), Error> {
         use Error::{DeadlineExceeded, NoLeader, OutcomeUnknown};
         let mut waiter = Waiter { keyspace, place: self, entering: None, may_be_queued: false, waited_as: None };
         let mut acquired = waiter.wait(value).await;

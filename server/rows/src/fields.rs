@@ -24,7 +24,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    pub fn of(name: &str, options: &Options) -> Role {
+    pub(crate) fn of(name: &str, options: &Options) -> Role {
         let are_named = options.key_column.is_some() || options.value_column.is_some();
         if is_same(name, options.key_column.as_deref().unwrap_or("key")) {
             Role::Key

@@ -22,35 +22,35 @@ pub(crate) struct Text<'a> {
 }
 
 impl<'a> Text<'a> {
-    pub fn new(input: Box<dyn Read + 'a>, encoding: Option<Encoding>) -> Text<'a> {
+    pub(crate) fn new(input: Box<dyn Read + 'a>, encoding: Option<Encoding>) -> Text<'a> {
         Text { input: Decoder::new(input, encoding), line: 1, is_after_cr: false, row_line: 1, row_bytes: 0 }
     }
 
     /// Returns a text of bytes that are converted already.
-    pub fn of(bytes: &'a [u8]) -> Text<'a> {
+    pub(crate) fn of(bytes: &'a [u8]) -> Text<'a> {
         Text::new(Box::new(bytes), Some(Encoding::Bytes))
     }
 
-    pub fn encoding(&self) -> Encoding {
+    pub(crate) fn encoding(&self) -> Encoding {
         self.input.encoding()
     }
 
-    pub fn line(&self) -> u64 {
+    pub(crate) fn line(&self) -> u64 {
         self.line
     }
 
     /// Marks the next byte as the first one of a row.
-    pub fn begin_row(&mut self) {
+    pub(crate) fn begin_row(&mut self) {
         (self.row_line, self.row_bytes) = (self.line, 0);
     }
 
     /// Returns an error of the current row.
-    pub fn error(&self, why: impl Into<String>) -> Error {
+    pub(crate) fn error(&self, why: impl Into<String>) -> Error {
         Error::new(Some(self.row_line), why)
     }
 
     /// Returns the next bytes. There are none at the end.
-    pub fn peek(&mut self) -> Result<&[u8], Error> {
+    pub(crate) fn peek(&mut self) -> Result<&[u8], Error> {
         if self.row_bytes > ROW_BYTES_MAX {
             return Err(self.error(format!("the row has more than {ROW_BYTES_MAX} bytes, or is not closed")));
         }
@@ -58,7 +58,7 @@ impl<'a> Text<'a> {
     }
 
     /// Passes bytes that [`Text::peek`] has returned.
-    pub fn consume(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         let Some(bytes) = (count > 0).then(|| self.input.fill_buf().ok()).flatten() else { return };
         for at in memchr::memchr2_iter(b'\r', b'\n', &bytes[..count]) {
             let is_after_cr = if at == 0 { self.is_after_cr } else { bytes[at - 1] == b'\r' };
@@ -70,12 +70,12 @@ impl<'a> Text<'a> {
     }
 
     /// Passes the bytes that `is_skipped` accepts. Returns the byte after them.
-    pub fn skip(&mut self, is_skipped: impl FnMut(u8) -> bool) -> Result<Option<u8>, Error> {
+    pub(crate) fn skip(&mut self, is_skipped: impl FnMut(u8) -> bool) -> Result<Option<u8>, Error> {
         self.pass(is_skipped, |_| {})
     }
 
     /// Like [`Text::skip`], and appends the bytes to `taken`.
-    pub fn take(&mut self, taken: &mut Vec<u8>, is_taken: impl FnMut(u8) -> bool) -> Result<Option<u8>, Error> {
+    pub(crate) fn take(&mut self, taken: &mut Vec<u8>, is_taken: impl FnMut(u8) -> bool) -> Result<Option<u8>, Error> {
         self.pass(is_taken, |bytes| taken.extend_from_slice(bytes))
     }
 
@@ -94,7 +94,7 @@ impl<'a> Text<'a> {
 
     /// Passes white space, and the lines that begin with one of `comments`. Begins a row there, and
     /// returns its first byte.
-    pub fn skip_to_row(&mut self, comments: &[u8]) -> Result<Option<u8>, Error> {
+    pub(crate) fn skip_to_row(&mut self, comments: &[u8]) -> Result<Option<u8>, Error> {
         loop {
             let next = self.skip(|byte| byte.is_ascii_whitespace() || byte == END_OF_FILE)?;
             self.begin_row();

@@ -7,7 +7,7 @@ use drey_io::AccessRules;
 use crate::Caller;
 
 /// The target of log lines about actions of administrators.
-pub const ADMINISTERED: &str = "audit::administered";
+pub(crate) const ADMINISTERED: &str = "audit::administered";
 
 /// Logs that a caller was denied an action.
 pub(crate) fn denied(caller: &Caller, rules: &AccessRules, action: &str, error: &Error) {

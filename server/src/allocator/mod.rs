@@ -39,7 +39,7 @@ unsafe extern "C" {
 ///
 /// mimalloc spreads its blocks over wide areas, so the kernel zeroes a huge page for each small one
 /// that is needed.
-pub fn use_small_pages() {
+pub(crate) fn use_small_pages() {
     // This fails only on a kernel without huge pages, which needs no change.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
@@ -47,7 +47,7 @@ pub fn use_small_pages() {
 
 /// Starts a thread that returns freed memory regularly. mimalloc itself does so in a thread that
 /// allocates. That stops a shard for milliseconds, and never happens in an idle node.
-pub fn return_freed_memory() {
+pub(crate) fn return_freed_memory() {
     let collect = || {
         // SAFETY: any thread may call it at any time. Without it, collecting does nothing in a
         // thread that has never allocated.

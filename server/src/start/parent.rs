@@ -3,7 +3,7 @@
 use rustix::process::{Signal, getppid};
 
 /// Stops this process when its parent ends, even if the parent is killed.
-pub fn stop_with_parent(parent: u32) -> Result<(), String> {
+pub(super) fn stop_with_parent(parent: u32) -> Result<(), String> {
     watch(parent)?;
     // The parent may have ended before `watch` took effect.
     match is_parent(parent) {

@@ -38,18 +38,18 @@ struct State {
 
 impl Reloader {
     /// Creates the reloader of this process, for a node with these settings.
-    pub fn install(args: &StartArgs, budgets: Arc<Budgets>) -> &'static Reloader {
+    pub(super) fn install(args: &StartArgs, budgets: Arc<Budgets>) -> &'static Reloader {
         let state = Mutex::new(State { args: args.clone(), node: None });
         RELOADER.get_or_init(|| Reloader { state, budgets, pending: AtomicU32::new(0), reload_lock: Mutex::default() })
     }
 
     /// Returns the current values of the settings that can change while a node runs.
-    pub fn live_settings(&self) -> LiveSettings {
+    pub(super) fn live_settings(&self) -> LiveSettings {
         live_settings(&self.state().args.live)
     }
 
     /// Sets the running node, which gets all changes from now on.
-    pub fn set_node(&self, node: Option<NodeHandle>) {
+    pub(super) fn set_node(&self, node: Option<NodeHandle>) {
         let mut state = self.state();
         if let Some(node) = &node {
             // The settings may have changed while the node started.

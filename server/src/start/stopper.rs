@@ -28,7 +28,7 @@ impl Stopper {
     /// Starts the thread that handles signals. The first SIGINT or SIGTERM asks the node to stop.
     /// The second ends the process, and so does the first if there is nothing to stop. If the
     /// terminal that started the node was closed, SIGHUP stops the node, too.
-    pub fn start() -> io::Result<Stopper> {
+    pub(super) fn start() -> io::Result<Stopper> {
         let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
         let has_terminal = is_at_terminal();
         let stopper = Stopper::default();
@@ -60,12 +60,12 @@ impl Stopper {
     }
 
     /// Forgets the node, which has stopped.
-    pub fn clear_node(&self) {
+    pub(super) fn clear_node(&self) {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).node = None;
     }
 
     /// Sets the node that the signals stop.
-    pub fn set_node(&self, node: NodeHandle) {
+    pub(super) fn set_node(&self, node: NodeHandle) {
         let mut state = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state.stop_requested {
             node.begin_stop();
@@ -74,7 +74,7 @@ impl Stopper {
     }
 
     /// Waits until the condition is true. Returns false if a signal to stop came first.
-    pub fn wait_until(&self, mut condition: impl FnMut() -> bool) -> bool {
+    pub(super) fn wait_until(&self, mut condition: impl FnMut() -> bool) -> bool {
         let (state, changed) = &*self.0;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.is_waiting = true;

@@ -9,7 +9,7 @@ use super::protocol::{Driver, Protocol};
 use super::server::{Server, TIMEOUT};
 use super::table::Request;
 
-pub struct Client(blocking::Client);
+pub(super) struct Client(blocking::Client);
 
 impl Driver for Client {
     const PROTOCOL: Protocol = Protocol::Client;

@@ -14,7 +14,7 @@ use super::protocol::{Driver, Protocol};
 use super::server::Server;
 use super::table::{Range, Request};
 
-pub struct Embedded(NodeHandle);
+pub(super) struct Embedded(NodeHandle);
 
 impl Driver for Embedded {
     const PROTOCOL: Protocol = Protocol::Embedded;

@@ -14,7 +14,7 @@ use super::protocol::{Driver, Protocol, grpc_error};
 use super::server::Server;
 use super::table::Request;
 
-pub struct Grpc {
+pub(super) struct Grpc {
     runtime: Runtime,
     kv: KvClient<Channel>,
     buckets: BucketsClient<Channel>,

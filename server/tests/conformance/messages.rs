@@ -12,7 +12,7 @@ use super::table::{Range, Request};
 type Response<T> = Result<T, &'static str>;
 
 /// A client that accepts gRPC messages.
-pub trait Calls {
+pub(super) trait Calls {
     fn get(&mut self, request: proto::GetRequest) -> Response<Option<proto::Entry>>;
     fn get_many(&mut self, request: proto::GetManyRequest) -> Response<Vec<Option<proto::Entry>>>;
     /// Returns all chunks as a single one.
@@ -30,7 +30,7 @@ pub trait Calls {
 }
 
 /// Sends any request.
-pub fn request(calls: &mut impl Calls, bucket: &str, request: &Request) -> Answer {
+pub(super) fn request(calls: &mut impl Calls, bucket: &str, request: &Request) -> Answer {
     let bucket = bucket.to_owned();
     let previous = |entry: Option<proto::Entry>| entry.map(from_entry);
     Ok(match request.clone() {

@@ -15,12 +15,12 @@ use drey_io::BucketOptions;
 use super::table::{CURRENT, Request};
 
 /// A reply, or an error code.
-pub type Answer = Result<Reply, &'static str>;
+pub(super) type Answer = Result<Reply, &'static str>;
 
 type Entries = BTreeMap<Bytes, Entry>;
 
 #[derive(Default)]
-pub struct Model {
+pub(super) struct Model {
     buckets: BTreeMap<String, Bucket>,
     writes: u64,
 }
@@ -33,7 +33,7 @@ struct Bucket {
 
 impl Model {
     /// Applies a request to a bucket, and returns the expected reply.
-    pub fn answer(&mut self, name: &str, request: &Request) -> Answer {
+    pub(super) fn answer(&mut self, name: &str, request: &Request) -> Answer {
         if name.contains(' ') {
             return Err("invalid_argument");
         }
@@ -58,7 +58,7 @@ impl Model {
     }
 
     /// Returns the current version of a key, or 0 if it does not exist.
-    pub fn version(&self, name: &str, key: &Bytes) -> Version {
+    pub(super) fn version(&self, name: &str, key: &Bytes) -> Version {
         let entry = self.buckets.get(name).and_then(|bucket| bucket.entries.get(key));
         entry.map(|entry| entry.version).unwrap_or_default()
     }

@@ -9,7 +9,7 @@ use super::server::Server;
 use super::table::Request;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
+pub(super) enum Protocol {
     Grpc,
     Rest,
     Redis,
@@ -18,7 +18,7 @@ pub enum Protocol {
 }
 
 /// Translates requests to a protocol, and its replies back.
-pub trait Driver {
+pub(super) trait Driver {
     const PROTOCOL: Protocol;
 
     /// Connects to one node.
@@ -30,7 +30,7 @@ pub trait Driver {
 }
 
 /// Removes the parts of a reply that a protocol does not return.
-pub fn seen_by(protocol: Protocol, mut reply: Reply) -> Reply {
+pub(super) fn seen_by(protocol: Protocol, mut reply: Reply) -> Reply {
     match (protocol, &mut reply) {
         // An iterator does not report whether there are more entries after its limit.
         (Protocol::Client | Protocol::Embedded, Reply::Page(page)) => page.more = false,
@@ -75,7 +75,7 @@ fn seen_by_redis(reply: &mut Reply) {
 }
 
 /// Returns all entries in a reply.
-pub fn entries_mut(reply: &mut Reply) -> Vec<&mut Entry> {
+pub(super) fn entries_mut(reply: &mut Reply) -> Vec<&mut Entry> {
     match reply {
         Reply::Entry(entry) | Reply::Put { previous: entry, .. } | Reply::Delete { previous: entry, .. } => {
             entry.iter_mut().collect()
@@ -90,7 +90,7 @@ pub fn entries_mut(reply: &mut Reply) -> Vec<&mut Entry> {
 }
 
 /// Returns all versions in a reply: its own first, then those of its entries.
-pub fn versions_mut(reply: &mut Reply) -> Vec<&mut Version> {
+pub(super) fn versions_mut(reply: &mut Reply) -> Vec<&mut Version> {
     match reply {
         Reply::Put { version, previous, .. } | Reply::Delete { version, previous, .. } => {
             std::iter::once(version).chain(previous.iter_mut().map(|entry| &mut entry.version)).collect()
@@ -124,16 +124,16 @@ fn find(reported: &str, matches_error: impl Fn(&(&str, Code, &[u16], &str)) -> b
 }
 
 /// Returns the error for a gRPC status code and the name in the metadata.
-pub fn grpc_error(name: &str, code: Code) -> &'static str {
+pub(super) fn grpc_error(name: &str, code: Code) -> &'static str {
     find(&format!("{name}, {code:?}"), |error| (error.0, error.1) == (name, code))
 }
 
 /// Returns the error for an HTTP status and the code in the JSON body.
-pub fn rest_error(name: &str, status: u16) -> &'static str {
+pub(super) fn rest_error(name: &str, status: u16) -> &'static str {
     find(&format!("{name}, {status}"), |error| error.0 == name && error.2.contains(&status))
 }
 
 /// Returns the error for the first word of a Redis error message.
-pub fn redis_error(message: &str) -> &'static str {
+pub(super) fn redis_error(message: &str) -> &'static str {
     find(message, |error| message.split(' ').next() == Some(error.3))
 }

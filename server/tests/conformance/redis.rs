@@ -13,7 +13,7 @@ use super::protocol::{Driver, Protocol, redis_error};
 use super::server::{Server, TIMEOUT};
 use super::table::{Range, Request};
 
-pub struct Redis(BufReader<TcpStream>);
+pub(super) struct Redis(BufReader<TcpStream>);
 
 #[derive(Debug)]
 enum Value {

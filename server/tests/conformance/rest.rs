@@ -15,7 +15,7 @@ use super::server::Server;
 use super::table::{Range, Request};
 use crate::support::http::{self, Answer as Response};
 
-pub struct Rest(http::Client);
+pub(super) struct Rest(http::Client);
 
 impl Driver for Rest {
     const PROTOCOL: Protocol = Protocol::Rest;

@@ -11,19 +11,19 @@ use drey_server::service::{Budgets, Settings};
 use crate::support::ports::reserve_address;
 
 /// Timeout for everything that a test waits for.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node. Dropping it stops the node, and fails the test if the node had failed.
-pub struct Server(Option<Node>);
+pub(super) struct Server(Option<Node>);
 
 impl Server {
     /// Starts a single node.
-    pub fn start() -> Server {
+    pub(super) fn start() -> Server {
         Server::with(Config::in_memory().listen("127.0.0.1:0"))
     }
 
     /// Starts a cluster of three nodes.
-    pub fn start_three() -> Vec<Server> {
+    pub(super) fn start_three() -> Vec<Server> {
         let members = [1, 2, 3].map(|number| (format!("n{number}"), reserve_address()));
         let config = |(name, address): &(String, String)| {
             Config::in_memory().name(name).listen(address).initial_members(members.clone())
@@ -40,11 +40,11 @@ impl Server {
         Server(Some(Node::start_blocking(config).unwrap()))
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         self.0.as_ref().unwrap().address().unwrap()
     }
 
-    pub fn handle(&self) -> NodeHandle {
+    pub(super) fn handle(&self) -> NodeHandle {
         self.0.as_ref().unwrap().handle().with_timeout(TIMEOUT)
     }
 }

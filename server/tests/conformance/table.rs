@@ -8,20 +8,20 @@ use drey_core::operation::{BatchOp, Condition};
 use drey_io::BucketOptions;
 
 /// The bucket that exists before the first row.
-pub const FRUITS: &str = "fruits";
+pub(super) const FRUITS: &str = "fruits";
 
 /// In a condition, the current version of the key, which is only known during a run.
-pub const CURRENT: Version = Version(u64::MAX);
+pub(super) const CURRENT: Version = Version(u64::MAX);
 
 /// In a condition, a version that no key has.
 const OUTDATED: Version = Version(1);
 
 /// Times to live are compared in whole hours, so that slow tests do not fail.
-pub const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
 
 /// A request, independent of any protocol. Keys are not validated.
 #[derive(Clone, Debug)]
-pub enum Request {
+pub(super) enum Request {
     Get(Bytes),
     GetMany(Vec<Bytes>),
     Scan {
@@ -67,7 +67,7 @@ pub enum Request {
 
 /// A range of keys, in the forms that protocols offer.
 #[derive(Clone, Debug)]
-pub enum Range {
+pub(super) enum Range {
     All,
     Prefix(&'static str),
     Between(&'static str, &'static str),
@@ -75,7 +75,7 @@ pub enum Range {
 
 impl Range {
     /// Returns the range as two bounds, which may be in the wrong order.
-    pub fn bounds(&self) -> KeyRange {
+    pub(super) fn bounds(&self) -> KeyRange {
         match *self {
             Range::All => KeyRange::default(),
             Range::Prefix(prefix) => KeyRange::prefix(prefix.into()).unwrap(),
@@ -107,7 +107,7 @@ impl Request {
     }
 
     /// Returns all conditions with their keys.
-    pub fn conditions_mut(&mut self) -> Vec<(Bytes, &mut Condition)> {
+    pub(super) fn conditions_mut(&mut self) -> Vec<(Bytes, &mut Condition)> {
         match self {
             Request::Put { key, condition, .. }
             | Request::Delete { key, condition, .. }
@@ -179,39 +179,39 @@ mod op {
         Key::new(key).unwrap()
     }
 
-    pub fn put(name: impl Into<Bytes>, value: &'static str) -> BatchOp {
+    pub(super) fn put(name: impl Into<Bytes>, value: &'static str) -> BatchOp {
         BatchOp::Put { key: key(name), value: value.into(), ttl_ms: None }
     }
 
-    pub fn put_for(ttl_ms: u64, name: &'static str, value: &'static str) -> BatchOp {
+    pub(super) fn put_for(ttl_ms: u64, name: &'static str, value: &'static str) -> BatchOp {
         BatchOp::Put { key: key(name), value: value.into(), ttl_ms: Some(ttl_ms) }
     }
 
-    pub fn replace(name: &'static str, value: &'static str) -> BatchOp {
+    pub(super) fn replace(name: &'static str, value: &'static str) -> BatchOp {
         BatchOp::Replace { key: key(name), value: value.into() }
     }
 
-    pub fn delete(name: &'static str) -> BatchOp {
+    pub(super) fn delete(name: &'static str) -> BatchOp {
         BatchOp::Delete { key: key(name) }
     }
 
-    pub fn get(name: &'static str) -> BatchOp {
+    pub(super) fn get(name: &'static str) -> BatchOp {
         BatchOp::Get { key: key(name) }
     }
 
-    pub fn increment(name: &'static str, by: i64) -> BatchOp {
+    pub(super) fn increment(name: &'static str, by: i64) -> BatchOp {
         BatchOp::Increment { key: key(name), by }
     }
 
-    pub fn append(name: &'static str, value: impl Into<Bytes>) -> BatchOp {
+    pub(super) fn append(name: &'static str, value: impl Into<Bytes>) -> BatchOp {
         BatchOp::Append { key: key(name), value: value.into() }
     }
 
-    pub fn expire(name: &'static str, ttl_ms: Option<u64>) -> BatchOp {
+    pub(super) fn expire(name: &'static str, ttl_ms: Option<u64>) -> BatchOp {
         BatchOp::Expire { key: key(name), ttl_ms }
     }
 
-    pub fn delete_range(range: &Range, return_keys: bool) -> BatchOp {
+    pub(super) fn delete_range(range: &Range, return_keys: bool) -> BatchOp {
         BatchOp::DeleteRange { range: range.bounds(), return_keys }
     }
 }
@@ -234,7 +234,7 @@ fn put_many() -> Vec<(&'static str, Request)> {
 }
 
 /// Returns all rows: a bucket, and a request for it. Every run adds its own prefix to the buckets.
-pub fn rows() -> Vec<(&'static str, Request)> {
+pub(super) fn rows() -> Vec<(&'static str, Request)> {
     use Condition::{Exists, ValueIs, VersionIs};
     use Range::{All, Between, Prefix};
 

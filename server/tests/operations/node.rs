@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use crate::support::ports::reserve_address;
 
 /// Timeout for everything that a test waits for.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub struct Node {
+pub(super) struct Node {
     pub process: Child,
     pub address: String,
     _directory: tempfile::TempDir,
@@ -16,7 +16,7 @@ pub struct Node {
 
 impl Node {
     /// Runs the shell command `limits`, starts a node, and waits until it answers.
-    pub fn start(limits: &str, environment: &[(&str, &str)], stderr: Stdio) -> Node {
+    pub(super) fn start(limits: &str, environment: &[(&str, &str)], stderr: Stdio) -> Node {
         let directory = tempfile::tempdir().unwrap();
         let address = reserve_address();
         let process = command(limits)
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// Runs a command against the node.
-    pub fn drey(&self, line: &str) -> Output {
+    pub(super) fn drey(&self, line: &str) -> Output {
         let arguments = line.split(' ');
         Command::new(env!("CARGO_BIN_EXE_drey"))
             .args(["--server", &self.address, "--timeout", "5s", "--output", "json"])
@@ -42,7 +42,7 @@ impl Node {
     }
 
     /// Repeats a command until its output satisfies a condition.
-    pub fn until(&self, line: &str, is_good: impl Fn(&Output) -> bool) {
+    pub(super) fn until(&self, line: &str, is_good: impl Fn(&Output) -> bool) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let output = self.drey(line);
@@ -55,12 +55,12 @@ impl Node {
     }
 
     /// Returns the usage of a limit, its maximum, and the number of refusals.
-    pub fn limit(&self, name: &str) -> (u64, u64, u64) {
+    pub(super) fn limit(&self, name: &str) -> (u64, u64, u64) {
         limit(&self.drey("node").stdout, name)
     }
 
     /// Stops the node with SIGTERM, and returns its exit status.
-    pub fn stop(mut self) -> ExitStatus {
+    pub(super) fn stop(mut self) -> ExitStatus {
         let id = rustix::process::Pid::from_child(&self.process);
         rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
         wait(&mut self.process)
@@ -76,7 +76,7 @@ impl Drop for Node {
 }
 
 /// Returns a `drey` command that a shell runs after `limits`.
-pub fn command(limits: &str) -> Command {
+pub(super) fn command(limits: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", &format!("{limits}\nexec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_drey")]);
     command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -84,7 +84,7 @@ pub fn command(limits: &str) -> Command {
 }
 
 /// Waits for a process to exit. Kills it and panics after a timeout.
-pub fn wait(process: &mut Child) -> ExitStatus {
+pub(super) fn wait(process: &mut Child) -> ExitStatus {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(status) = process.try_wait().unwrap() {
@@ -99,7 +99,7 @@ pub fn wait(process: &mut Child) -> ExitStatus {
 }
 
 /// Parses a limit in the output of `drey node`.
-pub fn limit(node: &[u8], name: &str) -> (u64, u64, u64) {
+pub(super) fn limit(node: &[u8], name: &str) -> (u64, u64, u64) {
     let node: serde_json::Value = serde_json::from_slice(node).unwrap();
     let limits = node["metadata"]["limits"].as_array().unwrap();
     let limit = limits.iter().find(|limit| limit["name"] == name).unwrap_or_else(|| panic!("no {name} in {node}"));

@@ -13,28 +13,28 @@ use futures_lite::future::block_on;
 use tempfile::TempDir;
 
 /// Timeout for everything that a test waits for.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node. Dropping it stops the node, and fails the test if the node had failed.
-pub struct Server {
+pub(super) struct Server {
     node: Option<Node>,
     _directory: TempDir,
 }
 
 impl Server {
     /// Starts a single node that keeps its data in memory, and waits until it can serve.
-    pub fn start() -> Server {
+    pub(super) fn start() -> Server {
         Server::with(Settings::default())
     }
 
     /// Starts a node with these limits for clients.
-    pub fn with(settings: Settings) -> Server {
+    pub(super) fn with(settings: Settings) -> Server {
         Server::with_budgets(Budgets::new(&settings))
     }
 
     /// Starts a node with the highest `--max-script-time`, so that a script meets its other limits
     /// first, also on a busy machine.
-    pub fn with_time_for_scripts() -> Server {
+    pub(super) fn with_time_for_scripts() -> Server {
         let budgets = Budgets::new(&Settings::default());
         set_script_time_limit(&budgets, SCRIPT_TIME_MAX);
         Server::with_budgets(budgets)
@@ -69,11 +69,11 @@ impl Server {
         server
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         self.node.as_ref().unwrap().address().unwrap()
     }
 
-    pub fn connect(&self) -> Client {
+    pub(super) fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_write_timeout(Some(TIMEOUT)).unwrap();
@@ -92,19 +92,19 @@ impl Drop for Server {
 }
 
 /// A connection to the server.
-pub struct Client {
+pub(super) struct Client {
     pub stream: TcpStream,
 }
 
 impl Client {
     /// Sends one or more lines, as a person would type them.
-    pub fn send(&mut self, lines: &str) {
+    pub(super) fn send(&mut self, lines: &str) {
         self.stream.write_all(format!("{lines}\r\n").as_bytes()).unwrap();
     }
 
     /// Checks that exactly these bytes follow. A space stands for a line break, and `~` for a
     /// space.
-    pub fn expect(&mut self, reply: &str) {
+    pub(super) fn expect(&mut self, reply: &str) {
         let wanted = reply.split(' ').map(|part| format!("{part}\r\n")).collect::<String>().replace('~', " ");
         let mut bytes = vec![0; wanted.len()];
         let mut received = 0;
@@ -121,13 +121,13 @@ impl Client {
     }
 
     /// Sends a line, and returns the first line of the reply.
-    pub fn request(&mut self, line: &str) -> String {
+    pub(super) fn request(&mut self, line: &str) -> String {
         self.send(line);
         self.line()
     }
 
     /// Sends a line, and checks the reply.
-    pub fn check(&mut self, line: &str, reply: &str) {
+    pub(super) fn check(&mut self, line: &str, reply: &str) {
         self.send(line);
         self.expect(reply);
     }
@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// Reads the next line of a reply.
-    pub fn line(&mut self) -> String {
+    pub(super) fn line(&mut self) -> String {
         let mut line = Vec::new();
         while !line.ends_with(b"\r\n") {
             let mut byte = [0];
@@ -153,7 +153,7 @@ impl Client {
     }
 
     /// Checks that the server closes the connection.
-    pub fn expect_end(&mut self) {
+    pub(super) fn expect_end(&mut self) {
         assert_eq!(self.read(&mut [0]), 0);
     }
 }

@@ -9,14 +9,14 @@ use crate::support::http::Client;
 use crate::support::server::{Server, TIMEOUT};
 
 /// A streamed response.
-pub struct Events {
+pub(super) struct Events {
     stream: TcpStream,
     pub text: String,
 }
 
 impl Events {
     /// Sends the request, and waits until the node streams events.
-    pub fn open(server: &Server, target: &str, headers: &str) -> Events {
+    pub(super) fn open(server: &Server, target: &str, headers: &str) -> Events {
         let mut stream = TcpStream::connect(server.address()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         write!(stream, "GET {target} HTTP/1.1\r\nhost: drey\r\n{headers}\r\n").unwrap();
@@ -26,7 +26,7 @@ impl Events {
         events
     }
 
-    pub fn read_until(&mut self, text: &str) {
+    pub(super) fn read_until(&mut self, text: &str) {
         let mut part = [0; 4_096];
         while !self.text.contains(text) {
             let length = self.stream.read(&mut part).unwrap();
@@ -35,7 +35,7 @@ impl Events {
         }
     }
 
-    pub fn all(&self) -> Vec<Value> {
+    pub(super) fn all(&self) -> Vec<Value> {
         let data = self.text.lines().filter_map(|line| line.strip_prefix("data: "));
         data.map(|data| serde_json::from_str(data).unwrap()).collect()
     }

@@ -7,30 +7,30 @@ use crate::support::fake::Cluster;
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct CommandResult {
+pub(crate) struct CommandResult {
     pub code: Option<i32>,
     pub out: Vec<u8>,
     pub err: String,
 }
 
 impl CommandResult {
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.out).expect("UTF-8 on stdout")
     }
 
-    pub fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.out).unwrap_or_else(|error| panic!("{error} in {self:?}"))
     }
 
     /// Asserts success, without output on stderr.
-    pub fn done(self) -> CommandResult {
+    pub(crate) fn done(self) -> CommandResult {
         assert_eq!((self.code, self.err.as_str()), (Some(0), ""), "{self:?}");
         self
     }
 
     /// Asserts a failure with this exit code. The error must have a reason and a suggestion, and
     /// contain these words. Stdout must be empty.
-    pub fn failed(self, code: i32, words: &[&str]) -> CommandResult {
+    pub(crate) fn failed(self, code: i32, words: &[&str]) -> CommandResult {
         assert_eq!(self.code, Some(code), "{self:?}");
         assert_eq!(self.text(), "", "{self:?}");
         assert!(self.err.starts_with("error: "), "{self:?}");
@@ -42,41 +42,41 @@ impl CommandResult {
     }
 }
 
-pub fn command(servers: &str, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
+pub(crate) fn command(servers: &str, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_drey"));
     command.env_clear().env("DREY_SERVER", servers).args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-pub fn finish(child: Child) -> CommandResult {
+pub(crate) fn finish(child: Child) -> CommandResult {
     let output = child.wait_with_output().expect("it ends");
     let err = String::from_utf8(output.stderr).expect("UTF-8 on stderr");
     CommandResult { code: output.status.code(), out: output.stdout, err }
 }
 
 /// Runs a command line, whose words are separated by spaces.
-pub fn drey(cluster: &Cluster, line: &str) -> CommandResult {
+pub(crate) fn drey(cluster: &Cluster, line: &str) -> CommandResult {
     finish(command(&cluster.servers(), line.split_whitespace()).spawn().expect("it starts"))
 }
 
 /// A user's home directory, in which commands run without any other variable.
-pub struct Home(tempfile::TempDir);
+pub(crate) struct Home(tempfile::TempDir);
 
 impl Home {
-    pub fn new() -> Home {
+    pub(crate) fn new() -> Home {
         Home(tempfile::tempdir().unwrap())
     }
 
-    pub fn path(&self, name: &str) -> std::path::PathBuf {
+    pub(crate) fn path(&self, name: &str) -> std::path::PathBuf {
         self.0.path().join(name)
     }
 
-    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.path(name), content).unwrap();
     }
 
-    pub fn drey(&self, line: &str) -> CommandResult {
+    pub(crate) fn drey(&self, line: &str) -> CommandResult {
         finish(command("", line.split_whitespace()).env("HOME", self.0.path()).current_dir(&self.0).spawn().unwrap())
     }
 }

@@ -7,16 +7,16 @@ use std::net::TcpStream;
 
 use prost::Message;
 
-pub const DATA: u8 = 0;
-pub const HEADERS: u8 = 1;
-pub const RST_STREAM: u8 = 3;
-pub const SETTINGS: u8 = 4;
-pub const GOAWAY: u8 = 7;
-pub const WINDOW_UPDATE: u8 = 8;
-pub const ACK: u8 = 1;
-pub const END_STREAM: u8 = 1;
-pub const END_HEADERS: u8 = 4;
-pub const CANCEL: u32 = 8;
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RST_STREAM: u8 = 3;
+pub(crate) const SETTINGS: u8 = 4;
+pub(crate) const GOAWAY: u8 = 7;
+pub(crate) const WINDOW_UPDATE: u8 = 8;
+pub(crate) const ACK: u8 = 1;
+pub(crate) const END_STREAM: u8 = 1;
+pub(crate) const END_HEADERS: u8 = 4;
+pub(crate) const CANCEL: u32 = 8;
 
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const WINDOW_BYTES_DEFAULT: u32 = 65_535;
@@ -24,7 +24,7 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 
 /// Returns the first bytes of a client. `window_bytes` limits the unread bytes of each reply, and
 /// of all replies together.
-pub fn preface(window_bytes: u32) -> Vec<u8> {
+pub(crate) fn preface(window_bytes: u32) -> Vec<u8> {
     let setting = [&INITIAL_WINDOW_SIZE.to_be_bytes()[..], &window_bytes.to_be_bytes()].concat();
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     bytes.extend(frame(SETTINGS, 0, 0, &setting));
@@ -34,13 +34,13 @@ pub fn preface(window_bytes: u32) -> Vec<u8> {
     bytes
 }
 
-pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
 /// Returns the HPACK headers of a `POST` request, without a dynamic table.
-pub fn head(path: &str) -> Vec<u8> {
+pub(crate) fn head(path: &str) -> Vec<u8> {
     const METHOD_POST: u8 = 0x83;
     const SCHEME_HTTP: u8 = 0x86;
     const AUTHORITY: &[u8] = &[0x01];
@@ -53,7 +53,7 @@ pub fn head(path: &str) -> Vec<u8> {
 }
 
 /// Returns a request that is not a gRPC call: `GET /`.
-pub fn get(stream: u32) -> Vec<u8> {
+pub(crate) fn get(stream: u32) -> Vec<u8> {
     const METHOD_GET: u8 = 0x82;
     const PATH_ROOT: u8 = 0x84;
     const SCHEME_HTTP: u8 = 0x86;
@@ -61,7 +61,7 @@ pub fn get(stream: u32) -> Vec<u8> {
 }
 
 /// Returns a whole call: its headers, and its message in as many frames as necessary.
-pub fn call(stream: u32, path: &str, message: &impl Message) -> Vec<u8> {
+pub(crate) fn call(stream: u32, path: &str, message: &impl Message) -> Vec<u8> {
     let message = message.encode_to_vec();
     let message = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
     let mut bytes = frame(HEADERS, END_HEADERS, stream, &head(path));
@@ -74,7 +74,7 @@ pub fn call(stream: u32, path: &str, message: &impl Message) -> Vec<u8> {
 }
 
 /// Reads the next frame. Returns its type, flags, stream and payload.
-pub fn read_frame(stream: &mut TcpStream) -> std::io::Result<(u8, u8, u32, Vec<u8>)> {
+pub(crate) fn read_frame(stream: &mut TcpStream) -> std::io::Result<(u8, u8, u32, Vec<u8>)> {
     let mut head = [0; 9];
     stream.read_exact(&mut head)?;
     let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
@@ -83,14 +83,14 @@ pub fn read_frame(stream: &mut TcpStream) -> std::io::Result<(u8, u8, u32, Vec<u
 }
 
 /// A connection that respects the server's window.
-pub struct Sender {
+pub(crate) struct Sender {
     stream: TcpStream,
     window_bytes: usize,
     last: u32,
 }
 
 impl Sender {
-    pub fn connect(address: &str) -> std::io::Result<Sender> {
+    pub(crate) fn connect(address: &str) -> std::io::Result<Sender> {
         let mut stream = TcpStream::connect(address)?;
         stream.write_all(&preface(WINDOW_BYTES_DEFAULT))?;
         while read_frame(&mut stream)?.0 != SETTINGS {}
@@ -99,7 +99,7 @@ impl Sender {
     }
 
     /// Sends a call, and cancels it immediately.
-    pub fn send_and_cancel(&mut self, path: &str, message: &impl Message) -> std::io::Result<()> {
+    pub(crate) fn send_and_cancel(&mut self, path: &str, message: &impl Message) -> std::io::Result<()> {
         let number = 2 * self.last + 1;
         self.last += 1;
         let bytes = message.encoded_len() + 5;
@@ -117,7 +117,7 @@ impl Sender {
 
 /// Sends the bytes. Gives up if the server does not accept more within a second, or closes the
 /// connection.
-pub fn send_what_goes(stream: &mut TcpStream, bytes: &[u8]) {
+pub(crate) fn send_what_goes(stream: &mut TcpStream, bytes: &[u8]) {
     stream.set_write_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
     let _ = stream.write_all(bytes);
 }

@@ -9,30 +9,30 @@ use serde_json::Value;
 
 use crate::support::server::{Server, TIMEOUT};
 
-pub struct Client {
+pub(crate) struct Client {
     stream: BufReader<TcpStream>,
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     pub status: u16,
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
 
 impl Client {
-    pub fn connect(server: &Server) -> Client {
+    pub(crate) fn connect(server: &Server) -> Client {
         Client::connect_to(server.address())
     }
 
     /// Connects to a node that may not be ready.
-    pub fn connect_at_once(address: SocketAddr) -> Client {
+    pub(crate) fn connect_at_once(address: SocketAddr) -> Client {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Client { stream: BufReader::new(stream) }
     }
 
-    pub fn connect_to(address: SocketAddr) -> Client {
+    pub(crate) fn connect_to(address: SocketAddr) -> Client {
         let mut client = Client::connect_at_once(address);
         // A new cluster refuses newer operations until its nodes have agreed on the data format.
         let probe = "PATCH /v1/buckets/default/keys/none?ttl=1s";
@@ -42,12 +42,12 @@ impl Client {
         client
     }
 
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.stream.get_mut().write_all(bytes).unwrap();
     }
 
     /// Sends a request, whose method and target are one string: `GET /health`.
-    pub fn request(&mut self, line: &str, headers: &str, body: impl AsRef<[u8]>) -> Answer {
+    pub(crate) fn request(&mut self, line: &str, headers: &str, body: impl AsRef<[u8]>) -> Answer {
         let body = body.as_ref();
         let length = if body.is_empty() { String::new() } else { format!("content-length: {}\r\n", body.len()) };
         let head = format!("{line} HTTP/1.1\r\nhost: drey\r\n{headers}{length}\r\n");
@@ -55,12 +55,12 @@ impl Client {
         self.receive(!line.starts_with("HEAD"))
     }
 
-    pub fn get(&mut self, target: &str) -> Answer {
+    pub(crate) fn get(&mut self, target: &str) -> Answer {
         self.request(&format!("GET {target}"), "", "")
     }
 
     /// Reads the next response.
-    pub fn receive(&mut self, has_body: bool) -> Answer {
+    pub(crate) fn receive(&mut self, has_body: bool) -> Answer {
         let mut line = || {
             let mut line = String::new();
             self.stream.read_line(&mut line).unwrap();
@@ -81,12 +81,12 @@ impl Client {
     }
 
     /// Reads until the server closes the connection.
-    pub fn read_to_end(&mut self, text: &mut String) {
+    pub(crate) fn read_to_end(&mut self, text: &mut String) {
         self.stream.read_to_string(text).unwrap();
     }
 
     /// Returns whether the server has closed the connection.
-    pub fn is_closed(&mut self) -> bool {
+    pub(crate) fn is_closed(&mut self) -> bool {
         matches!(self.stream.read(&mut [0]), Ok(0) | Err(_))
     }
 }
@@ -94,7 +94,7 @@ impl Client {
 impl Answer {
     /// Checks the status, and returns the body as JSON.
     #[track_caller]
-    pub fn json(&self, status: u16) -> Value {
+    pub(crate) fn json(&self, status: u16) -> Value {
         let text = String::from_utf8_lossy(&self.body);
         assert_eq!(self.status, status, "{text}");
         assert_eq!(self.headers.get("content-type").map(String::as_str), Some("application/json"));
@@ -103,13 +103,13 @@ impl Answer {
 
     /// Checks the status and the error code, and returns the message of the error.
     #[track_caller]
-    pub fn error(&self, status: u16, code: &str) -> String {
+    pub(crate) fn error(&self, status: u16, code: &str) -> String {
         let json = self.json(status);
         assert_eq!(json["error"]["code"], code, "{json}");
         json["error"]["message"].as_str().unwrap().to_owned()
     }
 
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
 }

@@ -13,19 +13,19 @@ use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Re
 use drey_server::service::{Backend, Shards};
 
 /// A get of this key waits until its deadline.
-pub const HANGS: &str = "hangs";
+pub(crate) const HANGS: &str = "hangs";
 
 /// A get of this key returns the milliseconds until its deadline.
-pub const DEADLINE: &str = "deadline";
+pub(crate) const DEADLINE: &str = "deadline";
 
 /// A get of a key with this prefix fails with the error of the following index in [`errors`].
-pub const FAILS: &str = "fails:";
+pub(crate) const FAILS: &str = "fails:";
 
 /// How long each page of a scan takes.
 const PAGE_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns every error, in a fixed order.
-pub fn errors() -> Vec<Error> {
+pub(crate) fn errors() -> Vec<Error> {
     vec![
         Error::BucketNotFound("b".into()),
         Error::BucketExists("b".into()),
@@ -45,7 +45,7 @@ pub fn errors() -> Vec<Error> {
 
 /// What a test can observe and change.
 #[derive(Debug, Default)]
-pub struct TestControls {
+pub(crate) struct TestControls {
     /// Number of calls in progress.
     pub waiting: AtomicUsize,
     /// Number of scans that have started.
@@ -58,7 +58,7 @@ pub struct TestControls {
 
 /// The wrapper. There is one on each executor.
 #[derive(Clone)]
-pub struct Instrumented {
+pub(crate) struct Instrumented {
     pub shards: Shards,
     pub controls: Arc<TestControls>,
 }

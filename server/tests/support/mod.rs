@@ -1,12 +1,12 @@
 //! The nodes and clients that several tests share.
 
-pub mod command_line;
-pub mod fake;
-pub mod frames;
-pub mod http;
-pub mod instrumented;
+pub(crate) mod command_line;
+pub(crate) mod fake;
+pub(crate) mod frames;
+pub(crate) mod http;
+pub(crate) mod instrumented;
 #[path = "../../../io/tests/ports.rs"]
-pub mod ports;
-pub mod processes;
-pub mod redis;
-pub mod server;
+pub(crate) mod ports;
+pub(crate) mod processes;
+pub(crate) mod redis;
+pub(crate) mod server;

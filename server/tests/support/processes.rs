@@ -14,7 +14,7 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::ports::reserve_address;
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     directory: tempfile::TempDir,
     members: Vec<(String, String)>,
     /// Options of each node, besides its name, address and directory.
@@ -28,22 +28,22 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_drey");
 
 impl Cluster {
     /// Starts three nodes on unused ports.
-    pub fn start() -> Cluster {
+    pub(crate) fn start() -> Cluster {
         Cluster::start_with(&[])
     }
 
     /// Starts three nodes on unused ports, with these options.
-    pub fn start_with(options: &[&str]) -> Cluster {
+    pub(crate) fn start_with(options: &[&str]) -> Cluster {
         Cluster::start_some(3, options)
     }
 
     /// Starts only the first nodes of three founders.
-    pub fn start_some(count: usize, options: &[&str]) -> Cluster {
+    pub(crate) fn start_some(count: usize, options: &[&str]) -> Cluster {
         Cluster::found(&[PROGRAM], count, options)
     }
 
     /// Starts three nodes with another program, whose last argument is drey.
-    pub fn start_through(program: &[&str]) -> Cluster {
+    pub(crate) fn start_through(program: &[&str]) -> Cluster {
         Cluster::found(program, 3, &[])
     }
 
@@ -66,12 +66,12 @@ impl Cluster {
     }
 
     /// Starts a single node, which others may join.
-    pub fn start_single() -> Cluster {
+    pub(crate) fn start_single() -> Cluster {
         Cluster::start_single_with(&[])
     }
 
     /// Starts a single node with these options.
-    pub fn start_single_with(options: &[&str]) -> Cluster {
+    pub(crate) fn start_single_with(options: &[&str]) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::empty(directory);
         cluster.add("n1", options.iter().map(|&option| option.to_owned()).collect());
@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Starts a single node on the data directory of a stopped one with this name.
-    pub fn start_on(data: &Path, name: &str) -> Cluster {
+    pub(crate) fn start_on(data: &Path, name: &str) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         std::fs::rename(data, directory.path().join(format!("0-{name}"))).unwrap();
         let mut cluster = Cluster::empty(directory);
@@ -89,33 +89,33 @@ impl Cluster {
     }
 
     /// Starts a node that joins through the running ones. Returns its index.
-    pub fn join(&mut self, name: &str) -> usize {
+    pub(crate) fn join(&mut self, name: &str) -> usize {
         let running = self.running().into_iter().map(|node| self.members[node].1.clone());
         let seeds = running.collect::<Vec<_>>().join(",");
         self.add(name, vec!["--join".to_owned(), seeds])
     }
 
     /// Starts a node that joins through these addresses, with these options. Returns its index.
-    pub fn join_with(&mut self, name: &str, seeds: &str, options: &[&str]) -> usize {
+    pub(crate) fn join_with(&mut self, name: &str, seeds: &str, options: &[&str]) -> usize {
         let words = [&["--join", seeds], options].concat();
         self.add(name, words.into_iter().map(str::to_owned).collect())
     }
 
     /// Replaces the options of a stopped node.
-    pub fn set_options(&mut self, node: usize, options: &[&str]) {
+    pub(crate) fn set_options(&mut self, node: usize, options: &[&str]) {
         assert!(self.processes[node].is_none());
         self.options[node] = options.iter().map(|&option| option.to_owned()).collect();
     }
 
     /// Starts another single-node cluster. Returns the index of its node.
-    pub fn add_single(&mut self, name: &str) -> usize {
+    pub(crate) fn add_single(&mut self, name: &str) -> usize {
         let node = self.add(name, Vec::new());
         self.wait_until_listening(node);
         node
     }
 
     /// Returns whether the node's last process still runs.
-    pub fn is_running(&mut self, node: usize) -> bool {
+    pub(crate) fn is_running(&mut self, node: usize) -> bool {
         self.processes[node].as_mut().is_some_and(|process| process.try_wait().unwrap().is_none())
     }
 
@@ -129,18 +129,18 @@ impl Cluster {
     }
 
     /// Returns the indexes of the nodes that were started and not stopped.
-    pub fn running(&self) -> Vec<usize> {
+    pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.processes.len()).filter(|node| self.processes[*node].is_some()).collect()
     }
 
     /// Returns a node's address.
-    pub fn address(&self, node: usize) -> &str {
+    pub(crate) fn address(&self, node: usize) -> &str {
         &self.members[node].1
     }
 
     /// Waits until a node that was started accepts connections, or has exited. Commands give up at
     /// once if nothing listens.
-    pub fn wait_until_listening(&self, node: usize) {
+    pub(crate) fn wait_until_listening(&self, node: usize) {
         let Some(process) = &self.processes[node] else { return };
         let exits = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let is_running = || matches!(waitid(WaitId::Pid(Pid::from_child(process)), exits), Ok(None));
@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     /// Runs a command against a node, and returns its JSON output.
-    pub fn command(&self, node: usize, arguments: &[&str]) -> serde_json::Value {
+    pub(crate) fn command(&self, node: usize, arguments: &[&str]) -> serde_json::Value {
         self.wait_until_listening(node);
         let output = Command::new(PROGRAM)
             .args(["--server", self.address(node), "--output", "json", "--timeout", "20s"])
@@ -165,7 +165,7 @@ impl Cluster {
     }
 
     /// Returns the metrics of a node, and waits for it to start if necessary.
-    pub fn metrics(&self, node: usize) -> String {
+    pub(crate) fn metrics(&self, node: usize) -> String {
         self.wait_until_listening(node);
         let mut stream = TcpStream::connect(self.address(node)).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
@@ -175,14 +175,14 @@ impl Cluster {
     }
 
     /// Returns the sum of the samples of a node that begin with this name and labels.
-    pub fn metric(&self, node: usize, start: &str) -> f64 {
+    pub(crate) fn metric(&self, node: usize, start: &str) -> f64 {
         let metrics = self.metrics(node);
         let samples = metrics.lines().filter(|line| line.starts_with(start));
         samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
     }
 
     /// Runs a command that must fail. Returns its exit code and its errors.
-    pub fn refused(&self, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
+    pub(crate) fn refused(&self, node: usize, arguments: &[&str]) -> (Option<i32>, String) {
         let output = Command::new(PROGRAM)
             .args(["--server", self.address(node), "--timeout", "5s"])
             .args(arguments)
@@ -193,19 +193,19 @@ impl Cluster {
     }
 
     /// Assigns another address to a stopped node.
-    pub fn change_address(&mut self, node: usize) {
+    pub(crate) fn change_address(&mut self, node: usize) {
         assert!(self.processes[node].is_none());
         self.members[node].1 = reserve_address();
     }
 
     /// Deletes the data directory of a stopped node.
-    pub fn wipe(&self, node: usize) {
+    pub(crate) fn wipe(&self, node: usize) {
         assert!(self.processes[node].is_none());
         std::fs::remove_dir_all(self.data_dir(node)).unwrap();
     }
 
     /// Waits until a node exits by itself, and returns its exit code.
-    pub fn wait_for_exit(&mut self, node: usize, timeout: Duration) -> Option<i32> {
+    pub(crate) fn wait_for_exit(&mut self, node: usize, timeout: Duration) -> Option<i32> {
         let mut process = self.processes[node].take().unwrap();
         let deadline = Instant::now() + timeout;
         loop {
@@ -221,7 +221,7 @@ impl Cluster {
         }
     }
 
-    pub fn start_node(&mut self, node: usize) {
+    pub(crate) fn start_node(&mut self, node: usize) {
         let (name, address) = &self.members[node];
         let log = File::options().create(true).append(true).open(self.log_path(node)).unwrap();
         let process = Command::new(&self.program[0])
@@ -239,7 +239,7 @@ impl Cluster {
     }
 
     /// Sends SIGKILL.
-    pub fn kill(&mut self, node: usize) {
+    pub(crate) fn kill(&mut self, node: usize) {
         if let Some(mut process) = self.processes[node].take() {
             process.kill().unwrap();
             process.wait().unwrap();
@@ -247,19 +247,19 @@ impl Cluster {
     }
 
     /// Sends SIGTERM, and expects a clean exit.
-    pub fn stop(&mut self, node: usize) {
+    pub(crate) fn stop(&mut self, node: usize) {
         if let Some(mut process) = self.processes[node].take() {
             rustix::process::kill_process(Pid::from_child(&process), rustix::process::Signal::TERM).unwrap();
             assert_eq!(process.wait().unwrap().code(), Some(0), "{}", self.log(node));
         }
     }
 
-    pub fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|(_, address)| address.clone()).collect()
     }
 
     /// Returns a node's data directory.
-    pub fn data_dir(&self, node: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, node: usize) -> PathBuf {
         self.directory.path().join(format!("{node}-{}", self.members[node].0))
     }
 
@@ -268,7 +268,7 @@ impl Cluster {
     }
 
     /// Returns the current and the peak memory of a node, in bytes.
-    pub fn memory(&self, node: usize) -> (u64, u64) {
+    pub(crate) fn memory(&self, node: usize) -> (u64, u64) {
         let process = self.processes[node].as_ref().unwrap().id();
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
         let bytes = |name| {
@@ -279,18 +279,18 @@ impl Cluster {
     }
 
     /// Returns a node's log.
-    pub fn log(&self, node: usize) -> String {
+    pub(crate) fn log(&self, node: usize) -> String {
         std::fs::read_to_string(self.log_path(node)).unwrap_or_default()
     }
 
     /// Returns the logs of all nodes, for the message of a failed test.
-    pub fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let one = |node: usize| format!("--- {} ({})\n{}", self.members[node].0, self.members[node].1, self.log(node));
         (0..self.members.len()).map(one).collect()
     }
 
     /// Returns the index of a group's leader, according to the first node that knows it.
-    pub async fn leader_of(&self, group: u32, timeout: Duration) -> usize {
+    pub(crate) async fn leader_of(&self, group: u32, timeout: Duration) -> usize {
         let deadline = Instant::now() + timeout;
         loop {
             for address in self.addresses() {
@@ -306,7 +306,7 @@ impl Cluster {
     }
 
     /// Waits until all running nodes answer and reach each other.
-    pub async fn wait_until_reachable(&self, node: usize, timeout: Duration) {
+    pub(crate) async fn wait_until_reachable(&self, node: usize, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         for asked in self.running() {
             let client = Client::builder([self.address(asked)]).timeout(timeout).discover(false).connect().unwrap();
@@ -325,7 +325,7 @@ impl Cluster {
 impl Cluster {
     /// Waits until a node reports this number of members, all of them reachable voters, and a
     /// leader for every group.
-    pub async fn wait_until_settled(&self, node: usize, members: usize, timeout: Duration) {
+    pub(crate) async fn wait_until_settled(&self, node: usize, members: usize, timeout: Duration) {
         let client = Client::builder([self.address(node)]).discover(false).connect().unwrap();
         let deadline = Instant::now() + timeout;
         loop {

@@ -4,16 +4,16 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 /// A connection for the Redis protocol.
-pub struct Redis(pub BufReader<TcpStream>);
+pub(crate) struct Redis(pub BufReader<TcpStream>);
 
 impl Redis {
     /// Sends a line, and returns the reply. The values of an array are separated by spaces.
-    pub fn request(&mut self, line: &str) -> String {
+    pub(crate) fn request(&mut self, line: &str) -> String {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
         self.reply()
     }
 
-    pub fn reply(&mut self) -> String {
+    pub(crate) fn reply(&mut self) -> String {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();
         match (line.as_bytes()[0], line[1..].trim_end().parse::<usize>()) {

@@ -25,10 +25,10 @@ use crate::support::instrumented::{Instrumented, TestControls};
 const GROUPS: u32 = 4;
 
 /// Timeout for everything that a test waits for.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node. Dropping it stops the node, and fails the test if the node had failed.
-pub struct Server {
+pub(crate) struct Server {
     pub controls: Arc<TestControls>,
     node: Option<Node>,
     _directory: TempDir,
@@ -36,7 +36,7 @@ pub struct Server {
 
 impl Server {
     /// Starts a single node that keeps its data in memory, and waits until it can serve.
-    pub fn start() -> Server {
+    pub(crate) fn start() -> Server {
         let directory = tempfile::tempdir().unwrap();
         let (controls, budgets) = (Arc::<TestControls>::default(), Budgets::new(&Settings::default()));
         let on_connection: ConnectionHandler = {
@@ -69,7 +69,7 @@ impl Server {
     }
 
     /// Waits until this many views of scans are open.
-    pub async fn views_become(&self, wanted: u64) {
+    pub(crate) async fn views_become(&self, wanted: u64) {
         let deadline = Instant::now() + TIMEOUT;
         let handle = self.node.as_ref().unwrap().handle();
         loop {
@@ -83,23 +83,23 @@ impl Server {
         }
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.node.as_ref().unwrap().address().unwrap()
     }
 
-    pub async fn channel(&self) -> Channel {
+    pub(crate) async fn channel(&self) -> Channel {
         Endpoint::from_shared(format!("http://{}", self.address())).unwrap().connect().await.unwrap()
     }
 
-    pub async fn kv(&self) -> KvClient<Channel> {
+    pub(crate) async fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel().await)
     }
 
-    pub async fn buckets(&self) -> BucketsClient<Channel> {
+    pub(crate) async fn buckets(&self) -> BucketsClient<Channel> {
         BucketsClient::new(self.channel().await)
     }
 
-    pub async fn cluster(&self) -> ClusterClient<Channel> {
+    pub(crate) async fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel().await)
     }
 }
@@ -114,7 +114,7 @@ impl Drop for Server {
 }
 
 /// Calls a gRPC method by its path.
-pub async fn unary<Q, A>(channel: &Channel, path: &'static str, request: Q) -> Result<Response<A>, Status>
+pub(crate) async fn unary<Q, A>(channel: &Channel, path: &'static str, request: Q) -> Result<Response<A>, Status>
 where
     Q: prost::Message + Send + Sync + 'static,
     A: prost::Message + Default + Send + Sync + 'static,
@@ -125,13 +125,13 @@ where
 }
 
 /// Runs the client side of a test, with a timeout.
-pub fn run<F: Future<Output = ()>>(test: F) {
+pub(crate) fn run<F: Future<Output = ()>>(test: F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(TIMEOUT * 2, test).await.expect("the test takes too long") });
 }
 
 /// Waits until a number has this value.
-pub async fn becomes(number: &AtomicUsize, wanted: usize) {
+pub(crate) async fn becomes(number: &AtomicUsize, wanted: usize) {
     let deadline = Instant::now() + TIMEOUT;
     while number.load(Ordering::SeqCst) != wanted {
         let found = number.load(Ordering::SeqCst);
@@ -141,6 +141,6 @@ pub async fn becomes(number: &AtomicUsize, wanted: usize) {
 }
 
 /// Returns the metadata `drey-error` of a status.
-pub fn name_of(status: &Status) -> &str {
+pub(crate) fn name_of(status: &Status) -> &str {
     status.metadata().get(drey_client::ERROR_METADATA_KEY).map_or("", |name| name.to_str().unwrap())
 }

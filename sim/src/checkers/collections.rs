@@ -7,19 +7,19 @@ use bytes::Bytes;
 use drey_core::collection::{Element, Kind};
 use drey_core::name::Key;
 
-pub const MODEL: &str = "a collection has the elements of its model";
+pub(crate) const MODEL: &str = "a collection has the elements of its model";
 
-pub const KINDS: [Kind; 6] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Bitmap];
-pub const SCORES: [f64; 8] = [f64::NEG_INFINITY, -2.5, -1.0, 0.0, 0.5, 1.0, 3e20, f64::INFINITY];
+pub(crate) const KINDS: [Kind; 6] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Bitmap];
+pub(crate) const SCORES: [f64; 8] = [f64::NEG_INFINITY, -2.5, -1.0, 0.0, 0.5, 1.0, 3e20, f64::INFINITY];
 /// The names of a stream's groups and consumers. One is a prefix of another.
-pub const PARTIES: [&[u8]; 3] = [b"a", b"ab", b"b"];
+pub(crate) const PARTIES: [&[u8]; 3] = [b"a", b"ab", b"b"];
 
 /// The numbers that stand for an element: its name, id or offset, and its value, score or byte.
-pub type Item = [u32; 2];
+pub(crate) type Item = [u32; 2];
 
 /// What a key must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Model {
+pub(crate) struct Model {
     /// None: a plain value, which is the string of its only item. Without one, the key does not exist.
     pub kind: Option<Kind>,
     /// Whether the key has a time to live of its own. Otherwise, it has that of its model.
@@ -31,7 +31,7 @@ pub struct Model {
 
 /// What a stream has besides its entries. Groups and consumers are places in [`PARTIES`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stream {
+pub(crate) struct Stream {
     /// The highest id, and the number of entries that were ever added.
     pub last: u32,
     pub added: u32,
@@ -42,17 +42,17 @@ pub struct Stream {
     pub pending: BTreeMap<[u32; 2], u32>,
 }
 
-pub fn model_key(key: &Key) -> Key {
+pub(crate) fn model_key(key: &Key) -> Key {
     Key::new([b"model-of-", &key.as_bytes()[..]].concat()).expect("it is short")
 }
 
 /// Returns a string that sorts as its number does. Most fit into the buffer of a link, and a few fill a page.
-pub fn string(number: u32) -> Bytes {
+pub(crate) fn string(number: u32) -> Bytes {
     let padding = if number % 64 == 63 { 600 } else { [0, 0, 0, 0, 0, 3, 20, 90][number as usize % 8] };
     number.to_be_bytes().into_iter().chain(std::iter::repeat_n(b'.', padding)).collect()
 }
 
-pub fn party(number: u32) -> Bytes {
+pub(crate) fn party(number: u32) -> Bytes {
     Bytes::from_static(PARTIES[number as usize])
 }
 
@@ -60,7 +60,7 @@ fn text(value: impl ToString) -> Bytes {
     value.to_string().into()
 }
 
-pub fn element(kind: Kind, [name, value]: Item) -> Element {
+pub(crate) fn element(kind: Kind, [name, value]: Item) -> Element {
     match kind {
         Kind::Hash => vec![string(name), string(value)],
         Kind::SortedSet => vec![string(name), text(format!("{:?}", SCORES[value as usize]).trim_end_matches(".0"))],
@@ -70,15 +70,15 @@ pub fn element(kind: Kind, [name, value]: Item) -> Element {
 }
 
 impl Model {
-    pub fn plain(number: u32) -> Model {
+    pub(crate) fn plain(number: u32) -> Model {
         Model { items: vec![[number, 0]], ..Model::default() }
     }
 
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         !self.items.is_empty() || self.kind == Some(Kind::Stream)
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let Stream { last, added, groups, consumers, pending } = &self.stream;
         let kind = KINDS.iter().position(|kind| Some(*kind) == self.kind).unwrap_or(KINDS.len());
         let mut numbers = vec![kind as u32, self.expires_alone.into(), *last, *added];
@@ -90,7 +90,7 @@ impl Model {
         numbers.into_iter().flat_map(|number| (number as u16).to_le_bytes()).collect()
     }
 
-    pub fn decode(bytes: &[u8]) -> Model {
+    pub(crate) fn decode(bytes: &[u8]) -> Model {
         let numbers: Vec<u32> = bytes.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair).into()).collect();
         let (&[kind, expires_alone, last, added, items, groups, consumers], mut rest) =
             numbers.split_first_chunk().expect("only `encode` writes models");
@@ -104,14 +104,14 @@ impl Model {
     }
 
     /// Returns the bytes of a bitmap.
-    pub fn bytes(&self) -> Vec<u8> {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.items.last().map_or(0, |[offset, _]| *offset as usize + 1)];
         self.items.iter().for_each(|&[offset, byte]| bytes[offset as usize] = byte as u8);
         bytes
     }
 
     /// Returns whether these are all its elements, as an export has them.
-    pub fn agrees(&self, kind: Kind, elements: &[Element]) -> bool {
+    pub(crate) fn agrees(&self, kind: Kind, elements: &[Element]) -> bool {
         if kind == Kind::Bitmap {
             return self.kind == Some(kind) && join_chunks(elements) == Some(self.bytes());
         }
@@ -139,7 +139,7 @@ impl Stream {
 }
 
 /// Returns the bytes of a bitmap's chunks, unless those overlap.
-pub fn join_chunks(elements: &[Element]) -> Option<Vec<u8>> {
+pub(crate) fn join_chunks(elements: &[Element]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     for element in elements {
         let [offset, chunk] = &element[..] else { return None };

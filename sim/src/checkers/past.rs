@@ -89,12 +89,18 @@ fn stored(entry: &Entry) -> (u64, Bytes) {
 }
 
 impl Past {
-    pub fn wrote(&mut self, ops: Vec<BatchOp>, began_ms: u64, version: Option<u64>) {
+    pub(crate) fn wrote(&mut self, ops: Vec<BatchOp>, began_ms: u64, version: Option<u64>) {
         self.writes.push(Written { ops, began_ms, version });
     }
 
     /// A watcher has asked for the changes from a version on, with their previous entries.
-    pub fn watched(&mut self, range: &KeyRange, from: u64, found: &Changes, now_ms: u64) -> Result<(), Violation> {
+    pub(crate) fn watched(
+        &mut self,
+        range: &KeyRange,
+        from: u64,
+        found: &Changes,
+        now_ms: u64,
+    ) -> Result<(), Violation> {
         let (versions, seen) = (from..found.next.0, || format!("from {from} on: {found:?}"));
         let are_inside = found.changes.iter().all(|change| versions.contains(&change.version.0));
         ensure(from <= versions.end && are_inside && found.changes.is_sorted_by_key(|it| it.version), GAP, seen)?;
@@ -121,19 +127,19 @@ impl Past {
     }
 
     /// A client has read a range at a version.
-    pub fn read(&mut self, version: u64, read: RangeRead, entries: Vec<Entry>, more: bool) {
+    pub(crate) fn read(&mut self, version: u64, read: RangeRead, entries: Vec<Entry>, more: bool) {
         self.reads.entry(version).or_default().push(Read { read, entries, more });
     }
 
     /// A client has read versions of a key, newest first, from `newest` or a later one on.
-    pub fn listed(&mut self, key: Bytes, newest: u64, page: KeyHistory, now_ms: u64) {
+    pub(crate) fn listed(&mut self, key: Bytes, newest: u64, page: KeyHistory, now_ms: u64) {
         let oldest = if self.keep_ms.is_some() { self.last_old(now_ms) } else { 0 };
         let oldest = self.compactions.last().copied().unwrap_or(self.first).max(oldest);
         self.listings.push(Listing { key, newest, oldest, page });
     }
 
     /// Returns a version, and its time.
-    pub fn some_time(&self, from: u64) -> Option<(u64, u64)> {
+    pub(crate) fn some_time(&self, from: u64) -> Option<(u64, u64)> {
         self.times.range(from..).next().map(|(version, time_ms)| (*version, *time_ms))
     }
 
@@ -141,14 +147,14 @@ impl Past {
     ///
     /// The group's clock loses some time in each election, which makes the times of all past versions
     /// later. So earlier reads of these times show that a version is too new, and later ones that it is too old.
-    pub fn resolved(&mut self, time_ms: u64, version: u64, known: u64) -> Result<(), Violation> {
+    pub(crate) fn resolved(&mut self, time_ms: u64, version: u64, known: u64) -> Result<(), Violation> {
         self.resolutions.push((time_ms, version, known));
         let later = self.times.range(..=version).find(|(_, other_ms)| **other_ms > time_ms + WALL_CLOCK_SKEW_MS_MAX);
         ensure(later.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {later:?}"))
     }
 
     /// A linearizable read has got the times of versions.
-    pub fn timed(&mut self, times: &[(u64, u64)]) -> Result<(), Violation> {
+    pub(crate) fn timed(&mut self, times: &[(u64, u64)]) -> Result<(), Violation> {
         self.times.extend(times.iter().copied());
         self.resolutions.iter().try_for_each(|&(time_ms, version, known)| {
             let is_missed = |(other, other_ms): &&(u64, u64)| {
@@ -167,13 +173,13 @@ impl Past {
     }
 
     /// A node has said that a version is gone.
-    pub fn lacked(&self, version: u64, now_ms: u64) -> Result<(), Violation> {
+    pub(crate) fn lacked(&self, version: u64, now_ms: u64) -> Result<(), Violation> {
         let is_compacted = self.compactions.last().is_some_and(|first| version < *first);
         let is_old = self.keep_ms.is_some() && version <= self.last_old(now_ms);
         ensure(is_old || is_compacted, KEPT, || format!("version {version} is gone after {:?}", self.compactions))
     }
 
-    pub fn check(&self) -> Result<(), Violation> {
+    pub(crate) fn check(&self) -> Result<(), Violation> {
         self.check_watches()?;
         self.check_values()?;
         let states = self.states()?;

@@ -20,11 +20,11 @@ const KEPT_WOKEN_MS: u64 = Waiter::POLL_MS / 2;
 const LATE_MS: u64 = 200;
 
 /// The number of a queue.
-pub type Queue = usize;
+pub(crate) type Queue = usize;
 
 /// The clients that one executor has told to wait.
 #[derive(Debug, Default)]
-pub struct Blocked {
+pub(crate) struct Blocked {
     waiters: BTreeMap<Waiter, Waiting>,
     now_ms: u64,
     /// The length of each list, after the running round's tasks so far.
@@ -44,23 +44,23 @@ struct Waiting {
 }
 
 impl Blocked {
-    pub fn begin_round(&mut self, now_ms: u64) {
+    pub(crate) fn begin_round(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
         self.waiters.retain(|_, waiting| now_ms < waiting.until_ms + LATE_MS);
     }
 
     /// A task of a waiter begins.
-    pub fn returns(&mut self, waiter: Waiter) {
+    pub(crate) fn returns(&mut self, waiter: Waiter) {
         self.readers.remove(&waiter);
         self.touched.extend(self.waiters.remove(&waiter).into_iter().flat_map(|waiting| waiting.queues));
     }
 
-    pub fn waits(&mut self, waiter: Waiter, queues: Vec<Queue>) {
+    pub(crate) fn waits(&mut self, waiter: Waiter, queues: Vec<Queue>) {
         self.waiters.insert(waiter, Waiting { queues, until_ms: self.now_ms + KEPT_MS, is_woken: false });
     }
 
     /// The executor has decided whether a waiter may take one of `len` elements.
-    pub fn decided(&mut self, waiter: Waiter, queue: Queue, len: u64, may_take: bool) {
+    pub(crate) fn decided(&mut self, waiter: Waiter, queue: Queue, len: u64, may_take: bool) {
         let earlier = || self.of(queue).take_while(|(other, _)| **other < waiter);
         let known = earlier().filter(|(_, waiting)| self.now_ms < waiting.until_ms).count() as u64;
         let seen = || format!("{waiter:?} finds {len} in queue {queue} at {} ms: {:?}", self.now_ms, self.waiters);
@@ -72,24 +72,24 @@ impl Blocked {
     }
 
     /// A task leaves a list with so many elements.
-    pub fn leaves(&mut self, queue: Queue, len: u64, has_grown: bool) {
+    pub(crate) fn leaves(&mut self, queue: Queue, len: u64, has_grown: bool) {
         self.lens.insert(queue, len);
         self.touched.extend(has_grown.then_some(queue));
     }
 
     /// A task has added to a stream, which concerns all its readers.
-    pub fn extends(&mut self, stream: Queue) {
+    pub(crate) fn extends(&mut self, stream: Queue) {
         let known = self.of(stream).filter(|(_, waiting)| self.now_ms < waiting.until_ms);
         self.readers = known.map(|(waiter, _)| *waiter).collect();
     }
 
     /// A task has failed, so the lengths that it has left do not count.
-    pub fn forget_lens(&mut self) {
+    pub(crate) fn forget_lens(&mut self) {
         self.lens.clear();
         self.readers.clear();
     }
 
-    pub fn end_round(&mut self, woken: &[Waiter]) -> Result<(), Violation> {
+    pub(crate) fn end_round(&mut self, woken: &[Waiter]) -> Result<(), Violation> {
         for waiter in woken {
             if let Some(waiting) = self.waiters.get_mut(waiter) {
                 (waiting.is_woken, waiting.until_ms) = (true, self.now_ms + KEPT_WOKEN_MS);

@@ -56,7 +56,7 @@ pub(super) struct DrillClient<'a> {
 }
 
 impl<'a> DrillClient<'a> {
-    pub fn new(world: &'a mut World, plan: &'a Plan) -> DrillClient<'a> {
+    pub(super) fn new(world: &'a mut World, plan: &'a Plan) -> DrillClient<'a> {
         let mut rng = Rng::stream(plan.seed, "drills", 1);
         let host = *rng.pick(&world.member_hosts());
         let bucket = bucket_name(format!("drill-{}", rng.below(100)));
@@ -64,41 +64,41 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Returns the group of the bucket.
-    pub fn group(&self) -> GroupId {
+    pub(super) fn group(&self) -> GroupId {
         group_of(&self.bucket, self.plan.groups)
     }
 
     /// Returns endless names of other buckets that belong to a group.
-    pub fn names_in(&self, group: GroupId) -> impl Iterator<Item = BucketName> + use<> {
+    pub(super) fn names_in(&self, group: GroupId) -> impl Iterator<Item = BucketName> + use<> {
         let groups = self.plan.groups;
         let names = (0..).map(|number: u64| bucket_name(format!("drill.{number}")));
         names.filter(move |name| group_of(name, groups) == group)
     }
 
     /// Returns one of these names.
-    pub fn name_in(&self, group: GroupId, number: usize) -> BucketName {
+    pub(super) fn name_in(&self, group: GroupId, number: usize) -> BucketName {
         self.names_in(group).nth(number).expect("the names do not end")
     }
 
     /// Changes to a bucket of the same group that does not exist yet.
-    pub fn use_new_bucket(&mut self) {
+    pub(super) fn use_new_bucket(&mut self) {
         self.bucket = self.name_in(self.group(), self.new_buckets);
         self.new_buckets += 1;
     }
 
     /// Sends requests in one datagram, without waiting.
-    pub fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<RequestId> {
+    pub(super) fn send(&mut self, operations: impl IntoIterator<Item = Operation>) -> Vec<RequestId> {
         operations.into_iter().map(|operation| self.send_within(operation, DEADLINE_MS)).collect()
     }
 
     /// Sends a request with its own deadline, without waiting.
-    pub fn send_within(&mut self, operation: Operation, deadline_ms: u64) -> RequestId {
+    pub(super) fn send_within(&mut self, operation: Operation, deadline_ms: u64) -> RequestId {
         let (mut clients, mut shared) = (self.world.clients.borrow_mut(), self.world.shared.borrow_mut());
         clients.send_for_drill(self.host, operation, deadline_ms, &mut shared)
     }
 
     /// Waits for the replies to requests.
-    pub fn receive(&mut self, ids: &[RequestId]) -> Result<Vec<Answer>, Stop> {
+    pub(super) fn receive(&mut self, ids: &[RequestId]) -> Result<Vec<Answer>, Stop> {
         let until_ms = self.world.now_ms() + 2 * DEADLINE_MS;
         let mut answers = Vec::with_capacity(ids.len());
         for &id in ids {
@@ -117,14 +117,14 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Sends requests at once, and waits for their replies.
-    pub fn request_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<Vec<Answer>, Stop> {
+    pub(super) fn request_all(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<Vec<Answer>, Stop> {
         let ids = self.send(operations);
         let answers = self.receive(&ids)?;
         if answers.iter().any(is_leaderless) { Err(Stop::Interrupted) } else { Ok(answers) }
     }
 
     /// Sends a request until its group has a leader, and returns the reply.
-    pub fn request(&mut self, operation: Operation) -> Result<Answer, Stop> {
+    pub(super) fn request(&mut self, operation: Operation) -> Result<Answer, Stop> {
         for _ in 0..ATTEMPTS_MAX {
             let ids = self.send([operation.clone()]);
             match self.receive(&ids)?.pop() {
@@ -136,24 +136,24 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Returns the reply to a request that must succeed.
-    pub fn succeeds(&mut self, operation: Operation) -> Result<Reply, Stop> {
+    pub(super) fn succeeds(&mut self, operation: Operation) -> Result<Reply, Stop> {
         self.request(operation)?.map_err(|error| broken("a request succeeds", error))
     }
 
     /// Sends a request that must fail with this code. `claim` says why.
-    pub fn fails(&mut self, claim: &str, operation: Operation, code: &str) -> Result<(), Stop> {
+    pub(super) fn fails(&mut self, claim: &str, operation: Operation, code: &str) -> Result<(), Stop> {
         let answer = self.request(operation)?;
         ensure(claim, has_code(&answer, code), answer)
     }
 
     /// Returns the reply to an extended write of the bucket, which must succeed.
-    pub fn extended(&mut self, write: ExtendedWrite) -> Result<Reply, Stop> {
+    pub(super) fn extended(&mut self, write: ExtendedWrite) -> Result<Reply, Stop> {
         let write = write.into_write().map_err(|error| broken("a write is valid", error))?;
         self.succeeds(self.write(write))
     }
 
     /// Like [`DrillClient::fails`], for an extended write. Some are refused before they can be sent.
-    pub fn refuses(&mut self, claim: &str, write: ExtendedWrite, code: &str) -> Result<(), Stop> {
+    pub(super) fn refuses(&mut self, claim: &str, write: ExtendedWrite, code: &str) -> Result<(), Stop> {
         match write.into_write() {
             Ok(write) => self.fails(claim, self.write(write), code),
             Err(error) => ensure(claim, error.code() == code, error),
@@ -161,45 +161,45 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Returns a write to the bucket.
-    pub fn write(&self, write: Write) -> Operation {
+    pub(super) fn write(&self, write: Write) -> Operation {
         Operation::Write(Command { bucket: self.bucket.clone(), id: None, write })
     }
 
     /// Returns a batch for the bucket.
-    pub fn batch(&self, ops: impl IntoIterator<Item = BatchOp>) -> Operation {
+    pub(super) fn batch(&self, ops: impl IntoIterator<Item = BatchOp>) -> Operation {
         self.write(Write::Batch { ops: ops.into_iter().collect() })
     }
 
     /// Returns a linearizable read of the bucket's group.
-    pub fn read(&self, op: ReadOp) -> Operation {
+    pub(super) fn read(&self, op: ReadOp) -> Operation {
         Operation::Read(self.group(), ReadMode::Linearizable, op)
     }
 
     /// Returns a read of the host's own copy of the group.
-    pub fn local_read(&self, op: ReadOp) -> Operation {
+    pub(super) fn local_read(&self, op: ReadOp) -> Operation {
         Operation::Read(self.group(), ReadMode::Local, op)
     }
 
     /// Returns the start of a scan of the bucket.
-    pub fn scan(&self, range: KeyRange, keys_only: bool) -> ReadOp {
+    pub(super) fn scan(&self, range: KeyRange, keys_only: bool) -> ReadOp {
         ReadOp::Scan { bucket: self.bucket.clone(), range, limit: 0, reverse: false, keys_only }
     }
 
     /// Returns a read that waits for changes of the bucket.
-    pub fn watch(&self, range: KeyRange, from: Version) -> Operation {
+    pub(super) fn watch(&self, range: KeyRange, from: Version) -> Operation {
         let (bucket, from) = (self.bucket.clone(), Some(from));
         let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: 1 << 20 };
         self.local_read(ReadOp::Changes(Box::new(read)))
     }
 
     /// Creates the bucket, and waits until the host has it.
-    pub fn create(&mut self, default_ttl_ms: Option<u64>, max_bytes: Option<u64>) -> Result<BucketInfo, Stop> {
+    pub(super) fn create(&mut self, default_ttl_ms: Option<u64>, max_bytes: Option<u64>) -> Result<BucketInfo, Stop> {
         self.succeeds(self.write(create_bucket(default_ttl_ms, max_bytes)))?;
         self.describe()
     }
 
     /// Describes the bucket.
-    pub fn describe(&mut self) -> Result<BucketInfo, Stop> {
+    pub(super) fn describe(&mut self) -> Result<BucketInfo, Stop> {
         match self.succeeds(self.read(ReadOp::DescribeBucket { bucket: self.bucket.clone() }))? {
             Reply::Buckets(mut buckets) if buckets.len() == 1 => Ok(buckets.remove(0)),
             reply => Err(broken("a bucket is described", reply)),
@@ -207,7 +207,7 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Applies a batch. Returns its version.
-    pub fn apply(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<Version, Stop> {
+    pub(super) fn apply(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<Version, Stop> {
         match self.succeeds(self.batch(ops))? {
             Reply::Batch { version, .. } => Ok(version),
             reply => Err(broken("a batch is applied", reply)),
@@ -215,13 +215,13 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Applies any number of small writes.
-    pub fn apply_in_chunks(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<(), Stop> {
+    pub(super) fn apply_in_chunks(&mut self, ops: impl IntoIterator<Item = BatchOp>) -> Result<(), Stop> {
         let ops: Vec<BatchOp> = ops.into_iter().collect();
         ops.chunks(CHUNK_LEN).try_for_each(|ops| self.apply(ops.to_vec()).map(drop))
     }
 
     /// Returns the value of a key.
-    pub fn get(&mut self, name: &str) -> Result<Option<Bytes>, Stop> {
+    pub(super) fn get(&mut self, name: &str) -> Result<Option<Bytes>, Stop> {
         match self.succeeds(self.read(ReadOp::Get { bucket: self.bucket.clone(), key: key(name) }))? {
             Reply::Entry(entry) => Ok(entry.map(|entry| entry.value)),
             reply => Err(broken("a key is read", reply)),
@@ -229,12 +229,12 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Returns the entries of all pages of a scan, without values.
-    pub fn list(&mut self, range: KeyRange) -> Result<Vec<Entry>, Stop> {
+    pub(super) fn list(&mut self, range: KeyRange) -> Result<Vec<Entry>, Stop> {
         Ok(self.pages(self.scan(range, true))?.into_iter().flat_map(|page| page.entries).collect())
     }
 
     /// Returns all pages of a scan.
-    pub fn pages(&mut self, scan: ReadOp) -> Result<Vec<Page>, Stop> {
+    pub(super) fn pages(&mut self, scan: ReadOp) -> Result<Vec<Page>, Stop> {
         let (mut pages, mut operation) = (Vec::new(), self.read(scan));
         loop {
             let page = match self.succeeds(operation)? {

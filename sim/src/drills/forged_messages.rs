@@ -14,14 +14,14 @@ const EFFECT_MS: u64 = 500;
 
 impl DrillClient<'_> {
     /// Delivers a message of the bucket's group to a host, in the name of a node.
-    pub fn forge_message(&mut self, from: NodeId, host: usize, body: Body) {
+    pub(super) fn forge_message(&mut self, from: NodeId, host: usize, body: Body) {
         let envelope = Envelope { group: self.group(), body };
         self.world.send_false_message_of(from, host, envelope);
     }
 
     /// Like [`DrillClient::forge_message`], for Raft. Without a term, the message gets that of the
     /// receiver.
-    pub fn forge_raft_message(&mut self, from: NodeId, host: usize, kind: MessageType, mut message: Message) {
+    pub(super) fn forge_raft_message(&mut self, from: NodeId, host: usize, kind: MessageType, mut message: Message) {
         (message.from, message.to) = (from.0, self.world.id_of(host).0);
         if message.term == 0 {
             message.term = self.world.term(host, self.group()).unwrap_or_default();

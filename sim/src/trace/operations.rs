@@ -89,7 +89,7 @@ impl Operations {
     }
 
     /// Counts the writes of an entry at the leader that applies it. Some are the node's own.
-    pub fn entry(&mut self, entry: &Committed) {
+    pub(super) fn entry(&mut self, entry: &Committed) {
         if entry.wants_replies {
             let commands = EntryCommands::new(entry.commands.clone()).into_iter().flatten().flatten();
             commands.for_each(|command| self.write(&command.write));
@@ -124,7 +124,7 @@ impl Operations {
         }
     }
 
-    pub fn read(&mut self, read: &ReadOp) {
+    pub(super) fn read(&mut self, read: &ReadOp) {
         let Some(Ok(read)) = read.extended() else { return };
         self.count(&read);
         match &read {
@@ -152,7 +152,7 @@ impl Operations {
         }
     }
 
-    pub fn answer(&mut self, answer: &Result<Reply, Error>) {
+    pub(super) fn answer(&mut self, answer: &Result<Reply, Error>) {
         let reply = match answer {
             Ok(reply) => reply,
             Err(error) => return Refusal::of(error).iter().for_each(|refusal| self.count(refusal)),
@@ -181,11 +181,11 @@ impl Operations {
         branch.results.iter().for_each(|result| self.count(result));
     }
 
-    pub fn add(&mut self, other: &Operations) {
+    pub(super) fn add(&mut self, other: &Operations) {
         other.0.iter().for_each(|(kind, count)| *self.0.entry(*kind).or_default() += count);
     }
 
-    pub fn categories(&self) -> impl Iterator<Item = Counted> {
+    pub(super) fn categories(&self) -> impl Iterator<Item = Counted> {
         CATEGORIES.iter().map(|&(category, kinds)| {
             let counted = |&kind| (kind, self.0.get(&(category, kind)).copied().unwrap_or_default());
             (category, kinds.iter().map(counted).collect())

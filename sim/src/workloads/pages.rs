@@ -27,14 +27,14 @@ pub(super) enum Paged {
 
 impl Pages {
     /// Returns the request for the next page, if a scan is in progress.
-    pub fn next(&self, group: GroupId) -> Option<Request> {
+    pub(super) fn next(&self, group: GroupId) -> Option<Request> {
         let (view, origin) = self.next?;
         let operation = Operation::Read(group, ReadMode::Local, ReadOp::ScanNext { view });
         Some(Request { operation, host: Some(origin.host) })
     }
 
     /// Takes the answer to any request of the client.
-    pub fn take(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Paged {
+    pub(super) fn take(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Paged {
         let Pages { mut entries, next } = std::mem::take(self);
         // Another process may have a view with the same number.
         let has_moved = next.is_some_and(|(_, first)| (first.node, first.disturbed) != (origin.node, origin.disturbed));

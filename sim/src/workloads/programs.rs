@@ -71,13 +71,13 @@ impl From<Error> for Stop {
 
 impl Program {
     /// Its first byte is never 0, unlike that of a counter's program.
-    pub fn request(self, bucket: BucketName) -> Operation {
+    pub(crate) fn request(self, bucket: BucketName) -> Operation {
         let value = [self.verb as u8 + 1].into_iter().chain(self.number.to_be_bytes()).collect();
         let write = Write::Put { key: key(TASK_KEY), value, ttl_ms: None, condition: None, return_previous: false };
         Operation::Write(Command { bucket, id: Some(WriteId::AUTOMATIC), write })
     }
 
-    pub fn decode(mut bytes: &[u8]) -> Option<Program> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Program> {
         let verb = *VERBS.get(usize::from(bytes.try_get_u8().ok()?.checked_sub(1)?))?;
         Some(Program { verb, number: bytes.try_get_u64().ok()? })
     }

@@ -136,7 +136,7 @@ pub(super) struct Queues {
 }
 
 impl Queues {
-    pub fn new(plan: &Plan) -> Queues {
+    pub(super) fn new(plan: &Plan) -> Queues {
         let mut rng = Rng::stream(plan.seed, "queues", 0);
         Queues {
             pushes: *rng.pick(&[15, 60, 300]),

@@ -36,7 +36,7 @@ pub(super) struct Restores {
 }
 
 impl Restores {
-    pub fn new(source: BucketName, groups: u32) -> Restores {
+    pub(super) fn new(source: BucketName, groups: u32) -> Restores {
         Restores { source, groups, step: Step::Idle, count: 0, last: Version(0) }
     }
 
@@ -44,27 +44,27 @@ impl Restores {
         BucketName::new(format!("{}-copy-{}", self.source, self.count)).expect("a good name")
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle)
     }
 
     /// Returns whether it has a request of its own, or waits for the answer to one.
-    pub fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         !matches!(self.step, Step::Idle | Step::Reading(_))
     }
 
     /// Begins a copy of a bucket that has reached a version.
-    pub fn export(&mut self, last: Version) {
+    pub(super) fn export(&mut self, last: Version) {
         (self.step, self.count, self.last) = (Step::Exporting(Pages::default()), self.count + 1, last);
     }
 
     /// Begins a copy that these writes make.
-    pub fn import(&mut self, writes: Vec<Write>, last: Version) {
+    pub(super) fn import(&mut self, writes: Vec<Write>, last: Version) {
         (self.step, self.count, self.last) = (Step::Writing(writes.into()), self.count + 1, last);
     }
 
     /// Returns the complete copy and its last version, for one more read.
-    pub fn read(&mut self) -> Option<(BucketName, Version)> {
+    pub(super) fn read(&mut self) -> Option<(BucketName, Version)> {
         let Step::Reading(left) = &mut self.step else { return None };
         let Some(less) = left.checked_sub(1) else {
             self.step = Step::Dropping;
@@ -75,7 +75,7 @@ impl Restores {
     }
 
     /// Drops the copy, unless it is complete and may stay.
-    pub fn wind_down(&mut self, may_stay: bool) {
+    pub(super) fn wind_down(&mut self, may_stay: bool) {
         self.step = match self.step {
             Step::Idle => Step::Idle,
             Step::Reading(_) if may_stay => Step::Idle,
@@ -83,7 +83,7 @@ impl Restores {
         };
     }
 
-    pub fn next(&self) -> Option<Request> {
+    pub(super) fn next(&self) -> Option<Request> {
         let write = |write| Request::any(Operation::Write(Command { bucket: self.name(), id: None, write }));
         match &self.step {
             Step::Idle | Step::Reading(_) => None,
@@ -97,7 +97,7 @@ impl Restores {
         }
     }
 
-    pub fn answered(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Result<(), Violation> {
+    pub(super) fn answered(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Result<(), Violation> {
         match (&mut self.step, within_plan(answer)) {
             (Step::Exporting(pages), answer) => match (pages.take(answer, origin), answer) {
                 (Paged::Whole(page), _) => self.step = Step::Writing(replay(page)),

@@ -26,7 +26,7 @@ pub(crate) use actions;
 pub(crate) struct Subset<T>(Vec<T>);
 
 impl<T: Copy> Subset<T> {
-    pub fn draw(rng: &mut Rng, all: &[(T, usize)]) -> Subset<T> {
+    pub(super) fn draw(rng: &mut Rng, all: &[(T, usize)]) -> Subset<T> {
         let mut weighted = Vec::new();
         for &(action, weight) in all {
             let factor = if weighted.is_empty() { 1 } else { *rng.pick(&[0, 1, 1, 1, 3]) };
@@ -35,7 +35,7 @@ impl<T: Copy> Subset<T> {
         Subset(weighted)
     }
 
-    pub fn pick(&self, rng: &mut Rng) -> T {
+    pub(super) fn pick(&self, rng: &mut Rng) -> T {
         *rng.pick(&self.0)
     }
 }

@@ -82,12 +82,12 @@ pub(crate) struct Interpreter {
 }
 
 impl Interpreter {
-    pub fn new(seed: u64) -> Interpreter {
+    pub(crate) fn new(seed: u64) -> Interpreter {
         Interpreter { reads: Read::subset(seed), ends: End::subset(seed) }
     }
 
     /// Returns the version that the task has seen.
-    pub fn run(&self, Program { number, .. }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
+    pub(crate) fn run(&self, Program { number, .. }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
         let (rng, seen) = (&mut Rng::new(number), key_of("seen", number as usize % KEYS));
         let read = self.reads.pick(rng);
         if read == Read::AmongFleeting {
@@ -152,7 +152,7 @@ pub(super) struct Witnesses {
 }
 
 impl Witnesses {
-    pub fn new(plan: &Plan) -> Witnesses {
+    pub(super) fn new(plan: &Plan) -> Witnesses {
         let mut rng = Rng::stream(plan.seed, "witnesses", 0);
         Witnesses {
             writes: *rng.pick(&[30, 200, 1_000]),

@@ -21,7 +21,7 @@ pub(super) struct RoundFaults {
 }
 
 impl RoundFaults {
-    pub fn new(plan: &Plan) -> RoundFaults {
+    pub(super) fn new(plan: &Plan) -> RoundFaults {
         let mut rng = Rng::stream(plan.seed, "round faults", 0);
         let next_ms = if plan.mix().round_faults { rng.between(2_000, 6_000) } else { u64::MAX };
         RoundFaults { rng, next_ms, later: Vec::new() }

@@ -17,7 +17,7 @@ use super::{GROUP, config, put};
 const LINK: u64 = 1;
 
 /// A cluster with an elected leader.
-pub struct Cluster {
+pub(crate) struct Cluster {
     nodes: Vec<Node>,
     leader: usize,
     now: Tick,
@@ -69,7 +69,7 @@ impl Effects for TurnEffects {
 
 impl Cluster {
     /// Starts a cluster and runs it until the group has a leader.
-    pub fn new(size: u64) -> Cluster {
+    pub(crate) fn new(size: u64) -> Cluster {
         let now = Tick { mono_ms: 1_000, wall_ms: 0 };
         let mut nodes: Vec<Node> = (1..=size).map(|number| Node::new(number, size, now)).collect();
         for (own, node) in nodes.iter_mut().enumerate() {
@@ -90,7 +90,7 @@ impl Cluster {
 
     /// Puts `count` keys through the leader in one turn. Returns when all are answered and applied
     /// on every node.
-    pub fn put(&mut self, count: u64) {
+    pub(crate) fn put(&mut self, count: u64) {
         let leader = &mut self.nodes[self.leader];
         let answered = leader.effects.answered + count;
         for _ in 0..count {

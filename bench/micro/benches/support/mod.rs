@@ -2,7 +2,7 @@
 //! sockets.
 #![allow(dead_code, reason = "each benchmark uses a part")]
 
-pub mod cluster;
+pub(crate) mod cluster;
 
 use bytes::Bytes;
 use drey_core::limits::VOTERS_MAX;
@@ -13,16 +13,16 @@ use drey_core::wire::format::FORMAT;
 use drey_core::{ClusterId, Config, GroupId, NodeId, ShardId, config};
 
 /// Size of each value, as in `drey-bench compare`.
-pub const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 /// Number of different keys. Successive puts go to keys that are far apart.
-pub const KEYS: u64 = 100_000;
+pub(crate) const KEYS: u64 = 100_000;
 /// Number of puts in a turn, for benchmarks that batch them.
-pub const BATCH: u64 = 64;
+pub(crate) const BATCH: u64 = 64;
 /// The only group, which holds all buckets.
-pub const GROUP: GroupId = GroupId(1);
+pub(crate) const GROUP: GroupId = GroupId(1);
 
 /// Returns the configuration of the only shard of node `node`, in a cluster of `nodes` nodes.
-pub fn config(node: u64, nodes: u64) -> Config {
+pub(crate) fn config(node: u64, nodes: u64) -> Config {
     Config {
         node: NodeId(node),
         cluster: ClusterId(7),
@@ -42,13 +42,13 @@ pub fn config(node: u64, nodes: u64) -> Config {
 }
 
 /// Returns the key for `number`. Consecutive numbers give keys that are far apart.
-pub fn key(number: u64) -> Key {
+pub(crate) fn key(number: u64) -> Key {
     let scattered = (number % KEYS).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     Key::new(format!("key-{scattered:016x}").into_bytes()).expect("a valid key")
 }
 
 /// Returns a put to the key for `number`.
-pub fn put(number: u64) -> Command {
+pub(crate) fn put(number: u64) -> Command {
     let write = Write::Put {
         key: key(number),
         value: Bytes::from(vec![number as u8; VALUE_BYTES]),

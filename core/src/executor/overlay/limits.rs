@@ -22,7 +22,7 @@ pub(super) struct Savepoint {
 
 impl Savepoint {
     /// Takes the write of a key that another one replaces.
-    pub fn keep(&mut self, key: &Key, former: Option<Pending>) {
+    pub(super) fn keep(&mut self, key: &Key, former: Option<Pending>) {
         if self.has_writes {
             self.replaced.entry(key.clone()).or_insert(former);
         }

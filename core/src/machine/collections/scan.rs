@@ -29,7 +29,12 @@ pub(crate) struct ElementScan {
 }
 
 impl ElementScan {
-    pub fn new(catalog: &Catalog, bucket: &BucketName, range: &KeyRange, position: u64) -> Result<ElementScan, Error> {
+    pub(crate) fn new(
+        catalog: &Catalog,
+        bucket: &BucketName,
+        range: &KeyRange,
+        position: u64,
+    ) -> Result<ElementScan, Error> {
         let keys = catalog.scan(bucket, range, 0, false, false)?;
         Ok(ElementScan {
             bucket: bucket.clone(),
@@ -41,11 +46,11 @@ impl ElementScan {
         })
     }
 
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         self.keys.version()
     }
 
-    pub fn page(
+    pub(crate) fn page(
         &mut self,
         catalog: &Catalog,
         reader: &dyn Read,

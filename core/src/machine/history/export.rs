@@ -53,7 +53,7 @@ pub(in crate::machine) enum Step {
 
 impl Step {
     /// Returns whether members before format 14 would apply it differently.
-    pub fn needs_keyspaces(&self) -> bool {
+    pub(crate) fn needs_keyspaces(&self) -> bool {
         match self {
             Step::Lease { .. } | Step::LeaseOfNext(_) | Step::Key { lineage: Lineage { lease: 1.., .. }, .. } => true,
             Step::Key { value, .. } | Step::Change { value, .. } => value.len() > FORMER_VALUE_BYTES_MAX,
@@ -105,17 +105,17 @@ enum Phase {
 }
 
 impl Export {
-    pub fn new(bucket: BucketName) -> Export {
+    pub(crate) fn new(bucket: BucketName) -> Export {
         Export { bucket, version: Version(0), next: Phase::Begin }
     }
 
     /// Returns the group's version, once a page was read. Later versions of the bucket can jump to it.
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         self.version
     }
 
     /// Reads the next page: current entries, or one entry that carries a part of the history.
-    pub fn page(
+    pub(crate) fn page(
         &mut self,
         catalog: &Catalog,
         reader: &dyn Read,

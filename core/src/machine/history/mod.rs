@@ -125,16 +125,16 @@ codec! { struct Emptying { version, data_version } }
 codec! { struct Gap { after, before } }
 
 impl Position {
-    pub fn first_of(version: Version) -> Position {
+    pub(crate) fn first_of(version: Version) -> Position {
         Position { version, ordinal: 0 }
     }
 
     /// Returns a position behind all changes of a version.
-    pub fn end_of(version: Version) -> Position {
+    pub(crate) fn end_of(version: Version) -> Position {
         Position { version, ordinal: u32::MAX }
     }
 
-    pub fn next(self) -> Position {
+    pub(crate) fn next(self) -> Position {
         match self.ordinal.checked_add(1) {
             Some(ordinal) => Position { ordinal, ..self },
             None => Position::first_of(self.version.next()),
@@ -144,7 +144,7 @@ impl Position {
 
 impl History {
     /// Returns a history that begins with this version of the group.
-    pub fn new(name: &BucketName, id: Version, keep_ms: u64, clock_ms: u64) -> History {
+    pub(crate) fn new(name: &BucketName, id: Version, keep_ms: u64, clock_ms: u64) -> History {
         History {
             id,
             origin: xxhash_rust::xxh3::xxh3_64_with_seed(name.as_bytes(), id.0.rotate_left(32) ^ clock_ms),
@@ -159,28 +159,28 @@ impl History {
     }
 
     /// Reads a record together with the bucket's name, which is a part of its key.
-    pub fn decode_named(name: &[u8], record: Bytes) -> Result<(BucketName, History), DecodeError> {
+    pub(crate) fn decode_named(name: &[u8], record: Bytes) -> Result<(BucketName, History), DecodeError> {
         let name = BucketName::new(Bytes::copy_from_slice(name)).ok().filter(|_| !name.is_empty());
         Ok((name.ok_or(DecodeError("a history with a bad bucket name"))?, History::from_bytes(record)?))
     }
 
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         self.last.position.version
     }
 
     /// Returns the data versions that the bucket had before its present one.
-    pub fn former_data_versions(&self) -> impl Iterator<Item = Version> {
+    pub(crate) fn former_data_versions(&self) -> impl Iterator<Item = Version> {
         self.emptyings.iter().map(|emptying| emptying.data_version)
     }
 
     /// Continues after a higher version.
-    pub fn skip_to(&mut self, version: Version) {
+    pub(crate) fn skip_to(&mut self, version: Version) {
         self.gaps.push(Gap { after: self.version(), before: version });
         self.last.position = Position::end_of(version);
     }
 
     /// Returns when the compaction has something to remove.
-    pub fn due_ms(&self) -> Option<u64> {
+    pub(crate) fn due_ms(&self) -> Option<u64> {
         let oldest = self.oldest.filter(|_| self.replaying.is_none())?;
         let kept_ms = if self.is_compacted(oldest) { 0 } else { self.keep_ms.saturating_add(COMPACTION_DELAY_MS) };
         Some(oldest.clock_ms.saturating_add(kept_ms))
@@ -193,7 +193,7 @@ impl History {
     }
 
     /// Returns the first version that a watch from `from` can get without missing a change.
-    pub fn first_watchable(&self, from: Version) -> Version {
+    pub(crate) fn first_watchable(&self, from: Version) -> Version {
         let first = from.max(self.first_change).max(self.named_since);
         // Such a watcher has seen writes that are lost.
         let gap = self.gaps.iter().find(|gap| gap.after.next() < first && first <= gap.before);
@@ -201,7 +201,7 @@ impl History {
     }
 
     /// Fails if the state at a version is not known.
-    pub fn check_readable(&self, version: Version) -> Result<(), Error> {
+    pub(crate) fn check_readable(&self, version: Version) -> Result<(), Error> {
         if version > self.version() {
             return Err(Error::future_version(format_args!("version {version}"), self.version()));
         }

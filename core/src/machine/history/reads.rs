@@ -123,7 +123,7 @@ impl<'a> Past<'a> {
     }
 
     /// Returns the state at a version, which must be readable.
-    pub fn state(&self, version: Version) -> State<'a> {
+    pub(crate) fn state(&self, version: Version) -> State<'a> {
         let emptying = self.history.emptyings.iter().find(|emptying| emptying.version > version);
         State {
             reader: self.reader,
@@ -140,7 +140,7 @@ impl<'a> Past<'a> {
     }
 
     /// Returns the version of a moment, if that can be read.
-    pub fn resolve(&self, moment: Moment) -> Result<Version, Failure> {
+    pub(crate) fn resolve(&self, moment: Moment) -> Result<Version, Failure> {
         self.history.check_complete()?;
         let (first, last) = (self.history.first, self.history.version());
         let clock_ms = match moment {

@@ -61,17 +61,17 @@ pub(in crate::machine) struct Savepoint {
 }
 
 impl Recorder {
-    pub fn of_entry(entry_bytes: usize) -> Recorder {
+    pub(crate) fn of_entry(entry_bytes: usize) -> Recorder {
         Recorder { entry_bytes, ..Recorder::default() }
     }
 
     /// Returns whether the entry must replace no more values.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes > HISTORY_WRITE_BYTES_MAX
     }
 
     /// Fails if a command has replaced too much since [`Recorder::bytes`] was `before`.
-    pub fn check_growth(&self, before: u64) -> Result<(), Error> {
+    pub(crate) fn check_growth(&self, before: u64) -> Result<(), Error> {
         if self.bytes - before <= HISTORY_WRITE_BYTES_MAX {
             return Ok(());
         }

@@ -56,7 +56,7 @@ pub(in crate::machine) struct Listed {
 
 impl Listed {
     /// Returns what the change adds to the size of its bucket.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.key.len() as u64 + u64::from(self.replaced_bytes.unwrap_or_default())
     }
 }
@@ -104,31 +104,31 @@ pub(in crate::machine) struct HistoryKeys {
 }
 
 impl HistoryKeys {
-    pub fn new(generation: Generation, id: Version) -> HistoryKeys {
+    pub(crate) fn new(generation: Generation, id: Version) -> HistoryKeys {
         HistoryKeys { changes: generation.changes(id), replaced: generation.replaced(id) }
     }
 
     /// Returns the key of the `c` record that ends at a position.
-    pub fn changes(&self, last: Position) -> Vec<u8> {
+    pub(crate) fn changes(&self, last: Position) -> Vec<u8> {
         let mut key = self.changes.as_slice().to_vec();
         put_position(last, &mut key);
         key
     }
 
     /// Returns the range of the `c` records with the changes from a position on.
-    pub fn changes_from(&self, position: Position) -> StoreRange {
+    pub(crate) fn changes_from(&self, position: Position) -> StoreRange {
         (self.changes(position), self.changes.range(&KeyRange::default()).1)
     }
 
     /// Returns the key of a change's `h` record.
-    pub fn replaced(&self, change: &Listed) -> Bytes {
+    pub(crate) fn replaced(&self, change: &Listed) -> Bytes {
         let mut key = self.replaced_from(&change.key, change.mark.position);
         key.push(change.kind as u8);
         key.into()
     }
 
     /// Returns the bound in front of the `h` records of a key from a position on.
-    pub fn replaced_from(&self, key: &[u8], position: Position) -> Vec<u8> {
+    pub(crate) fn replaced_from(&self, key: &[u8], position: Position) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.replaced.len() + key.len() + 17);
         out.put_slice(self.replaced.as_slice());
         for (place, part) in key.split(|&byte| byte == 0).enumerate() {
@@ -141,13 +141,13 @@ impl HistoryKeys {
     }
 
     /// Returns the range of the `h` records of some keys.
-    pub fn replaced_in(&self, range: &KeyRange) -> StoreRange {
+    pub(crate) fn replaced_in(&self, range: &KeyRange) -> StoreRange {
         let (start, end) = self.replaced.range(&KeyRange::default());
         let bound = |key: &Bytes| self.replaced_from(key, Position::default());
         (range.start.as_ref().map_or(start, bound), range.end.as_ref().map_or(end, bound))
     }
 
-    pub fn parse_replaced<'a>(&self, store_key: &'a [u8]) -> Result<ReplacedKey<'a>, DecodeError> {
+    pub(crate) fn parse_replaced<'a>(&self, store_key: &'a [u8]) -> Result<ReplacedKey<'a>, DecodeError> {
         ReplacedKey::parse(&store_key[self.replaced.len()..])
     }
 }

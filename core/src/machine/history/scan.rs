@@ -28,18 +28,25 @@ pub(crate) struct PastScan {
 
 impl PastScan {
     /// With `limit` 0, the scan returns all entries.
-    pub fn new(bucket: &BucketName, range: KeyRange, limit: u64, reverse: bool, keys_only: bool, at: Moment) -> Self {
+    pub(crate) fn new(
+        bucket: &BucketName,
+        range: KeyRange,
+        limit: u64,
+        reverse: bool,
+        keys_only: bool,
+        at: Moment,
+    ) -> Self {
         let (order, wanted) = (Order { reverse, keys_only }, if limit == 0 { u64::MAX } else { limit });
         PastScan { bucket: bucket.unshared(), history: None, at, range, order, wanted }
     }
 
     /// Returns the version that it reads, once it has read a page.
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         if let Moment::Version(version) = self.at { version } else { Version(0) }
     }
 
     /// Reads the next page, which may be empty.
-    pub fn page(
+    pub(crate) fn page(
         &mut self,
         catalog: &Catalog,
         reader: &dyn Read,

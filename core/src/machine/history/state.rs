@@ -109,11 +109,11 @@ pub(in crate::machine) fn visit_records(
 }
 
 impl<'a> State<'a> {
-    pub fn current(reader: &'a dyn Read, data: DataPrefix, hidden_ms: u64) -> State<'a> {
+    pub(crate) fn current(reader: &'a dyn Read, data: DataPrefix, hidden_ms: u64) -> State<'a> {
         State { reader, data, history: None, version: Version(u64::MAX), hidden_ms }
     }
 
-    pub fn get(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
         match self.unchanged(key)? {
             Some(record) => Ok(Some(record)),
             None => self.replaced_from(key, Position::end_of(self.version)),
@@ -146,7 +146,7 @@ impl<'a> State<'a> {
     }
 
     /// Like [`State::span`], but looks a single key up, which an engine can do in its caches.
-    pub fn span_or_key(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
+    pub(crate) fn span_or_key(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
         let Some(key) = range.only_key() else { return self.span(range, order, wanted) };
         let mut span = Span { cost: SEEK_COST, ..Span::default() };
         if let Some(StoredRecord { header, value }) = self.get(key)? {
@@ -158,7 +158,7 @@ impl<'a> State<'a> {
     }
 
     /// Reads at most `wanted` keys of a range, within the limits of a page.
-    pub fn span(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
+    pub(crate) fn span(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
         let wanted = wanted.min(Knob::PastPageKeys.or(usize::MAX));
         let Pass { mut records, mut cost, mut stop, .. } = self.unchanged_in(range, order, wanted)?;
         let examined = |stop: &Option<Bytes>| stop.as_ref().map_or(range.clone(), |stop| order.split(range, stop).0);

@@ -53,15 +53,15 @@ impl LeaseKeys {
         (self.key(kind, &[number]), self.key(kind + 1, &[]))
     }
 
-    pub fn lease(&self, id: u64) -> Bytes {
+    pub(super) fn lease(&self, id: u64) -> Bytes {
         self.key(BY_ID, &[id]).into()
     }
 
-    pub fn expiry(&self, expiry_ms: u64, id: u64) -> Bytes {
+    pub(super) fn expiry(&self, expiry_ms: u64, id: u64) -> Bytes {
         self.key(BY_EXPIRY, &[expiry_ms, id]).into()
     }
 
-    pub fn member(&self, id: u64, key: &[u8]) -> Bytes {
+    pub(super) fn member(&self, id: u64, key: &[u8]) -> Bytes {
         [&self.key(KEYS, &[id]), key].concat().into()
     }
 }

@@ -43,13 +43,13 @@ pub(in crate::machine) struct Footprint<'a> {
 }
 
 impl<'a> Footprint<'a> {
-    pub fn new(lock: &'a Mutex<()>) -> Footprint<'a> {
+    pub(crate) fn new(lock: &'a Mutex<()>) -> Footprint<'a> {
         Footprint { bytes: Cell::new(0), lock, guard: RefCell::new(None) }
     }
 
     /// Counts bytes that were read. If they are too many, waits for the large entry of another
     /// shard.
-    pub fn add(&self, bytes: usize) {
+    pub(crate) fn add(&self, bytes: usize) {
         self.bytes.update(|sum| sum.saturating_add(bytes));
         if self.bytes.get() > UNLOCKED_BYTES_MAX {
             self.guard.borrow_mut().get_or_insert_with(|| self.lock.lock().unwrap_or_else(PoisonError::into_inner));
@@ -57,7 +57,7 @@ impl<'a> Footprint<'a> {
     }
 
     /// Ends an entry, after which the applier still holds so many bytes.
-    pub fn end_entry(&mut self, held_bytes: usize) {
+    pub(crate) fn end_entry(&mut self, held_bytes: usize) {
         self.bytes.set(held_bytes.min(self.bytes.get()));
         if self.bytes.get() <= UNLOCKED_BYTES_MAX {
             *self.guard.get_mut() = None;

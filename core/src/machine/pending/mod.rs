@@ -36,7 +36,7 @@ pub(super) struct PendingWrites {
 
 impl PendingWrites {
     /// Adds a change, and returns the one that it replaces. None removes the key.
-    pub fn insert(&mut self, key: Bytes, change: Option<Bytes>) -> Option<Option<Bytes>> {
+    pub(super) fn insert(&mut self, key: Bytes, change: Option<Bytes>) -> Option<Option<Bytes>> {
         let key_bytes = key.len();
         self.bytes += change_bytes(key_bytes, change.as_ref());
         let replaced = self.set.changes.insert(key, change);
@@ -51,22 +51,22 @@ impl PendingWrites {
         removed
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         self.set.changes.get(key)
     }
 
     /// Returns the changes of the keys in `[start, end)`.
-    pub fn range(&self, start: &[u8], end: &[u8]) -> Range<'_, Bytes, Option<Bytes>> {
+    pub(super) fn range(&self, start: &[u8], end: &[u8]) -> Range<'_, Bytes, Option<Bytes>> {
         self.set.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)))
     }
 
     /// Returns the approximate memory of all changes.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns all changes, and leaves none.
-    pub fn take(&mut self) -> WriteSet {
+    pub(super) fn take(&mut self) -> WriteSet {
         std::mem::take(self).set
     }
 }

@@ -55,12 +55,12 @@ pub(in crate::machine) struct UndoLog<'a> {
 
 impl<'a> UndoLog<'a> {
     /// Returns the log of a group that has no spilled changes.
-    pub fn empty(store: &'a mut dyn Writable, group: GroupId) -> UndoLog<'a> {
+    pub(crate) fn empty(store: &'a mut dyn Writable, group: GroupId) -> UndoLog<'a> {
         UndoLog { store, group, len: 0 }
     }
 
     /// Takes back the spilled changes that a crash has left.
-    pub fn recover(store: &mut dyn Writable, group: GroupId) -> Result<(), StoreError> {
+    pub(crate) fn recover(store: &mut dyn Writable, group: GroupId) -> Result<(), StoreError> {
         let meta_key = keys::meta(group);
         if store.get(&meta_key)?.as_deref() != Some(META_WHILE_SPILLED) {
             return Ok(());
@@ -76,7 +76,7 @@ impl<'a> UndoLog<'a> {
     }
 
     /// Returns the keys that one record restores.
-    pub fn keys(reader: &dyn Read, group: GroupId, number: u64) -> Result<Vec<Bytes>, StoreError> {
+    pub(crate) fn keys(reader: &dyn Read, group: GroupId, number: u64) -> Result<Vec<Bytes>, StoreError> {
         Ok(read_record(reader, &keys::undo(group, number))?.into_iter().map(|former| former.key).collect())
     }
 

@@ -42,7 +42,7 @@ pub(super) struct Losers {
 }
 
 impl Losers {
-    pub fn include(self, tenant: Tenant) -> bool {
+    pub(super) fn include(self, tenant: Tenant) -> bool {
         self.owner.is_none_or(|owner| owner == tenant.owner) && self.bucket.is_none_or(|bucket| bucket == tenant.bucket)
     }
 }
@@ -56,11 +56,11 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    pub fn total(&self) -> usize {
+    pub(super) fn total(&self) -> usize {
         self.total
     }
 
-    pub fn add(&mut self, tenant: Tenant, amount: usize) {
+    pub(super) fn add(&mut self, tenant: Tenant, amount: usize) {
         if amount > 0 {
             self.total += amount;
             *self.by_owner.entry(tenant.owner).or_default() += amount;
@@ -68,7 +68,7 @@ impl Shares {
         }
     }
 
-    pub fn remove(&mut self, tenant: Tenant, amount: usize) {
+    pub(super) fn remove(&mut self, tenant: Tenant, amount: usize) {
         if amount > 0 {
             self.total -= amount;
             subtract(&mut self.by_owner, tenant.owner, amount);
@@ -77,7 +77,7 @@ impl Shares {
     }
 
     /// Returns who must make room if the total exceeds `limit`.
-    pub fn losers(&self, limit: usize) -> Losers {
+    pub(super) fn losers(&self, limit: usize) -> Losers {
         let little = limit / LITTLE_PART;
         let Some(owner) = largest(self.by_owner.iter(), little) else { return Losers::default() };
         let buckets = self.by_tenant.range(Tenant { owner, bucket: 0 }..=Tenant { owner, bucket: u64::MAX });

@@ -34,7 +34,7 @@ pub(in crate::machine) struct Decisions {
 
 impl Decisions {
     /// Returns whether the next transaction has succeeded, and its operations.
-    pub fn take<'t>(&mut self, transaction: &'t Transaction) -> (bool, &'t [TransactionOp]) {
+    pub(crate) fn take<'t>(&mut self, transaction: &'t Transaction) -> (bool, &'t [TransactionOp]) {
         let succeeded = self.succeeded.pop_front().expect("`decide` took the same path");
         (succeeded, if succeeded { &transaction.success } else { &transaction.failure })
     }
@@ -42,7 +42,7 @@ impl Decisions {
 
 impl Grounds<'_> {
     /// Adds the effort to `read_bytes`.
-    pub fn decide(&self, transaction: &Transaction, read_bytes: &mut usize) -> Result<Decisions, Failure> {
+    pub(crate) fn decide(&self, transaction: &Transaction, read_bytes: &mut usize) -> Result<Decisions, Failure> {
         let mut decisions = Decisions::default();
         self.walk(transaction, &mut decisions, read_bytes)?;
         // As in etcd, the error of a put comes before that of a read.

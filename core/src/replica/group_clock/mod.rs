@@ -129,7 +129,7 @@ pub(super) struct ClockAdjustment {
 impl ClockAdjustment {
     /// Returns whether the clock moved so far that operators should know. The first start of a
     /// clock does not count.
-    pub fn is_jump(&self) -> bool {
+    pub(super) fn is_jump(&self) -> bool {
         self.from_ms > 0 && self.to_ms.saturating_sub(self.from_ms) > CLOCK_JUMP_MS_MAX
     }
 }
@@ -147,13 +147,13 @@ impl ClockSample {
 
 impl GroupClock {
     /// Starts with the last stamp on disk. An unknown time has passed since.
-    pub fn recovered(term: Term, stamp: Stamp, now: Tick) -> GroupClock {
+    pub(super) fn recovered(term: Term, stamp: Stamp, now: Tick) -> GroupClock {
         let logged = ClockSample { reading: ClockReading::of(term, stamp), at_ms: now.mono_ms };
         GroupClock { logged, wall_offset_ms: wall_offset_ms(now), wants_survey: true, ..GroupClock::default() }
     }
 
     /// Notes the stamp of a new entry at the end of the log, or of an installed snapshot.
-    pub fn saw(&mut self, term: Term, stamp: Stamp, now: Tick) {
+    pub(super) fn saw(&mut self, term: Term, stamp: Stamp, now: Tick) {
         if stamp.clock_ms == 0 {
             // The snapshot is of a group without stamps: its clock has not started.
             return;
@@ -173,12 +173,12 @@ impl GroupClock {
     }
 
     /// This replica's best estimate of the clock's time. 0 means that the clock has not started.
-    pub fn estimate_ms(&self, now: Tick) -> u64 {
+    pub(super) fn estimate_ms(&self, now: Tick) -> u64 {
         self.counted.unwrap_or(self.logged).reading(now).clock_ms
     }
 
     /// This replica's report.
-    pub fn report(&self, now: Tick) -> ClockReport {
+    pub(super) fn report(&self, now: Tick) -> ClockReport {
         let counted = self.counted.map(|counted| counted.reading(now));
         // A replica without a count has counted at least since its own start.
         let logged = if counted.is_some() { self.logged.reading } else { self.logged.reading(now) };
@@ -186,19 +186,19 @@ impl GroupClock {
     }
 
     /// This replica is the leader from now on, and collects reports.
-    pub fn lead(&mut self, term: Term, now: Tick) {
+    pub(super) fn lead(&mut self, term: Term, now: Tick) {
         self.role = Role::Collecting(term, now.mono_ms, BTreeMap::new());
         (self.asked_ms, self.wants_survey) = (None, false);
     }
 
     /// This replica is no longer the leader.
-    pub fn stand_down(&mut self) {
+    pub(super) fn stand_down(&mut self) {
         self.role = Role::Follower;
     }
 
     /// Returns whether this replica needs no reports. A follower needs one of its current leader,
     /// which leads in the term `leads_in`. A clock that has not started needs none.
-    pub fn is_known(&self, leads_in: Option<Term>) -> bool {
+    pub(super) fn is_known(&self, leads_in: Option<Term>) -> bool {
         match (&self.role, &self.counted) {
             (Role::Stamping(..), _) => true,
             (Role::Collecting(..), _) => false,
@@ -210,7 +210,7 @@ impl GroupClock {
 
     /// Returns the peers to ask now: for a new leader, those whose report is missing, for a
     /// follower, all of them. An unanswered question is repeated after a tick.
-    pub fn ask(&mut self, peers: &[NodeId], now: Tick, tick_ms: u64) -> Vec<NodeId> {
+    pub(super) fn ask(&mut self, peers: &[NodeId], now: Tick, tick_ms: u64) -> Vec<NodeId> {
         let wanted = |peer: &NodeId| match &self.role {
             Role::Collecting(_, _, reports) => !reports.contains_key(peer),
             Role::Follower => true,
@@ -225,7 +225,7 @@ impl GroupClock {
     }
 
     /// Takes the report of a replica, or of this one.
-    pub fn take(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
+    pub(super) fn take(&mut self, from: NodeId, round: Term, report: ClockReport, now: Tick) {
         let report = self.without_jumps(report, now);
         let clock_ms = self.estimate_ms(now);
         match &mut self.role {
@@ -271,7 +271,7 @@ impl GroupClock {
     /// Starts to stamp entries, once a quorum has reported. If the clock has started, and no report
     /// has a count from the newest leader's term, it waits up to `patience_ms` for the other
     /// `voters`: one of them may have the count, and of three wall clocks the middle one is right.
-    pub fn settle(
+    pub(super) fn settle(
         &mut self,
         now: Tick,
         voters: &[NodeId],
@@ -305,30 +305,30 @@ impl GroupClock {
     }
 
     /// The stamp for an entry that is proposed now. `None` if this replica must not propose.
-    pub fn stamp(&self, now: Tick) -> Option<Stamp> {
+    pub(super) fn stamp(&self, now: Tick) -> Option<Stamp> {
         let Role::Stamping(survey) = &self.role else { return None };
         let ClockReading { clock_ms, counted_since, .. } = self.counted?.reading(now);
         Some(Stamp { clock_ms, walls_ahead_ms: survey.walls_ahead_ms(), counted_since })
     }
 
     /// Returns whether the last stamp in the log is from the leader of this term.
-    pub fn is_stamped_in(&self, term: Term) -> bool {
+    pub(super) fn is_stamped_in(&self, term: Term) -> bool {
         self.logged.reading.term == term
     }
 
     /// Notes in each turn the term of the group's leader, if it has one: see [`outage`].
-    pub fn see_leader(&mut self, leads_in: Option<Term>, now: Tick, timing: &Timing) {
+    pub(super) fn see_leader(&mut self, leads_in: Option<Term>, now: Tick, timing: &Timing) {
         self.service.observe(leads_in.is_some_and(|term| self.is_stamped_in(term)), now.mono_ms, timing);
     }
 
     /// Returns whether an entry with this stamp, which is proposed now, ends an [`outage`].
-    pub fn ends_outage(&self, stamp: Stamp, now: Tick, timing: &Timing) -> bool {
+    pub(super) fn ends_outage(&self, stamp: Stamp, now: Tick, timing: &Timing) -> bool {
         let unstamped_ms = stamp.clock_ms.saturating_sub(self.logged.reading.clock_ms);
         unstamped_ms > quick_election_ms(timing) && self.service.is_interrupted(now.mono_ms, timing)
     }
 
     /// Notices that this node's wall clock was set.
-    pub fn see_wall(&mut self, now: Tick) {
+    pub(super) fn see_wall(&mut self, now: Tick) {
         if !is_wall_change(self.wall_offset_ms, wall_offset_ms(now)) {
             return;
         }
@@ -340,13 +340,13 @@ impl GroupClock {
     }
 
     /// As a leader: returns whether a survey is under way or due.
-    pub fn is_surveying(&self, now: Tick) -> bool {
+    pub(super) fn is_surveying(&self, now: Tick) -> bool {
         matches!(&self.role, Role::Stamping(survey) if self.wants_survey || survey.is_open() || survey.is_old(now))
     }
 
     /// As a leader: ends a survey, and begins the next one if it is due. Returns the round for
     /// which to ask the other `voters` then.
-    pub fn survey(
+    pub(super) fn survey(
         &mut self,
         own: NodeId,
         now: Tick,
@@ -377,7 +377,7 @@ impl GroupClock {
 
     /// As a follower: returns whether to ask the leader for a survey now. That is repeated after
     /// `again_ms`.
-    pub fn asks_for_survey(&mut self, now: Tick, again_ms: u64) -> bool {
+    pub(super) fn asks_for_survey(&mut self, now: Tick, again_ms: u64) -> bool {
         let is_due = self.wants_survey && self.told_ms.is_none_or(|told_ms| now.mono_ms >= told_ms + again_ms);
         if is_due {
             self.told_ms = Some(now.mono_ms);
@@ -386,7 +386,7 @@ impl GroupClock {
     }
 
     /// As a follower: the leader has asked for the wall clock.
-    pub fn was_surveyed(&mut self) {
+    pub(super) fn was_surveyed(&mut self) {
         (self.wants_survey, self.told_ms) = (false, None);
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn quick_election_ms(timing: &Timing) -> u64 {
 
 impl Service {
     /// Notes whether the group seems to serve. It is called in each turn.
-    pub fn observe(&mut self, serves: bool, now_ms: u64, timing: &Timing) {
+    pub(super) fn observe(&mut self, serves: bool, now_ms: u64, timing: &Timing) {
         let quick_ms = quick_election_ms(timing);
         if self.observed_ms.replace(now_ms).is_some_and(|observed_ms| now_ms - observed_ms > quick_ms) {
             self.doubted_until_ms = now_ms + 2 * quick_ms;
@@ -36,12 +36,12 @@ impl Service {
     }
 
     /// Notes that this replica has stamped an entry, which has ended any outage.
-    pub fn stamped(&mut self, now_ms: u64) {
+    pub(super) fn stamped(&mut self, now_ms: u64) {
         *self = Service { served_ms: Some(now_ms), observed_ms: Some(now_ms), doubted_until_ms: 0 };
     }
 
     /// Returns whether the group may not have served for longer than an election takes.
-    pub fn is_interrupted(&self, now_ms: u64, timing: &Timing) -> bool {
+    pub(super) fn is_interrupted(&self, now_ms: u64, timing: &Timing) -> bool {
         self.served_ms.is_none_or(|served_ms| now_ms - served_ms > quick_election_ms(timing))
     }
 }

@@ -32,26 +32,26 @@ pub(super) struct Survey {
 
 impl Survey {
     /// The survey with which a leadership starts.
-    pub fn first(term: Term, since_ms: u64, answers: BTreeMap<NodeId, i64>) -> Survey {
+    pub(super) fn first(term: Term, since_ms: u64, answers: BTreeMap<NodeId, i64>) -> Survey {
         let (_, walls_ahead_ms) = medians(answers.values().copied());
         Survey { round: term, since_ms, answers, is_open: false, walls_ahead_ms }
     }
 
-    pub fn walls_ahead_ms(&self) -> i64 {
+    pub(super) fn walls_ahead_ms(&self) -> i64 {
         self.walls_ahead_ms
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.is_open
     }
 
     /// Returns whether the next survey is due without a reported change.
-    pub fn is_old(&self, now: Tick) -> bool {
+    pub(super) fn is_old(&self, now: Tick) -> bool {
         now.mono_ms >= self.since_ms + SURVEY_EVERY_MS
     }
 
     /// Begins the next survey, and returns its round.
-    pub fn begin(&mut self, own: NodeId, clock_ms: u64, now: Tick) -> Term {
+    pub(super) fn begin(&mut self, own: NodeId, clock_ms: u64, now: Tick) -> Term {
         (self.round, self.since_ms, self.is_open) = (Term(LATER_ROUND | clock_ms), now.mono_ms, true);
         self.answers = [(own, ahead_ms(now.wall_ms, clock_ms, 0))].into();
         self.round
@@ -59,12 +59,12 @@ impl Survey {
 
     /// The leader's own wall clock was set, and the others may have been set with it. A result that
     /// is too high expires no key, so it rises without waiting for them.
-    pub fn own_wall_was_set(&mut self, clock_ms: u64, now: Tick) {
+    pub(super) fn own_wall_was_set(&mut self, clock_ms: u64, now: Tick) {
         self.walls_ahead_ms = self.walls_ahead_ms.max(ahead_ms(now.wall_ms, clock_ms, 0));
     }
 
     /// Takes a member's answer. A late one still helps to find out which wall clocks are wrong.
-    pub fn take(&mut self, from: NodeId, round: Term, wall_ms: u64, clock_ms: u64, now: Tick) {
+    pub(super) fn take(&mut self, from: NodeId, round: Term, wall_ms: u64, clock_ms: u64, now: Tick) {
         if round != self.round {
             return;
         }
@@ -76,7 +76,7 @@ impl Survey {
 
     /// Ends the survey once all `voters` have answered, or a quorum has after `patience_ms`. If it
     /// `is_outdated`, a wall clock was set meanwhile, and the result may only rise.
-    pub fn end(
+    pub(super) fn end(
         &mut self,
         now: Tick,
         voters: &[NodeId],
@@ -95,7 +95,7 @@ impl Survey {
     }
 
     /// Returns whether the requests were sent at least this long ago.
-    pub fn has_lasted(&self, length_ms: u64, now: Tick) -> bool {
+    pub(super) fn has_lasted(&self, length_ms: u64, now: Tick) -> bool {
         now.mono_ms >= self.since_ms + length_ms
     }
 }

@@ -50,12 +50,12 @@ pub(super) struct LaggingMember {
 }
 
 impl CatchUp {
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.spool.is_empty() && self.members.is_empty()
     }
 
     /// Begins to send a member the entries after `has`.
-    pub fn begin(&mut self, peer: NodeId, has: LogIndex, turn: &Turn) -> &mut LaggingMember {
+    pub(super) fn begin(&mut self, peer: NodeId, has: LogIndex, turn: &Turn) -> &mut LaggingMember {
         let now_ms = turn.now.mono_ms;
         let member = LaggingMember {
             has,
@@ -92,7 +92,7 @@ fn has_room_for_spool(space: DiskSpace) -> bool {
 impl Replica {
     /// Drops the entries up to `index` from the log. Those that other members still need go to the
     /// spool.
-    pub fn truncate_log(&mut self, index: LogIndex, turn: &mut Turn) {
+    pub(crate) fn truncate_log(&mut self, index: LogIndex, turn: &mut Turn) {
         let refusal = why_no_spool(turn);
         if refusal.is_none() {
             self.spool_up_to(index, turn);
@@ -213,12 +213,12 @@ impl Replica {
     }
 
     /// A block is written. Returns whether this replica needs it.
-    pub fn spool_written(&mut self, ticket: Ticket) -> bool {
+    pub(crate) fn spool_written(&mut self, ticket: Ticket) -> bool {
         self.snapshots.catch_up.spool.written(ticket)
     }
 
     /// A block is read: sends it to the members that continue in it.
-    pub fn spool_read(&mut self, ticket: Ticket, read: &SpoolBlock) {
+    pub(crate) fn spool_read(&mut self, ticket: Ticket, read: &SpoolBlock) {
         let CatchUp { spool, members, reading } = &mut self.snapshots.catch_up;
         let Some(block) = reading.take_if(|reading| *reading == ticket).and_then(|ticket| spool.block(ticket)) else {
             return;
@@ -236,7 +236,7 @@ impl Replica {
     }
 
     /// A block cannot be written or read.
-    pub fn spool_failed(&mut self, ticket: Ticket, why: &str, turn: &mut Turn) {
+    pub(crate) fn spool_failed(&mut self, ticket: Ticket, why: &str, turn: &mut Turn) {
         self.snapshots.catch_up.reading.take_if(|reading| *reading == ticket);
         if self.snapshots.catch_up.spool.block(ticket).is_some() {
             self.give_up_spool(&RestartReason::SpoolFailed(why.to_owned()), turn);

@@ -107,7 +107,7 @@ impl Replica {
     }
 
     /// The store has kept a copy of a part of the data. `sum` covers all parts so far.
-    pub fn divergent_data_kept(&mut self, more: bool, sum: DivergentData, turn: &mut Turn) {
+    pub(crate) fn divergent_data_kept(&mut self, more: bool, sum: DivergentData, turn: &mut Turn) {
         if more {
             let (tail, writes) = (Vec::new(), None);
             return turn.out.push(Output::Storage(StorageJob::KeepDivergentData { group: self.group, tail, writes }));
@@ -178,7 +178,7 @@ impl Replica {
     }
 
     /// The store has the snapshot on disk.
-    pub fn snapshot_stored(&mut self, clock: AppliedClock, turn: &mut Turn) {
+    pub(crate) fn snapshot_stored(&mut self, clock: AppliedClock, turn: &mut Turn) {
         let install = self.snapshots.install.as_mut().expect("only an installation has the store take a snapshot");
         self.clock.saw(install.meta.term, clock.stamp, turn.now);
         self.store.snapshot_stored(clock);

@@ -40,28 +40,28 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     /// Continues with the chunks that the store had staged before a restart.
-    pub fn recovered(staged: Option<Staged>, now_ms: u64) -> Snapshots {
+    pub(super) fn recovered(staged: Option<Staged>, now_ms: u64) -> Snapshots {
         let receiving = staged.map(|staged| Receiving::resumed(staged, now_ms)).unwrap_or_default();
         Snapshots { receiving, ..Snapshots::default() }
     }
 
     /// Returns whether all chunks of this snapshot are staged.
-    pub fn has_received(&self, meta: &SnapshotMeta) -> bool {
+    pub(super) fn has_received(&self, meta: &SnapshotMeta) -> bool {
         self.receiving.has(meta)
     }
 
     /// Returns whether the installation of a snapshot has begun, and is not complete.
-    pub fn is_install_running(&self) -> bool {
+    pub(super) fn is_install_running(&self) -> bool {
         self.install.is_some()
     }
 
     /// Returns whether no snapshot is wanted, sent or received.
-    pub fn is_quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         !self.sending.is_wanted() && self.sending.is_idle() && self.receiving.is_idle()
     }
 
     /// Each kind of work, and whether there is none of it.
-    pub fn idle_parts(&self) -> [(&'static str, bool); 4] {
+    pub(super) fn idle_parts(&self) -> [(&'static str, bool); 4] {
         [
             ("a snapshot to a peer", self.sending.is_idle()),
             ("entries for a peer", self.catch_up.is_idle()),
@@ -73,19 +73,19 @@ impl Snapshots {
 
 impl Replica {
     /// Returns whether Raft has a snapshot that the store does not have yet.
-    pub fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing(&self) -> bool {
         self.snapshots.is_install_running() || self.raft.has_new_snapshot()
     }
 
     /// Returns whether the log in memory can be written to disk again. During an installation, it
     /// is ahead of the one on disk.
-    pub fn has_complete_log(&self) -> bool {
+    pub(crate) fn has_complete_log(&self) -> bool {
         !self.snapshots.is_install_running()
     }
 
     /// As a leader: the index after which other members still need the log, because they are
     /// catching up.
-    pub fn held_for_others(&self) -> Option<LogIndex> {
+    pub(crate) fn held_for_others(&self) -> Option<LogIndex> {
         // The spool takes all further entries of a snapshot that the log has overtaken.
         let snapshots = self.snapshots.sending.indexes().filter(|index| *index >= self.raft.truncated().0);
         snapshots.chain(self.raft.matched_by_others()).min()

@@ -42,12 +42,12 @@ pub(crate) struct Transfers {
 
 impl Transfers {
     /// Sets the number of shards that share the rate, including this one.
-    pub fn share_rate(&mut self, senders: u32) {
+    pub(crate) fn share_rate(&mut self, senders: u32) {
         self.other_senders = senders.saturating_sub(1);
     }
 
     /// Returns whether no snapshot is being sent.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.to.values().all(Vec::is_empty) && self.waiting.is_empty()
     }
 
@@ -55,7 +55,7 @@ impl Transfers {
     ///
     /// The group whose last transfer to this peer is the oldest comes first. Groups repeat their
     /// request within `wait_ms`.
-    pub fn begin(&mut self, peer: NodeId, group: GroupId, now_ms: u64, wait_ms: u64) -> bool {
+    pub(crate) fn begin(&mut self, peer: NodeId, group: GroupId, now_ms: u64, wait_ms: u64) -> bool {
         self.wanted.insert((peer, group), now_ms);
         self.wanted.retain(|_, asked_ms| *asked_ms + wait_ms > now_ms);
         let ended = |group| self.ended.get(&(peer, group)).copied();
@@ -72,7 +72,7 @@ impl Transfers {
     }
 
     /// Returns whether a transfer may continue, of which the peer has received this many `bytes`.
-    pub fn may_continue(&mut self, peer: NodeId, group: GroupId, bytes: u64) -> bool {
+    pub(crate) fn may_continue(&mut self, peer: NodeId, group: GroupId, bytes: u64) -> bool {
         let may_continue = bytes < BESIDE_BYTES_MAX || self.to.get(&peer).and_then(|to| to.first()) == Some(&group);
         if !may_continue {
             self.stop_waiting(peer, group);
@@ -81,12 +81,12 @@ impl Transfers {
     }
 
     /// A transfer no longer waits to read a chunk.
-    pub fn stop_waiting(&mut self, peer: NodeId, group: GroupId) {
+    pub(crate) fn stop_waiting(&mut self, peer: NodeId, group: GroupId) {
         self.waiting.retain(|waiting| *waiting != (peer, group));
     }
 
     /// A group's transfer to a peer has ended.
-    pub fn end(&mut self, peer: NodeId, group: GroupId, now_ms: u64) {
+    pub(crate) fn end(&mut self, peer: NodeId, group: GroupId, now_ms: u64) {
         self.stop_waiting(peer, group);
         let Some(to) = self.to.get_mut(&peer) else { return };
         if let Some(at) = to.iter().position(|sent| *sent == group) {
@@ -97,7 +97,7 @@ impl Transfers {
 
     /// Requests to read a chunk of `bytes`, with a limit of `bytes_per_second` (0: none). Earlier
     /// requests come first. If the chunk has to wait, returns the time of the next try, in ms.
-    pub fn take(
+    pub(crate) fn take(
         &mut self,
         (peer, group): (NodeId, GroupId),
         bytes: usize,
@@ -123,7 +123,7 @@ impl Transfers {
     }
 
     /// Corrects the account for a chunk that has another size than was expected.
-    pub fn correct(&mut self, expected: usize, bytes: usize, bytes_per_second: u64) {
+    pub(crate) fn correct(&mut self, expected: usize, bytes: usize, bytes_per_second: u64) {
         if bytes_per_second > 0 {
             self.due_us += self.cost_us(bytes, bytes_per_second);
             self.due_us = self.due_us.saturating_sub(self.cost_us(expected, bytes_per_second));

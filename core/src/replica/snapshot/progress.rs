@@ -31,12 +31,12 @@ impl Pace {
 
 impl Replica {
     /// Returns whether this replica sends a copy. Another leader would have to begin it again.
-    pub fn sends_copies(&self) -> bool {
+    pub(crate) fn sends_copies(&self) -> bool {
         !self.snapshots.sending.is_idle() || !self.snapshots.catch_up.is_idle()
     }
 
     /// The copies that this replica sends or receives.
-    pub fn copies(&self, now_ms: u64) -> Vec<CopyStatus> {
+    pub(crate) fn copies(&self, now_ms: u64) -> Vec<CopyStatus> {
         let sent = |to: NodeId, stage, snapshot_bytes, has: LogIndex, begun_ms| CopyStatus {
             group: self.group,
             from: self.node,

@@ -49,33 +49,33 @@ struct StatelessMember {
 
 impl StateHealth {
     /// The health of a replica that has lost its state.
-    pub fn lost(now_ms: u64) -> StateHealth {
+    pub(crate) fn lost(now_ms: u64) -> StateHealth {
         StateHealth { is_wrong: true, waits_since_ms: Some(now_ms), ..StateHealth::default() }
     }
 
-    pub fn is_wrong(&self) -> bool {
+    pub(crate) fn is_wrong(&self) -> bool {
         self.is_wrong
     }
 
     /// Notes a report to the leader of this term.
-    pub fn reported(&mut self, term: Term) {
+    pub(crate) fn reported(&mut self, term: Term) {
         self.reported_term = Some(term);
     }
 
     /// As a leader: returns whether a member has reported that it has no state.
-    pub fn is_stateless(&self, member: NodeId) -> bool {
+    pub(crate) fn is_stateless(&self, member: NodeId) -> bool {
         self.stateless.contains_key(&member)
     }
 
     /// Notes that a snapshot has replaced the state.
-    pub fn state_replaced(&mut self) {
+    pub(crate) fn state_replaced(&mut self) {
         (self.reported_term, self.is_wrong, self.waits_since_ms) = (None, false, None);
     }
 }
 
 impl Replica {
     /// Requests the leader's state if this replica's own is wrong or lost. Called once per tick.
-    pub fn heal(&mut self, turn: &mut Turn) {
+    pub(crate) fn heal(&mut self, turn: &mut Turn) {
         self.forget_healed_members(turn);
         if !self.health.is_wrong || self.is_installing() {
             return;
@@ -112,7 +112,14 @@ impl Replica {
 
     /// As a leader: takes another replica's report about its state: the hash of a part, or that the
     /// state is lost.
-    pub fn receive_state_report(&mut self, from: NodeId, index: LogIndex, term: Term, hash: u64, turn: &mut Turn) {
+    pub(crate) fn receive_state_report(
+        &mut self,
+        from: NodeId,
+        index: LogIndex,
+        term: Term,
+        hash: u64,
+        turn: &mut Turn,
+    ) {
         if term != self.raft.term() || !self.raft.is_leader() {
             return;
         }
@@ -151,7 +158,7 @@ impl Replica {
 
     /// The leader answers a report: a majority has another state, or this replica may replace its
     /// lost state.
-    pub fn told_that_state_differs(&mut self, from: NodeId, term: Term, turn: &mut Turn) {
+    pub(crate) fn told_that_state_differs(&mut self, from: NodeId, term: Term, turn: &mut Turn) {
         if self.may_be_led_by(from, term) && self.health.reported_term == Some(term) {
             self.mark_state_wrong(turn);
         }

@@ -31,23 +31,29 @@ pub(super) struct Block {
 }
 
 impl Block {
-    pub fn is_written(&self) -> bool {
+    pub(super) fn is_written(&self) -> bool {
         self.writing_since_ms.is_none()
     }
 }
 
 impl Spool {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
     /// The entry before the first one.
-    pub fn start(&self) -> Option<LogIndex> {
+    pub(super) fn start(&self) -> Option<LogIndex> {
         self.blocks.front().map(|block| block.after.0)
     }
 
     /// Adds the entries that follow `after`, in blocks that each fit into an append.
-    pub fn add(&mut self, group: GroupId, mut after: (LogIndex, Term), mut entries: &[LogEntry], turn: &mut Turn) {
+    pub(super) fn add(
+        &mut self,
+        group: GroupId,
+        mut after: (LogIndex, Term),
+        mut entries: &[LogEntry],
+        turn: &mut Turn,
+    ) {
         assert!(self.blocks.back().is_none_or(|block| block.last == after.0), "the spool has no gap");
         while !entries.is_empty() {
             let (count, bytes) = fitting(entries, turn.config.transfer.append_bytes_max);
@@ -70,39 +76,39 @@ impl Spool {
 
     /// Deletes the blocks that have no entry after `index`. One that is being written is deleted
     /// when that has ended.
-    pub fn release(&mut self, index: LogIndex, turn: &mut Turn) {
+    pub(super) fn release(&mut self, index: LogIndex, turn: &mut Turn) {
         while let Some(block) = self.blocks.pop_front_if(|block| block.last <= index) {
             turn.transfers.outputs.jobs.extend(block.is_written().then_some(SpoolJob::Delete(block.ticket)));
         }
     }
 
     /// Notes that a block is written. Returns whether it belongs to this spool.
-    pub fn written(&mut self, ticket: Ticket) -> bool {
+    pub(super) fn written(&mut self, ticket: Ticket) -> bool {
         self.place_of(ticket).map(|place| self.blocks[place].writing_since_ms = None).is_some()
     }
 
     /// Returns the block with this ticket.
-    pub fn block(&self, ticket: Ticket) -> Option<Block> {
+    pub(super) fn block(&self, ticket: Ticket) -> Option<Block> {
         self.place_of(ticket).map(|place| self.blocks[place])
     }
 
     /// Returns the block with the entry after `index`.
-    pub fn block_after(&self, index: LogIndex) -> Option<Block> {
+    pub(super) fn block_after(&self, index: LogIndex) -> Option<Block> {
         self.blocks.get(self.place_after(index)).filter(|block| block.after.0 <= index).copied()
     }
 
     /// The number of blocks that end after `index`, and not after `last`.
-    pub fn blocks_between(&self, index: LogIndex, last: LogIndex) -> usize {
+    pub(super) fn blocks_between(&self, index: LogIndex, last: LogIndex) -> usize {
         self.place_after(last).saturating_sub(self.place_after(index))
     }
 
     /// The size of the blocks with entries after `index`.
-    pub fn bytes_after(&self, index: LogIndex) -> u64 {
+    pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
         self.blocks.get(self.place_after(index)).map_or(0, |block| self.added_bytes - block.offset_bytes)
     }
 
     /// The size of the last blocks if they are not written yet, and since when they wait, in ms.
-    pub fn unwritten(&self) -> Option<(u64, u64)> {
+    pub(super) fn unwritten(&self) -> Option<(u64, u64)> {
         let first = self.blocks.iter().rev().take_while(|block| !block.is_written()).last()?;
         Some((self.added_bytes - first.offset_bytes, first.writing_since_ms?))
     }

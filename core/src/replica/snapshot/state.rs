@@ -70,16 +70,16 @@ pub(super) enum Step {
 
 impl Transfer {
     /// Returns whether the peer has all chunks, but has not confirmed the snapshot to Raft.
-    pub fn is_announced(&self) -> bool {
+    pub(super) fn is_announced(&self) -> bool {
         self.step == Step::Announced
     }
 
     /// Returns whether the view is open, but Raft has not announced the snapshot.
-    pub fn is_only_offered(&self) -> bool {
+    pub(super) fn is_only_offered(&self) -> bool {
         self.meta.is_some() && self.announcement.is_none()
     }
 
-    pub fn stage(&self) -> CopyStage {
+    pub(super) fn stage(&self) -> CopyStage {
         match self {
             Transfer { linked: false, .. } | Transfer { waits_ms: Some(_), .. } => CopyStage::Waiting,
             Transfer { step: Step::Announced, .. } => CopyStage::Installing,
@@ -90,21 +90,21 @@ impl Transfer {
 
 impl Sending {
     /// Returns whether no transfer is under way.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.transfers.is_empty()
     }
 
     /// Returns whether a peer waits for its transfer to start.
-    pub fn is_wanted(&self) -> bool {
+    pub(super) fn is_wanted(&self) -> bool {
         !self.wanted.is_empty()
     }
 
     /// Returns whether a peer receives a snapshot, or waits for its transfer to start.
-    pub fn is_needed_by(&self, peer: NodeId) -> bool {
+    pub(super) fn is_needed_by(&self, peer: NodeId) -> bool {
         self.wanted.contains_key(&peer) || self.transfers.contains_key(&peer)
     }
 
-    pub fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
+    pub(super) fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
         let transfer = Transfer {
             ticket,
             meta: None,
@@ -124,34 +124,34 @@ impl Sending {
     }
 
     /// Notes that Raft needs to send the peer a snapshot. Raft repeats this with each heartbeat.
-    pub fn want(&mut self, peer: NodeId, now_ms: u64) {
+    pub(super) fn want(&mut self, peer: NodeId, now_ms: u64) {
         self.wanted.insert(peer, now_ms);
     }
 
     /// Returns the peers that need a snapshot and have no transfer, if Raft has asked since
     /// `since_ms`.
-    pub fn wanted_since(&mut self, since_ms: u64) -> Vec<NodeId> {
+    pub(super) fn wanted_since(&mut self, since_ms: u64) -> Vec<NodeId> {
         let transfers = &self.transfers;
         let is_under_way = |peer: &NodeId| transfers.get(peer).is_some_and(|transfer| !transfer.is_announced());
         self.wanted.retain(|peer, asked_ms| *asked_ms >= since_ms && !is_under_way(peer));
         self.wanted.keys().copied().collect()
     }
 
-    pub fn to(&mut self, peer: NodeId) -> Option<&mut Transfer> {
+    pub(super) fn to(&mut self, peer: NodeId) -> Option<&mut Transfer> {
         self.transfers.get_mut(&peer)
     }
 
-    pub fn by_ticket(&mut self, ticket: Ticket) -> Option<(NodeId, &mut Transfer)> {
+    pub(super) fn by_ticket(&mut self, ticket: Ticket) -> Option<(NodeId, &mut Transfer)> {
         let found = self.transfers.iter_mut().find(|(_, transfer)| transfer.ticket == ticket);
         found.map(|(&peer, transfer)| (peer, transfer))
     }
 
-    pub fn end(&mut self, peer: NodeId) -> Option<Transfer> {
+    pub(super) fn end(&mut self, peer: NodeId) -> Option<Transfer> {
         self.transfers.remove(&peer)
     }
 
     /// Returns whether to warn that a transfer begins again: not if that was done since `since_ms`.
-    pub fn may_warn(&mut self, peer: NodeId, since_ms: u64, now_ms: u64) -> bool {
+    pub(super) fn may_warn(&mut self, peer: NodeId, since_ms: u64, now_ms: u64) -> bool {
         self.warned.retain(|_, warned_ms| *warned_ms > since_ms);
         let is_due = !self.warned.contains_key(&peer);
         self.warned.entry(peer).or_insert(now_ms);
@@ -159,26 +159,26 @@ impl Sending {
     }
 
     /// Returns the peers whose transfer has made no progress for longer than it may.
-    pub fn stuck(&self, now_ms: u64, patience_ms: impl Fn(&Transfer) -> u64) -> Vec<NodeId> {
+    pub(super) fn stuck(&self, now_ms: u64, patience_ms: impl Fn(&Transfer) -> u64) -> Vec<NodeId> {
         let stuck = self.all().filter(|(_, transfer)| now_ms > transfer.active_ms + patience_ms(transfer));
         stuck.map(|(peer, _)| peer).collect()
     }
 
     /// Returns the peers that have not answered a chunk which was sent before `before_ms`.
-    pub fn unanswered(&self, before_ms: u64) -> Vec<NodeId> {
+    pub(super) fn unanswered(&self, before_ms: u64) -> Vec<NodeId> {
         let is_late = |transfer: &Transfer| matches!(transfer.step, Step::Sent(..)) && transfer.sent_ms < before_ms;
         self.all().filter(|(_, transfer)| is_late(transfer)).map(|(peer, _)| peer).collect()
     }
 
     /// Returns the peers whose next chunk waits to be read.
-    pub fn due(&self) -> Vec<NodeId> {
+    pub(super) fn due(&self) -> Vec<NodeId> {
         let due = self.transfers.iter().filter(|(_, transfer)| transfer.linked && transfer.step == Step::Due);
         due.map(|(&peer, _)| peer).collect()
     }
 
     /// Returns the peers whose transfer has had its view opened and fulfills a condition. The
     /// condition gets the index of the snapshot.
-    pub fn peers_with(&self, holds: impl Fn(NodeId, &Transfer, LogIndex) -> bool) -> Vec<NodeId> {
+    pub(super) fn peers_with(&self, holds: impl Fn(NodeId, &Transfer, LogIndex) -> bool) -> Vec<NodeId> {
         let index = |transfer: &Transfer| transfer.meta.as_ref().map(|meta| meta.index);
         let found = self
             .transfers
@@ -188,15 +188,15 @@ impl Sending {
     }
 
     /// The indexes of the snapshots under way. Their receivers need the entries after them.
-    pub fn indexes(&self) -> impl Iterator<Item = LogIndex> {
+    pub(super) fn indexes(&self) -> impl Iterator<Item = LogIndex> {
         self.transfers.values().filter_map(|transfer| Some(transfer.meta.as_ref()?.index))
     }
 
-    pub fn all(&self) -> impl Iterator<Item = (NodeId, &Transfer)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (NodeId, &Transfer)> {
         self.transfers.iter().map(|(&peer, transfer)| (peer, transfer))
     }
 
-    pub fn peers(&self) -> Vec<NodeId> {
+    pub(super) fn peers(&self) -> Vec<NodeId> {
         self.transfers.keys().copied().collect()
     }
 }
@@ -229,7 +229,7 @@ pub(super) enum ChunkVerdict {
 
 impl Receiving {
     /// Continues after the last chunk that the store has staged.
-    pub fn resumed(staged: Staged, now_ms: u64) -> Receiving {
+    pub(super) fn resumed(staged: Staged, now_ms: u64) -> Receiving {
         let Staged { origin, next_chunk, complete } = staged;
         Receiving {
             origin: Some(origin),
@@ -243,12 +243,12 @@ impl Receiving {
     }
 
     /// Returns whether the store has no staged chunks.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.origin.is_none()
     }
 
     /// Decides what to do with a chunk.
-    pub fn chunk(&mut self, origin: &Origin, chunk: u64, last: bool, now_ms: u64) -> ChunkVerdict {
+    pub(super) fn chunk(&mut self, origin: &Origin, chunk: u64, last: bool, now_ms: u64) -> ChunkVerdict {
         if self.origin.as_ref() != Some(origin) {
             // Only one chunk is staged at a time. Otherwise, the store's answer could be taken for
             // that about another transfer's chunk.
@@ -273,22 +273,22 @@ impl Receiving {
     }
 
     /// Counts the size of a chunk that is being staged.
-    pub fn count(&mut self, bytes: usize) {
+    pub(super) fn count(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
     }
 
     /// The number of staged chunks.
-    pub fn chunks(&self) -> u64 {
+    pub(super) fn chunks(&self) -> u64 {
         self.next_chunk
     }
 
     /// Returns the sender, the bytes that were counted, and since when, in ms.
-    pub fn progress(&self) -> Option<(NodeId, u64, u64)> {
+    pub(super) fn progress(&self) -> Option<(NodeId, u64, u64)> {
         Some((self.origin.as_ref()?.from, self.bytes, self.begun_ms))
     }
 
     /// Notes that the store has staged or refused the chunk. Returns the origin of the chunk.
-    pub fn staged(&mut self, chunk: u64, accepted: bool) -> Option<Origin> {
+    pub(super) fn staged(&mut self, chunk: u64, accepted: bool) -> Option<Origin> {
         let (staging, last) = self.staging.take()?;
         assert_eq!(staging, chunk, "chunks are staged one at a time");
         let answer_to = self.origin.clone();
@@ -303,23 +303,23 @@ impl Receiving {
 
     /// Returns the transfer from this peer, and its last staged chunk. Its confirmation may have
     /// been lost.
-    pub fn last_of(&self, peer: NodeId) -> Option<(u64, u64)> {
+    pub(super) fn last_of(&self, peer: NodeId) -> Option<(u64, u64)> {
         let origin = self.origin.as_ref().filter(|origin| origin.from == peer)?;
         Some((origin.transfer, self.next_chunk.checked_sub(1)?))
     }
 
     /// Returns whether all chunks of this snapshot are staged.
-    pub fn has(&self, meta: &SnapshotMeta) -> bool {
+    pub(super) fn has(&self, meta: &SnapshotMeta) -> bool {
         self.complete && self.origin.as_ref().is_some_and(|origin| origin.meta == *meta)
     }
 
     /// Returns whether there are staged chunks, and the last one arrived before `before_ms`.
-    pub fn is_abandoned(&self, before_ms: u64) -> bool {
+    pub(super) fn is_abandoned(&self, before_ms: u64) -> bool {
         self.origin.is_some() && self.staging.is_none() && self.active_ms < before_ms
     }
 
     /// Forgets the transfer, because the snapshot is installed or of no use.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Receiving::default();
     }
 }

@@ -120,7 +120,7 @@ impl Replica {
     }
 
     /// A view is open: offers the snapshot to Raft.
-    pub fn snapshot_opened(&mut self, ticket: Ticket, meta: SnapshotMeta, turn: &mut Turn) {
+    pub(crate) fn snapshot_opened(&mut self, ticket: Ticket, meta: SnapshotMeta, turn: &mut Turn) {
         match self.snapshots.sending.by_ticket(ticket) {
             Some((peer, transfer)) => {
                 transfer.active_ms = turn.now.mono_ms;
@@ -175,7 +175,7 @@ impl Replica {
     }
 
     /// The store has read a chunk from a view.
-    pub fn snapshot_chunk_read(&mut self, ticket: Ticket, data: Bytes, last: bool, turn: &mut Turn) {
+    pub(crate) fn snapshot_chunk_read(&mut self, ticket: Ticket, data: Bytes, last: bool, turn: &mut Turn) {
         let Some((peer, transfer)) = self.snapshots.sending.by_ticket(ticket) else { return };
         let limits = &turn.config.transfer;
         turn.transfers.correct(limits.chunk_bytes, data.len(), limits.bytes_per_second);
@@ -208,7 +208,7 @@ impl Replica {
 
     /// The link to a peer broke: its transfer waits for a new link, unless a new transfer is as
     /// good.
-    pub fn transfer_unlinked(&mut self, peer: NodeId, turn: &mut Turn) {
+    pub(crate) fn transfer_unlinked(&mut self, peer: NodeId, turn: &mut Turn) {
         // The peer can continue with the log alone, and has asked for a snapshot nevertheless. If
         // it has restarted, it has forgotten that.
         let needs_none = self.raft.matched_by(peer) >= self.raft.truncated().0;
@@ -222,7 +222,7 @@ impl Replica {
 
     /// There is a new link to a peer. The last message of the transfer may have been lost, so both
     /// sides repeat theirs: a link goes one way only, and the two do not come up at the same time.
-    pub fn transfer_linked(&mut self, peer: NodeId, turn: &mut Turn) {
+    pub(crate) fn transfer_linked(&mut self, peer: NodeId, turn: &mut Turn) {
         self.confirm_last_chunk(peer, turn);
         let Some(transfer) = self.snapshots.sending.to(peer) else { return };
         (transfer.linked, transfer.active_ms) = (true, turn.now.mono_ms);
@@ -262,7 +262,7 @@ impl Replica {
     }
 
     /// The peer has staged or refused a chunk.
-    pub fn snapshot_ack(&mut self, peer: NodeId, transfer: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
+    pub(crate) fn snapshot_ack(&mut self, peer: NodeId, transfer: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
         let is_known = self.transfer_id(peer) == transfer;
         let Some(transfer) = self.snapshots.sending.to(peer).filter(|_| is_known) else { return };
         if accepted && chunk < transfer.chunk.saturating_sub(1) {
@@ -334,7 +334,7 @@ impl Replica {
     }
 
     /// Receives a chunk from the leader.
-    pub fn receive_chunk(
+    pub(crate) fn receive_chunk(
         &mut self,
         from: NodeId,
         (transfer, chunk, last): (u64, u64, bool),
@@ -371,7 +371,7 @@ impl Replica {
     }
 
     /// The store has staged or refused a chunk.
-    pub fn chunk_staged(&mut self, chunk: u64, accepted: bool, turn: &mut Turn) {
+    pub(crate) fn chunk_staged(&mut self, chunk: u64, accepted: bool, turn: &mut Turn) {
         // The first chunk makes those of earlier transfers useless.
         if chunk == 0 {
             self.purge.request();

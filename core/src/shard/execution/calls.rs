@@ -104,22 +104,22 @@ impl Call {
 }
 
 impl Calls {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.unsent.len() + self.paused.len() + self.sent.len()
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         let Calls { unsent, paused, sent, bytes } = self;
         unsent.is_empty() && paused.is_empty() && sent.is_empty() && *bytes == 0
     }
 
-    pub fn push(&mut self, requester: Requester, group: GroupId, deadline_ms: u64, work: Work) {
+    pub(super) fn push(&mut self, requester: Requester, group: GroupId, deadline_ms: u64, work: Work) {
         let bytes = work.bytes();
         self.bytes += bytes;
         self.unsent.push(Call { requester, group, work, bytes, deadline_ms, id: None, overflows: false });
     }
 
-    pub fn into_requests(self) -> Vec<RequestId> {
+    pub(super) fn into_requests(self) -> Vec<RequestId> {
         let all = self.unsent.into_iter().chain(self.paused).chain(self.sent.into_values().map(|(call, _)| *call));
         all.filter_map(|call| if let Requester::Client(id) = call.requester { Some(id) } else { None }).collect()
     }

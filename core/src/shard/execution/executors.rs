@@ -93,7 +93,7 @@ enum Step {
 }
 
 impl Executor {
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle) && self.waiting.is_empty()
     }
 

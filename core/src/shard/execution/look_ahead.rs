@@ -23,29 +23,29 @@ pub(super) struct LookAhead {
 
 impl LookAhead {
     /// Returns whether the next round runs ahead.
-    pub fn is_planned(&self) -> bool {
+    pub(super) fn is_planned(&self) -> bool {
         self.lead_ms.is_some()
     }
 
     /// Begins a round. Returns the time of its write, if it runs ahead.
-    pub fn begin(&mut self, clock_ms: u64) -> Option<u64> {
+    pub(super) fn begin(&mut self, clock_ms: u64) -> Option<u64> {
         self.began_ms = clock_ms;
         self.outdated_after_ms = None;
         self.lead_ms.take().map(|lead_ms| clock_ms + lead_ms)
     }
 
     /// Notes the write of a round that has not run ahead.
-    pub fn proposed(&mut self, clock_ms: u64, first_expiry_ms: Option<u64>) {
+    pub(super) fn proposed(&mut self, clock_ms: u64, first_expiry_ms: Option<u64>) {
         let is_outdated = first_expiry_ms.is_some_and(|expiry_ms| expiry_ms <= clock_ms);
         self.outdated_after_ms = is_outdated.then(|| clock_ms.saturating_sub(self.began_ms));
     }
 
-    pub fn won(&mut self) {
+    pub(super) fn won(&mut self) {
         self.has_lost = false;
     }
 
     /// Notes that a round with so many tasks has lost. Smaller rounds are the first remedy for quick ones.
-    pub fn lost(&mut self, tasks: usize, lead_ms_max: u64) {
+    pub(super) fn lost(&mut self, tasks: usize, lead_ms_max: u64) {
         let Some(took_ms) = self.outdated_after_ms else { return };
         if took_ms >= SLOW_ROUND_MS_MIN || (tasks == 1 && self.has_lost) {
             self.plan(took_ms, lead_ms_max);
@@ -54,7 +54,7 @@ impl LookAhead {
     }
 
     /// Notes that a round that ran ahead has ended after the time of its write.
-    pub fn missed(&mut self, clock_ms: u64, lead_ms_max: u64) {
+    pub(super) fn missed(&mut self, clock_ms: u64, lead_ms_max: u64) {
         self.plan(clock_ms.saturating_sub(self.began_ms) * 3 / 2, lead_ms_max);
     }
 

@@ -57,12 +57,12 @@ pub(super) struct Execution {
 }
 
 impl Execution {
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.calls.len() == 0 && self.executors.values().all(executors::Executor::is_idle)
     }
 
     /// Returns its parts, and whether each holds nothing for any task.
-    pub fn idle_parts(&self) -> [(&'static str, bool); 5] {
+    pub(super) fn idle_parts(&self) -> [(&'static str, bool); 5] {
         let Execution { calls, sessions, executors, purposes, answers, finished, messages, rounds } = self;
         [
             ("calls", calls.is_idle()),
@@ -74,7 +74,7 @@ impl Execution {
     }
 
     /// Ends all work. Returns the requests that have no answer.
-    pub fn abandon(&mut self) -> Vec<RequestId> {
+    pub(super) fn abandon(&mut self) -> Vec<RequestId> {
         mem::take(self).calls.into_requests()
     }
 }

@@ -55,11 +55,11 @@ pub(super) enum NoId {
 
 impl Sessions {
     /// Returns whether no id is in use, and no session is being opened.
-    pub fn are_idle(&self) -> bool {
+    pub(super) fn are_idle(&self) -> bool {
         self.0.values().all(|session| matches!(session, Session::Open { in_progress, .. } if in_progress.is_empty()))
     }
 
-    pub fn take_id(&mut self, scope: &Scope) -> Result<WriteId, NoId> {
+    pub(super) fn take_id(&mut self, scope: &Scope) -> Result<WriteId, NoId> {
         match self.0.get_mut(scope) {
             Some(Session::Open { id, next, in_progress, window }) => {
                 let (sequence, first_unacked) = (*next, in_progress.first().copied().unwrap_or(*next));
@@ -79,7 +79,7 @@ impl Sessions {
         Err(NoId::Closed)
     }
 
-    pub fn opened(&mut self, scope: &Scope, answer: Result<Reply, Error>) {
+    pub(super) fn opened(&mut self, scope: &Scope, answer: Result<Reply, Error>) {
         let session = match answer {
             Ok(Reply::SessionOpened { session }) => {
                 // Tasks wait at their executor, where their owners take turns.
@@ -92,7 +92,7 @@ impl Sessions {
     }
 
     /// Lets the group forget the reply to a call.
-    pub fn release(&mut self, scope: &Scope, released: Option<WriteId>) {
+    pub(super) fn release(&mut self, scope: &Scope, released: Option<WriteId>) {
         if let (Some(released), Some(Session::Open { id, in_progress, .. })) = (released, self.0.get_mut(scope))
             && *id == released.session
         {
@@ -101,7 +101,7 @@ impl Sessions {
     }
 
     /// Adapts the window of a session to the size of a reply.
-    pub fn see_reply(&mut self, scope: &Scope, reply: &Reply) {
+    pub(super) fn see_reply(&mut self, scope: &Scope, reply: &Reply) {
         let bytes = match reply {
             Reply::Task(reply) => reply.len(),
             Reply::Batch { results, .. } | Reply::Txn { results, .. } => {
@@ -115,13 +115,13 @@ impl Sessions {
     }
 
     /// Gives up the session of an id that the group has refused.
-    pub fn forget(&mut self, scope: &Scope, refused: WriteId) {
+    pub(super) fn forget(&mut self, scope: &Scope, refused: WriteId) {
         if matches!(self.0.get(scope), Some(Session::Open { id, .. }) if *id == refused.session) {
             self.0.remove(scope);
         }
     }
 
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         let has_room = self.0.len() <= Knob::IdleSessions.or(IDLE_MAX);
         self.0.retain(|_, session| match session {
             Session::Opening => true,

@@ -45,7 +45,7 @@ pub(crate) struct FormerIdentity {
 impl FormerIdentity {
     /// Returns what is known of the node in `data_dir`, whose log is in `log_dir`. Returns `None`
     /// if that is not enough to repair the node.
-    pub fn of(data_dir: &Path, log_dir: &Path) -> Option<FormerIdentity> {
+    pub(crate) fn of(data_dir: &Path, log_dir: &Path) -> Option<FormerIdentity> {
         let identity = Identity::of(data_dir).ok().flatten();
         let owner = json_file::load::<LogOwner>(&log_dir.join(LOG_OWNER_FILE)).ok().flatten();
         let (cluster, node) = match (&identity, owner) {

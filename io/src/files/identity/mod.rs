@@ -46,7 +46,7 @@ pub(crate) const REPAIR_FILE: &str = "repair.json";
 
 /// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub(crate) struct Identity {
     format: u32,
     /// The id that the cluster was founded with. Logs and handshakes have it.
     cluster: String,
@@ -234,12 +234,12 @@ impl Identity {
     }
 
     /// Returns the id that the cluster was founded with.
-    pub fn cluster(&self) -> ClusterId {
+    pub(crate) fn cluster(&self) -> ClusterId {
         ClusterId(u128::from_str_radix(&self.cluster, 16).unwrap_or_default())
     }
 
     /// Returns the address of this node when it was created; empty if it was not reachable.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         self.members.iter().find(|member| member.id == self.node).map_or("", |own| &own.address)
     }
 

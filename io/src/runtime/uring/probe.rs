@@ -82,7 +82,7 @@ pub enum ProbeError {
 
 /// Checks that this many rings can exist at once. Some kernels count them as locked memory, for all
 /// processes of a user together.
-pub fn rings(count: usize, depth: usize) -> Result<(), ProbeError> {
+pub(super) fn rings(count: usize, depth: usize) -> Result<(), ProbeError> {
     (0..count).map(|_| create(depth)).collect::<Result<Vec<_>, _>>().map(drop)
 }
 
@@ -101,7 +101,7 @@ fn create(depth: usize) -> Result<OwnedFd, ProbeError> {
 }
 
 /// Creates a ring of this depth, checks its operations, and closes it.
-pub fn io_uring(depth: usize) -> Result<(), ProbeError> {
+pub(super) fn io_uring(depth: usize) -> Result<(), ProbeError> {
     let owned = create(depth)?;
     let ring = owned.as_raw_fd();
     let supported = enter(ring).and_then(|()| supported(ring));

@@ -41,32 +41,32 @@ struct Estimate {
 }
 
 impl UnusedSpace {
-    pub fn of(file: PathBuf) -> UnusedSpace {
+    pub(super) fn of(file: PathBuf) -> UnusedSpace {
         UnusedSpace { file, stored_bytes: AtomicU64::new(0), estimate: Mutex::default() }
     }
 
-    pub fn file(&self) -> &Path {
+    pub(super) fn file(&self) -> &Path {
         &self.file
     }
 
-    pub fn note_added(&self, bytes: usize) {
+    pub(super) fn note_added(&self, bytes: usize) {
         self.stored_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Before the first measurement, the count may wrap around.
-    pub fn note_removed(&self, bytes: usize) {
+    pub(super) fn note_removed(&self, bytes: usize) {
         self.stored_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
     }
 
     /// Walks the tree to learn its size. Nothing may write meanwhile.
-    pub fn measure(&self, database: &Database) -> Result<(), redb::Error> {
+    pub(super) fn measure(&self, database: &Database) -> Result<(), redb::Error> {
         let tree = database.begin_read()?.open_table(TABLE)?.stats()?;
         self.know(tree.stored_bytes(), tree.stored_bytes() + tree.metadata_bytes() + tree.fragmented_bytes());
         Ok(())
     }
 
     /// Compacts the file if that is worth the pause. An open view prevents it.
-    pub fn free_if_due(&self, database: &RwLock<Database>, reserve_bytes: u64) -> Result<(), redb::Error> {
+    pub(super) fn free_if_due(&self, database: &RwLock<Database>, reserve_bytes: u64) -> Result<(), redb::Error> {
         let exclusive = || database.write().unwrap_or_else(PoisonError::into_inner);
         if self.estimate().known.is_none() {
             self.measure(&exclusive())?;

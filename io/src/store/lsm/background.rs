@@ -33,7 +33,7 @@ enum Job {
 pub(super) struct Freeing(Weak<mpsc::Sender<Job>>);
 
 impl Freeing {
-    pub fn free(&self, buffer: Buffer) {
+    pub(super) fn free(&self, buffer: Buffer) {
         let _ = self.0.upgrade().map(|jobs| jobs.send(Job::Free(buffer)));
     }
 }
@@ -46,7 +46,7 @@ pub(super) struct Background {
 }
 
 impl Background {
-    pub fn start(tree: &Arc<Tree>) -> io::Result<Background> {
+    pub(super) fn start(tree: &Arc<Tree>) -> io::Result<Background> {
         let (sender, jobs) = mpsc::channel();
         // The last process may have left compactions undone.
         tree.budget().note_uncompacted(tree.uncompacted_flushes());
@@ -65,19 +65,19 @@ impl Background {
     }
 
     /// Begins to flush a buffer.
-    pub fn flush(&self, buffer: Buffer) -> Flush {
+    pub(super) fn flush(&self, buffer: Buffer) -> Flush {
         let progress = Arc::default();
         self.send(Job::Flush(buffer.clone(), Arc::clone(&progress)));
         Flush::new(buffer, Freeing(self.jobs.as_ref().map_or_else(Weak::new, Arc::downgrade)), progress)
     }
 
     /// Lets the compaction thread look for work.
-    pub fn compact(&self) {
+    pub(super) fn compact(&self) {
         self.shared.update(|compactions| compactions.is_wanted = true);
     }
 
     /// Returns the first failure of a flush or a compaction.
-    pub fn failure(&self) -> Result<(), StoreError> {
+    pub(super) fn failure(&self) -> Result<(), StoreError> {
         self.shared.failure()
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Buffer {
 
 impl Buffer {
     /// Adds a change, which replaces an earlier one of this key.
-    pub fn insert(&mut self, key: &[u8], change: Option<Bytes>) {
+    pub(super) fn insert(&mut self, key: &[u8], change: Option<Bytes>) {
         let key_bytes = CHANGE_OVERHEAD_BYTES + key.len();
         let bytes = |change: &Option<Bytes>| key_bytes + change.as_ref().map_or(0, Bytes::len);
         self.bytes += bytes(&change);
@@ -42,27 +42,27 @@ impl Buffer {
     }
 
     /// Returns the change of a key, if there is one.
-    pub fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.changes.get(key).cloned()
     }
 
     /// Returns the approximate memory of all changes.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns by how much the buffer may grow the node's memory.
-    pub fn charged_bytes(&self) -> usize {
+    pub(super) fn charged_bytes(&self) -> usize {
         self.bytes + self.deletes * DELETE_SURCHARGE_BYTES
     }
 
     /// Returns all changes in the order of their keys.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
         self.changes.iter().map(|(key, change)| (&key[..], change))
     }
 
     /// Drops the buffer, and calls `freed` after each change.
-    pub fn free(self, mut freed: impl FnMut()) {
+    pub(super) fn free(self, mut freed: impl FnMut()) {
         self.changes.into_iter().for_each(|_| freed());
     }
 }

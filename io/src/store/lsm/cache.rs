@@ -41,7 +41,7 @@ struct Cached {
 }
 
 impl ValueCache {
-    pub fn new(bytes_max: usize) -> ValueCache {
+    pub(super) fn new(bytes_max: usize) -> ValueCache {
         let parts = (bytes_max / PART_BYTES_MIN).max(1);
         let values =
             || Cache::with_weighter(bytes_max / parts / PAIR_BYTES_TYPICAL, (bytes_max / parts) as u64, MemoryWeighter);
@@ -49,13 +49,13 @@ impl ValueCache {
     }
 
     /// Returns the value of a key after `batch`, if it is known.
-    pub fn get(&self, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
+    pub(super) fn get(&self, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
         let (part, _) = self.part_and_stripe(key);
         part.values.get(key).filter(|cached| cached.since <= batch).map(|cached| cached.value.clone())
     }
 
     /// Keeps the value that a key had after `batch`, unless it may have changed since.
-    pub fn insert(&self, key: &[u8], value: Option<Bytes>, batch: u64) {
+    pub(super) fn insert(&self, key: &[u8], value: Option<Bytes>, batch: u64) {
         let (mut part, stripe) = self.part_and_stripe(key);
         let since = part.changed[stripe];
         if since <= batch {
@@ -65,7 +65,7 @@ impl ValueCache {
 
     /// Notes that `batch` changes a key. No view of that batch may exist yet. A cached key stays
     /// cached unless it is deleted, because the next write may have to read it.
-    pub fn change(&self, key: &[u8], value: Option<&Bytes>, batch: u64) {
+    pub(super) fn change(&self, key: &[u8], value: Option<&Bytes>, batch: u64) {
         let (mut part, stripe) = self.part_and_stripe(key);
         part.changed[stripe] = batch;
         if part.values.is_empty() {

@@ -59,7 +59,7 @@ struct Candidate<'a> {
 }
 
 impl Compactor {
-    pub fn new() -> Compactor {
+    pub(super) fn new() -> Compactor {
         let now = Instant::now();
         Compactor {
             samples: Samples::default(),
@@ -73,7 +73,7 @@ impl Compactor {
     }
 
     /// Does the most urgent work. Returns false if there was none.
-    pub fn work(&mut self, tree: &Tree) -> Result<bool, StoreError> {
+    pub(super) fn work(&mut self, tree: &Tree) -> Result<bool, StoreError> {
         tree.free_old_versions()?;
         if self.install(tree)? {
             return Ok(true);
@@ -102,7 +102,7 @@ impl Compactor {
     }
 
     #[cfg(test)]
-    pub fn end_pauses(&mut self) {
+    pub(super) fn end_pauses(&mut self) {
         let now = Instant::now();
         (self.search_from, self.compaction_from, self.rewrite_from) = (now, now, now);
     }

@@ -35,7 +35,7 @@ pub(super) struct FullSpeed {
 
 impl CpuBudget {
     /// Notes a read or a write.
-    pub fn note_use(&self) {
+    pub(super) fn note_use(&self) {
         // A store on each call would move the cache line between the cores of the shards.
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
@@ -43,17 +43,17 @@ impl CpuBudget {
     }
 
     /// Notes the number of flushes that wait for a compaction.
-    pub fn note_uncompacted(&self, flushes: usize) {
+    pub(super) fn note_uncompacted(&self, flushes: usize) {
         self.uncompacted_flushes.store(flushes, Ordering::Relaxed);
     }
 
     /// Ends the pauses until the result is dropped.
-    pub fn full_speed(&self) -> FullSpeed {
+    pub(super) fn full_speed(&self) -> FullSpeed {
         FullSpeed { _counted: Arc::clone(&self.full_speed_guards) }
     }
 
     /// Returns the pause after a step that has taken from `began` until `now`.
-    pub fn pause(&self, began: Instant, now: Instant) -> Duration {
+    pub(super) fn pause(&self, began: Instant, now: Instant) -> Duration {
         if self.is_idle(now) || Arc::strong_count(&self.full_speed_guards) > 1 {
             return Duration::ZERO;
         }

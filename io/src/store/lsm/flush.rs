@@ -24,7 +24,7 @@ pub(super) struct Frozen {
 }
 
 impl Frozen {
-    pub fn buffer(&self) -> &Buffer {
+    pub(super) fn buffer(&self) -> &Buffer {
         &self.buffer
     }
 }
@@ -46,14 +46,14 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Ends the flush, and lets other work pause again.
-    pub fn end(&self, outcome: Result<(), StoreError>) {
+    pub(super) fn end(&self, outcome: Result<(), StoreError>) {
         let mut full_speed = self.full_speed();
         *full_speed = None;
         self.outcome.get_or_init(|| outcome);
     }
 
     /// Returns whether the handle is blocked until the flush ends.
-    pub fn is_awaited(&self) -> bool {
+    pub(super) fn is_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::Relaxed)
     }
 
@@ -63,24 +63,24 @@ impl Progress {
 }
 
 impl Flush {
-    pub fn new(buffer: Buffer, freeing: Freeing, progress: Arc<Progress>) -> Flush {
+    pub(super) fn new(buffer: Buffer, freeing: Freeing, progress: Arc<Progress>) -> Flush {
         Flush { frozen: Arc::new(Frozen { buffer, freeing }), progress, is_at_full_speed: false }
     }
 
-    pub fn share(&self) -> Arc<Frozen> {
+    pub(super) fn share(&self) -> Arc<Frozen> {
         Arc::clone(&self.frozen)
     }
 
-    pub fn buffer(&self) -> &Buffer {
+    pub(super) fn buffer(&self) -> &Buffer {
         &self.frozen.buffer
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         self.progress.outcome.get().is_some()
     }
 
     /// Ends the pauses of this flush, and of all work that it waits for.
-    pub fn unthrottle(&mut self, budget: &CpuBudget) {
+    pub(super) fn unthrottle(&mut self, budget: &CpuBudget) {
         if !std::mem::replace(&mut self.is_at_full_speed, true) {
             let mut full_speed = self.progress.full_speed();
             *full_speed = (!self.has_ended()).then(|| budget.full_speed());
@@ -88,7 +88,7 @@ impl Flush {
     }
 
     /// Ends the pauses, and waits until the buffer is durable.
-    pub fn wait(&mut self, budget: &CpuBudget) -> Result<(), StoreError> {
+    pub(super) fn wait(&mut self, budget: &CpuBudget) -> Result<(), StoreError> {
         self.unthrottle(budget);
         self.progress.is_awaited.store(true, Ordering::Relaxed);
         self.progress.outcome.wait().clone()

@@ -55,7 +55,7 @@ impl Default for Gaps {
 
 impl Gaps {
     /// Takes the puts of a batch out of all ranges. No view of that batch may exist yet.
-    pub fn note(&self, writes: &WriteSet, batch: u64) {
+    pub(super) fn note(&self, writes: &WriteSet, batch: u64) {
         let state = &mut *self.state();
         state.batch = batch;
         for gaps in [&mut state.gaps, &mut state.suspects] {
@@ -64,7 +64,7 @@ impl Gaps {
     }
 
     /// Forgets the ranges that were not used for long, because each costs every batch some time.
-    pub fn age(&self) {
+    pub(super) fn age(&self) {
         let state = &mut *self.state();
         for gaps in [&mut state.gaps, &mut state.suspects] {
             gaps.iter_mut().for_each(|gap| gap.age += 1);
@@ -73,7 +73,7 @@ impl Gaps {
     }
 
     /// Like [`Read::scan_borrowed`] of `store`, which shows the state after `batch`.
-    pub fn scan(
+    pub(super) fn scan(
         &self,
         (store, batch): (&impl Read, u64),
         (start, end): (&[u8], &[u8]),

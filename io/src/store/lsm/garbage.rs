@@ -26,7 +26,7 @@ pub(super) struct Neighbors<'a> {
 impl Neighbors<'_> {
     /// Returns whether an entry can go: a newer one hides it, or it is a tombstone that hides none.
     /// Any set of such entries can go at once.
-    pub fn make_garbage(&self, key: &[u8], is_tombstone: bool) -> Result<bool> {
+    pub(super) fn make_garbage(&self, key: &[u8], is_tombstone: bool) -> Result<bool> {
         Ok(have(self.newer, key)? || (is_tombstone && !have(self.older, key)?))
     }
 }
@@ -53,7 +53,7 @@ pub(super) struct Samples(HashMap<u64, Vec<Sample>>);
 impl Samples {
     /// Forgets the tables that are gone, and samples up to `tables_max` new ones. Returns whether
     /// all tables are sampled.
-    pub fn update(&mut self, runs: &[Run], tables_max: usize) -> Result<bool> {
+    pub(super) fn update(&mut self, runs: &[Run], tables_max: usize) -> Result<bool> {
         let mut earlier = std::mem::take(&mut self.0);
         let mut missing = 0;
         for table in runs.iter().flatten() {
@@ -69,7 +69,7 @@ impl Samples {
     }
 
     /// Returns the estimated size of the garbage in a table. It is 0 if the table has none.
-    pub fn garbage_bytes(&self, table: &Table, neighbors: Neighbors<'_>) -> Result<u64> {
+    pub(super) fn garbage_bytes(&self, table: &Table, neighbors: Neighbors<'_>) -> Result<u64> {
         let mut found = 0;
         for sample in self.0.get(&table.id()).into_iter().flatten() {
             found += u64::from(neighbors.make_garbage(&sample.key, sample.is_tombstone)?);

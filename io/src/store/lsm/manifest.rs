@@ -48,7 +48,7 @@ pub(super) struct Manifest {
 
 impl Manifest {
     /// Reads and verifies the list of the tree in `directory`.
-    pub fn read(directory: &Path) -> Result<Manifest, StoreError> {
+    pub(super) fn read(directory: &Path) -> Result<Manifest, StoreError> {
         let current = directory.join(CURRENT);
         let named = decode_current(&fs::read(&current).map_err(failed_at(&current))?);
         let (number, checksum) = named.ok_or_else(|| damaged(&current, "its length or its last byte is wrong"))?;
@@ -60,13 +60,13 @@ impl Manifest {
         Manifest::decode(number, &list).ok_or_else(|| damaged(&path, "it is no list of tables"))
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &ListedTable> {
+    pub(super) fn tables(&self) -> impl Iterator<Item = &ListedTable> {
         self.levels.iter().flatten().flatten()
     }
 
     /// Makes this the next list of the tree in `directory`, atomically and durably. The tree must
     /// not be changed until it is opened again.
-    pub fn write_next(&self, directory: &Path) -> io::Result<()> {
+    pub(super) fn write_next(&self, directory: &Path) -> io::Result<()> {
         let (number, list) = (self.number + 1, self.encode()?);
         let draft = directory.join(DRAFT);
         write_synced(&list_path(directory, number), &list)?;

@@ -90,7 +90,7 @@ pub(super) struct Opener {
 
 impl Opener {
     /// Opens the tree, whose list must be verified. Deletes the tables that the list does not name.
-    pub fn open(&self) -> Result<AnyTree, StoreError> {
+    pub(super) fn open(&self) -> Result<AnyTree, StoreError> {
         use CompressionType::{Lz4, None};
         layout::remove_leftovers(&self.path)?;
         layout::hide_strays(&self.path)?;

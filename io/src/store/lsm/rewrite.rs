@@ -26,7 +26,7 @@ pub(super) enum Edit {
 impl Edit {
     /// Changes a list. Returns false if a flush or a compaction has changed the same tables
     /// meanwhile.
-    pub fn apply(&self, manifest: &mut Manifest) -> bool {
+    pub(super) fn apply(&self, manifest: &mut Manifest) -> bool {
         match self {
             Edit::Shrink(replaced) => {
                 let found = manifest.tables().filter(|table| replaced.contains_key(&table.id)).count();
@@ -43,7 +43,7 @@ impl Edit {
     }
 
     /// Returns whether this edit has written a table.
-    pub fn has_written(&self, id: u64) -> bool {
+    pub(super) fn has_written(&self, id: u64) -> bool {
         let has = |runs: &[Vec<ListedTable>]| runs.iter().flatten().any(|table| table.id == id);
         match self {
             Edit::Shrink(replaced) => replaced.values().flatten().any(|table| table.id == id),
@@ -62,14 +62,14 @@ pub(super) struct Rewrite<'a> {
 
 impl Rewrite<'_> {
     /// Writes a table of the run at `at` again, without its garbage.
-    pub fn shrink(&mut self, at: usize, table: &Table) -> Result<Run> {
+    pub(super) fn shrink(&mut self, at: usize, table: &Table) -> Result<Run> {
         self.write(table.entries()?, Neighbors { newer: &self.runs[..at], older: &self.runs[at + 1..] })
     }
 
     /// Takes a step to merge the two smallest adjacent runs among the first `count`, which are
     /// those of level 0. The first table of the newer run moves into the older run, as far as
     /// `bytes_max` allows. Returns `None` if even one table of each run is too much.
-    pub fn compaction_step(&mut self, count: usize, bytes_max: u64) -> Result<Option<Edit>> {
+    pub(super) fn compaction_step(&mut self, count: usize, bytes_max: u64) -> Result<Option<Edit>> {
         let runs = self.runs;
         let bytes = |tables: &[Table]| tables.iter().map(Table::bytes).sum::<u64>();
         let Some(at) = (1..count).min_by_key(|at| bytes(&runs[at - 1]) + bytes(&runs[*at])) else { return Ok(None) };

@@ -42,22 +42,22 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub fn new(space: DiskBudget) -> Throttle {
+    pub(super) fn new(space: DiskBudget) -> Throttle {
         let (tables, budget, floor, is_stopped) = Default::default();
         Throttle { tables, budget, space, floor, is_stopped }
     }
 
     /// Names the tree whose tables are sent to the disk.
-    pub fn follow(&self, tree: &Path, table_ids: SequenceNumberCounter) {
+    pub(super) fn follow(&self, tree: &Path, table_ids: SequenceNumberCounter) {
         *self.tables.lock().unwrap_or_else(PoisonError::into_inner) = Some((tree.to_owned(), table_ids));
     }
 
-    pub fn space(&self) -> &DiskBudget {
+    pub(super) fn space(&self) -> &DiskBudget {
         &self.space
     }
 
     /// Runs work whose steps fail when less than `floor_bytes` are free.
-    pub fn with_floor<T>(&self, floor_bytes: u64, work: impl FnOnce() -> T) -> T {
+    pub(super) fn with_floor<T>(&self, floor_bytes: u64, work: impl FnOnce() -> T) -> T {
         let set = |floor| *self.floor.lock().unwrap_or_else(PoisonError::into_inner) = floor;
         set(Some((thread::current().id(), floor_bytes)));
         let done = work();
@@ -65,17 +65,17 @@ impl Throttle {
         done
     }
 
-    pub fn budget(&self) -> &CpuBudget {
+    pub(super) fn budget(&self) -> &CpuBudget {
         &self.budget
     }
 
     /// Makes compactions fail, so that the store closes quickly.
-    pub fn stop_compactions(&self) {
+    pub(super) fn stop_compactions(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
     /// Returns the steps of one flush or compaction.
-    pub fn steps(self: &Arc<Self>) -> Steps {
+    pub(super) fn steps(self: &Arc<Self>) -> Steps {
         let floor = *self.floor.lock().unwrap_or_else(PoisonError::into_inner);
         let floor_bytes = floor.filter(|(thread, _)| *thread == thread::current().id()).map(|(_, bytes)| bytes);
         Steps {
@@ -90,7 +90,7 @@ impl Throttle {
 
     /// Returns a filter that keeps all pairs. It is the only code that fjall calls during a
     /// compaction.
-    pub fn of_compactions(self: &Arc<Self>) -> Arc<dyn Factory> {
+    pub(super) fn of_compactions(self: &Arc<Self>) -> Arc<dyn Factory> {
         Arc::new(CompactionFilters(Arc::clone(self)))
     }
 
@@ -119,7 +119,7 @@ pub(super) struct Steps {
 
 impl Steps {
     /// Counts a pair of this size, and ends the step if it is complete.
-    pub fn count(&mut self, bytes: usize) {
+    pub(super) fn count(&mut self, bytes: usize) {
         self.bytes += PAIR_BYTES + bytes;
         if self.bytes < STEP_BYTES {
             return;
@@ -136,7 +136,7 @@ impl Steps {
 
     /// Like [`Steps::count`], for work that can be given up. Fails if the store closes, or if the
     /// disk has too little space.
-    pub fn count_or_stop(&mut self, bytes: usize) -> io::Result<()> {
+    pub(super) fn count_or_stop(&mut self, bytes: usize) -> io::Result<()> {
         if self.throttle.is_stopped.load(Ordering::Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }

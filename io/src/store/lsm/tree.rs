@@ -88,7 +88,7 @@ pub(super) enum Installed {
 }
 
 impl Tree {
-    pub fn open(opener: Opener) -> Result<Tree, StoreError> {
+    pub(super) fn open(opener: Opener) -> Result<Tree, StoreError> {
         let files = opener.open()?;
         let seqno = files.get_highest_persisted_seqno().map_or(0, |seqno| seqno + 1);
         opener.next_seqno.set(seqno);
@@ -107,25 +107,25 @@ impl Tree {
         })
     }
 
-    pub fn throttle(&self) -> &Arc<Throttle> {
+    pub(super) fn throttle(&self) -> &Arc<Throttle> {
         &self.opener.throttle
     }
 
-    pub fn budget(&self) -> &CpuBudget {
+    pub(super) fn budget(&self) -> &CpuBudget {
         self.throttle().budget()
     }
 
-    pub fn space(&self) -> &DiskBudget {
+    pub(super) fn space(&self) -> &DiskBudget {
         self.throttle().space()
     }
 
     /// Returns a reader for which each call uses the latest version.
-    pub fn latest(&self) -> Reader<'_> {
+    pub(super) fn latest(&self) -> Reader<'_> {
         Reader { tree: self, seqno: SeqNo::MAX }
     }
 
     /// Returns a view of the present version.
-    pub fn view(self: &Arc<Self>) -> TreeView {
+    pub(super) fn view(self: &Arc<Self>) -> TreeView {
         let mut views = self.views();
         let seqno = Arc::new(self.opener.visible_seqno.get());
         views.push(Arc::downgrade(&seqno));
@@ -133,45 +133,45 @@ impl Tree {
     }
 
     /// Returns whether a view was opened before the last flush. It may read what is garbage by now.
-    pub fn has_old_views(&self) -> bool {
+    pub(super) fn has_old_views(&self) -> bool {
         self.oldest_needed() < self.flushed_seqno.load(Ordering::Acquire)
     }
 
     /// Returns the runs of each level.
-    pub fn levels(&self) -> Vec<Vec<Run>> {
+    pub(super) fn levels(&self) -> Vec<Vec<Run>> {
         hidden_api::levels(&self.files())
     }
 
     /// Returns a number that grows with each change of the tables.
-    pub fn changes(&self) -> u64 {
+    pub(super) fn changes(&self) -> u64 {
         self.opener.visible_seqno.get() + self.edits.load(Ordering::Relaxed)
     }
 
     /// Returns the number of flushes that wait for a compaction.
-    pub fn uncompacted_flushes(&self) -> usize {
+    pub(super) fn uncompacted_flushes(&self) -> usize {
         self.files().l0_run_count()
     }
 
     /// Notes that a buffer is flushed because it is full.
-    pub fn note_full_buffer(&self) {
+    pub(super) fn note_full_buffer(&self) {
         *locked(&self.filled_at) = Some(Instant::now());
     }
 
-    pub fn is_quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         locked(&self.filled_at).is_none_or(|filled_at| filled_at.elapsed() >= QUIET_AFTER)
     }
 
     /// Notes that the store is in lasting use. The temporary copy of a store keeps its garbage.
-    pub fn note_maintained(&self) {
+    pub(super) fn note_maintained(&self) {
         self.is_maintained.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_maintained(&self) -> bool {
+    pub(super) fn is_maintained(&self) -> bool {
         self.is_maintained.load(Ordering::Relaxed)
     }
 
     /// Returns why a buffer cannot be flushed now, if so.
-    pub fn check_room_for(&self, buffer: &Buffer) -> Result<(), StoreError> {
+    pub(super) fn check_room_for(&self, buffer: &Buffer) -> Result<(), StoreError> {
         if self.space().allows_flush(buffer.bytes()) && self.uncompacted_flushes() < RUNS_MAX {
             return Ok(());
         }
@@ -179,7 +179,7 @@ impl Tree {
     }
 
     /// Adds all changes of a buffer, atomically and durably. Only one thread may call this.
-    pub fn flush(&self, buffer: &Buffer) -> Result<(), StoreError> {
+    pub(super) fn flush(&self, buffer: &Buffer) -> Result<(), StoreError> {
         let _flushing = locked(&self.flushing);
         // The list on disk is newer than this tree, and a flush would overwrite it.
         if let Some(error) = self.broken.get() {
@@ -223,12 +223,12 @@ impl Tree {
 
     /// Keeps flushes from ending until the guard is dropped.
     #[cfg(test)]
-    pub fn block_flushes(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn block_flushes(&self) -> MutexGuard<'_, ()> {
         locked(&self.flushing)
     }
 
     /// Does the most urgent compaction, if the disk has space for it.
-    pub fn compact(&self) -> Result<Compacted, StoreError> {
+    pub(super) fn compact(&self) -> Result<Compacted, StoreError> {
         let files = self.files();
         let flushes =
             if files.disk_space() >= FIRST_LEVEL_BYTES { FLUSHES_PER_LARGE_COMPACTION } else { FLUSHES_PER_COMPACTION };
@@ -248,7 +248,7 @@ impl Tree {
     }
 
     /// Lets `write` write the tables of an edit. Returns `None` if it ran out of space.
-    pub fn rewrite<T>(
+    pub(super) fn rewrite<T>(
         &self,
         runs: &[Run],
         write: impl FnOnce(&mut Rewrite<'_>) -> lsm_tree::Result<T>,
@@ -291,7 +291,7 @@ impl Tree {
     }
 
     /// Writes the edited list of tables, and opens the tree again, which deletes the replaced ones.
-    pub fn install(&self, edit: &Edit) -> Result<Installed, StoreError> {
+    pub(super) fn install(&self, edit: &Edit) -> Result<Installed, StoreError> {
         let full_speed = self.budget().full_speed();
         let _flushing = locked(&self.flushing);
         drop(full_speed);
@@ -319,7 +319,7 @@ impl Tree {
     }
 
     /// Deletes the tables that were compacted, unless a view needs them.
-    pub fn free_old_versions(&self) -> Result<(), StoreError> {
+    pub(super) fn free_old_versions(&self) -> Result<(), StoreError> {
         hidden_api::free_old_versions(&self.files(), self.oldest_needed()).map_err(|error| self.failed(error))
     }
 
@@ -373,11 +373,11 @@ pub(super) struct TreeView {
 }
 
 impl TreeView {
-    pub fn note_use(&self) {
+    pub(super) fn note_use(&self) {
         self.tree.budget().note_use();
     }
 
-    pub fn reader(&self) -> Reader<'_> {
+    pub(super) fn reader(&self) -> Reader<'_> {
         Reader { seqno: *self.seqno, ..self.tree.latest() }
     }
 }

@@ -3,7 +3,8 @@
 mod supervisor;
 
 pub(crate) use supervisor::Order;
-pub use supervisor::{RunWithParentArgs, run_with_parent};
+pub(crate) use supervisor::RunWithParentArgs;
+pub use supervisor::run_with_parent;
 
 use std::ffi::OsString;
 use std::io;

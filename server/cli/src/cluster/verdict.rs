@@ -18,7 +18,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub fn of(status: &StatusResponse) -> Verdict {
+    pub(super) fn of(status: &StatusResponse) -> Verdict {
         let mut problems = Vec::new();
         let mut name = |state: &str, is_so: &dyn Fn(&Member) -> bool| {
             let names: Vec<&str> = status.members.iter().filter(|it| is_so(it)).map(|it| it.name.as_str()).collect();

@@ -33,7 +33,7 @@ fn path() -> Option<PathBuf> {
 }
 
 impl Saved {
-    pub fn read() -> Result<Saved, Failure> {
+    pub(super) fn read() -> Result<Saved, Failure> {
         // A service may have a home that it cannot enter.
         let Some(path) = path().filter(|path| path.exists()) else { return Ok(Saved::default()) };
         let read = drey_text::read_file(&path, BYTES_MAX).and_then(|text| Ok(serde_json::from_str(&text)?));
@@ -42,7 +42,7 @@ impl Saved {
     }
 
     /// Changes the file. Other processes wait meanwhile.
-    pub fn change(change: impl FnOnce(&mut Saved) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn change(change: impl FnOnce(&mut Saved) -> Result<(), Failure>) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::local("cannot save the contexts", &error);
         let path = path().ok_or_else(|| failed(io::Error::new(ErrorKind::NotFound, "the variable HOME is not set")))?;
         let directory = path.with_file_name("");
@@ -57,7 +57,7 @@ impl Saved {
         private_files::follow_links(&path).and_then(replace).map_err(failed)
     }
 
-    pub fn find(&self, name: &str) -> Result<&Connection, Failure> {
+    pub(super) fn find(&self, name: &str) -> Result<&Connection, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let names = self.contexts.keys().cloned().collect::<Vec<_>>().join(", ");
             let why =

@@ -10,14 +10,14 @@ use signal_hook::iterator::Signals;
 
 /// The terminal in single-key mode. Dropping this restores the previous mode.
 #[derive(Debug)]
-pub struct Keys {
+pub(super) struct Keys {
     before: Termios,
 }
 
 impl Keys {
     /// Sends each pressed key to `events` from now on. Returns none if stdin or stdout is not a
     /// terminal.
-    pub fn listen<T: From<u8> + Send + 'static>(events: Sender<T>) -> Option<Keys> {
+    pub(super) fn listen<T: From<u8> + Send + 'static>(events: Sender<T>) -> Option<Keys> {
         if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
             return None;
         }

@@ -12,7 +12,7 @@ use drey_client::{Client, Error, Scan};
 use tokio::runtime::Runtime;
 
 /// The bucket that the clients write to.
-pub const BUCKET: &str = "demo";
+pub(super) const BUCKET: &str = "demo";
 
 const WRITERS: u64 = 16;
 
@@ -44,7 +44,7 @@ struct Statistics {
 
 /// The writes since the last report.
 #[derive(Debug, Default)]
-pub struct Report {
+pub(super) struct Report {
     /// How many writes were acknowledged.
     pub writes: u64,
     /// The 99th percentile of their latency; none if there were no writes.
@@ -53,7 +53,7 @@ pub struct Report {
 
 /// The running writers.
 #[derive(Debug)]
-pub struct Load {
+pub(super) struct Load {
     statistics: Arc<Mutex<Statistics>>,
     leader: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -63,7 +63,7 @@ pub struct Load {
 
 /// The result of reading all keys back.
 #[derive(Debug)]
-pub struct Verification {
+pub(super) struct Verification {
     /// How many writes were acknowledged.
     pub acknowledged: u64,
     /// How many keys do not have the value that was acknowledged last.
@@ -74,7 +74,7 @@ pub struct Verification {
 
 impl Load {
     /// Starts the writers. Blocks until their bucket exists.
-    pub fn start(addresses: &[String]) -> Result<Load, Error> {
+    pub(super) fn start(addresses: &[String]) -> Result<Load, Error> {
         let runtime = runtime();
         let client = connect(addresses)?;
         runtime.block_on(create_bucket(&client))?;
@@ -90,7 +90,7 @@ impl Load {
     }
 
     /// Returns the writes since the last call.
-    pub fn report(&self) -> Report {
+    pub(super) fn report(&self) -> Report {
         let mut latencies = std::mem::take(&mut lock(&self.statistics).latencies);
         latencies.sort_unstable();
         let p99 = latencies.get((latencies.len() * 99).div_ceil(100).saturating_sub(1)).copied();
@@ -98,12 +98,12 @@ impl Load {
     }
 
     /// Returns the id of the node that leads the bucket's group, or 0 if it is not known yet.
-    pub fn leader(&self) -> u64 {
+    pub(super) fn leader(&self) -> u64 {
         self.leader.load(Ordering::Relaxed)
     }
 
     /// Stops the writers, and reads back what they wrote.
-    pub fn verify(self) -> Result<Verification, Error> {
+    pub(super) fn verify(self) -> Result<Verification, Error> {
         self.stop.store(true, Ordering::Relaxed);
         let writers = self.thread.join().expect("writers do not panic");
         // The writers' client cannot be used again: its connections ended with the runtime of their

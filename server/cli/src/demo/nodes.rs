@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub(super) enum State {
     /// It runs.
     Up,
     /// It was killed with SIGKILL, or ended by itself.
@@ -37,7 +37,7 @@ pub enum State {
 
 /// One node.
 #[derive(Debug)]
-pub struct Node {
+pub(super) struct Node {
     /// `n1` and so on.
     pub name: String,
     /// The address that it listens on.
@@ -51,25 +51,25 @@ pub struct Node {
 
 impl Node {
     /// Returns the id of its process.
-    pub fn id(&self) -> u32 {
+    pub(super) fn id(&self) -> u32 {
         self.process.id()
     }
 
     /// Kills the process at once, like a power cut.
-    pub fn kill(&mut self) {
+    pub(super) fn kill(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
         self.state = State::Dead;
     }
 
     /// Freezes the process, like a machine that hangs.
-    pub fn freeze(&mut self) {
+    pub(super) fn freeze(&mut self) {
         self.signal(Signal::STOP);
         self.state = State::Frozen;
     }
 
     /// Continues a frozen process, or starts a dead node again with its files.
-    pub fn bring_back(&mut self) -> io::Result<()> {
+    pub(super) fn bring_back(&mut self) -> io::Result<()> {
         match self.state {
             State::Up => return Ok(()),
             State::Frozen => self.signal(Signal::CONT),
@@ -80,7 +80,7 @@ impl Node {
     }
 
     /// Checks whether the process has ended by itself. The error has its last log lines.
-    pub fn check(&mut self) -> Result<(), String> {
+    pub(super) fn check(&mut self) -> Result<(), String> {
         if self.state != State::Up {
             return Ok(());
         }
@@ -119,7 +119,7 @@ impl Drop for Node {
 }
 
 /// Starts all nodes, with their data below `directory`.
-pub fn start_all(directory: &Path) -> io::Result<Vec<Node>> {
+pub(super) fn start_all(directory: &Path) -> io::Result<Vec<Node>> {
     let members: Vec<(String, String)> = choose_ports(directory)?
         .iter()
         .enumerate()

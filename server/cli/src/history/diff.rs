@@ -98,7 +98,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    pub fn print(&self, output: &mut Output) -> io::Result<()> {
+    pub(super) fn print(&self, output: &mut Output) -> io::Result<()> {
         #[derive(Serialize)]
         struct Line<'a> {
             key: JsonBytes<'a>,
@@ -154,7 +154,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub fn add(&mut self, difference: &Difference) {
+    pub(super) fn add(&mut self, difference: &Difference) {
         match (&difference.before, &difference.after) {
             (None, _) => self.added += 1,
             (_, None) => self.deleted += 1,
@@ -162,7 +162,7 @@ impl Counts {
         }
     }
 
-    pub fn total(self) -> u64 {
+    pub(super) fn total(self) -> u64 {
         self.added + self.changed + self.deleted
     }
 }
@@ -182,7 +182,12 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    pub fn new(context: &Context, selection: &Selection, before: u64, after: u64) -> Result<Differences, Failure> {
+    pub(super) fn new(
+        context: &Context,
+        selection: &Selection,
+        before: u64,
+        after: u64,
+    ) -> Result<Differences, Failure> {
         let rest = Some(selection.range()?).filter(|_| before != after);
         let [before, after] = [before, after].map(|version| State {
             version,
@@ -193,7 +198,7 @@ impl Differences {
         Ok(Differences { bucket: context.client.bucket(&selection.bucket), before, after })
     }
 
-    pub async fn next(&mut self, context: &Context) -> Result<Option<Difference>, Failure> {
+    pub(super) async fn next(&mut self, context: &Context) -> Result<Option<Difference>, Failure> {
         loop {
             for state in [&mut self.before, &mut self.after] {
                 state.fetch(&self.bucket).await.map_err(|error| failed(context, "read", self.bucket.name(), &error))?;

@@ -24,7 +24,7 @@ pub(crate) struct PartLine<'a> {
 }
 
 impl PartLine<'_> {
-    pub fn new(part: &Part, version: Option<u64>) -> PartLine<'_> {
+    pub(crate) fn new(part: &Part, version: Option<u64>) -> PartLine<'_> {
         PartLine { key: JsonBytes(part.key.as_bytes()), collection: part.into(), version, ttl_ms: part.ttl_ms }
     }
 }

@@ -28,7 +28,7 @@ const GAPS_SHOWN: usize = 20;
 
 /// The directories of a node.
 #[derive(Debug, Args)]
-pub struct FilesArgs {
+pub(crate) struct FilesArgs {
     /// Data directory of the node
     #[arg(long, env = "DREY_DATA_DIR", value_name = "DIR", default_value = "drey-data", hide_env_values = true)]
     data_dir: PathBuf,
@@ -71,7 +71,7 @@ pub struct RecoverArgs {
 
 /// Subcommands of `drey recover`.
 #[derive(Debug, Subcommand)]
-pub enum RecoverCommand {
+pub(crate) enum RecoverCommand {
     /// Find the node that should continue after the majority was lost for good
     ///
     /// It compares the data of stopped nodes, and changes nothing.

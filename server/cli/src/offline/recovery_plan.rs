@@ -24,7 +24,7 @@ const DATA_DIR_DEFAULT: &str = "drey-data";
 
 /// Arguments of `drey recover plan`.
 #[derive(Debug, Args)]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// Data directory of a stopped node, or a copy of it; several to compare them
     #[arg(long, value_name = "DIR")]
     data_dir: Vec<PathBuf>,

@@ -15,18 +15,18 @@ pub(super) struct SavedFile {
 }
 
 impl SavedFile {
-    pub fn create(path: PathBuf) -> SavedFile {
+    pub(super) fn create(path: PathBuf) -> SavedFile {
         SavedFile { file: private_files::options().write(true).create_new(true).open(&path).map(BufWriter::new), path }
     }
 
-    pub fn write(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {
+    pub(super) fn write(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {
         if let Ok(Err(error)) = self.file.as_mut().map(write) {
             self.file = Err(error);
         }
     }
 
     /// Makes the file durable, or returns its first error.
-    pub fn sync(&mut self) -> Result<(), Failure> {
+    pub(super) fn sync(&mut self) -> Result<(), Failure> {
         self.write(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
         self.file.as_ref().map(drop).map_err(|error| {
             let what = format!("cannot write {}", self.path.display());

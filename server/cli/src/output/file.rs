@@ -35,7 +35,7 @@ impl Draft {
 
 impl OutputFile {
     /// Begins a file. `-` means stdout.
-    pub fn create(path: &Path) -> io::Result<OutputFile> {
+    pub(crate) fn create(path: &Path) -> io::Result<OutputFile> {
         if path.as_os_str() == "-" {
             return Ok(OutputFile { file: File::from(io::stdout().as_fd().try_clone_to_owned()?), draft: None });
         }
@@ -48,36 +48,36 @@ impl OutputFile {
     }
 
     /// Continues a kept draft after its first `bytes`.
-    pub fn resume(path: &Path, bytes: u64) -> io::Result<OutputFile> {
+    pub(crate) fn resume(path: &Path, bytes: u64) -> io::Result<OutputFile> {
         let draft = Draft { is_kept: true, ..Draft::of(path)? };
         Ok(OutputFile { file: open_at(&draft.path, bytes)?, draft: Some(draft) })
     }
 
     /// Continues a file that was begun without a draft.
-    pub fn resume_in_place(path: &Path, bytes: u64) -> io::Result<OutputFile> {
+    pub(crate) fn resume_in_place(path: &Path, bytes: u64) -> io::Result<OutputFile> {
         Ok(OutputFile { file: open_at(path, bytes)?, draft: None })
     }
 
-    pub fn is_draft(&self) -> bool {
+    pub(crate) fn is_draft(&self) -> bool {
         self.draft.is_some()
     }
 
     /// Leaves the draft in place if the command fails, for [`OutputFile::resume`].
-    pub fn keep_draft(&mut self) {
+    pub(crate) fn keep_draft(&mut self) {
         if let Some(draft) = &mut self.draft {
             draft.is_kept = true;
         }
     }
 
     /// Removes the draft, even if it was to be kept.
-    pub fn discard(mut self) {
+    pub(crate) fn discard(mut self) {
         if let Some(draft) = &mut self.draft {
             draft.is_kept = false;
         }
     }
 
     /// Removes the draft if a signal ends this process.
-    pub fn discard_after_signal(&self) -> io::Result<()> {
+    pub(crate) fn discard_after_signal(&self) -> io::Result<()> {
         let Some(path) = self.draft.as_ref().map(|draft| draft.path.clone()) else { return Ok(()) };
         let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
         thread::Builder::new().name("drey-signals".to_owned()).spawn(move || {
@@ -90,7 +90,7 @@ impl OutputFile {
     }
 
     /// Replaces the earlier file, whose permissions the new one gets.
-    pub fn complete(mut self) -> io::Result<()> {
+    pub(crate) fn complete(mut self) -> io::Result<()> {
         let Some(draft) = &self.draft else { return Ok(()) };
         private_files::keep_permissions(&self.file, &draft.final_path);
         self.file.sync_all()?;

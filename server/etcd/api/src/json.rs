@@ -19,14 +19,14 @@ const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, LENIENT);
 /// A value of JSON that is no list, object or null.
 #[derive(Serialize)]
 #[serde(untagged)]
-pub enum Scalar {
+pub(crate) enum Scalar {
     Bool(bool),
     Number(i128),
     Text(String),
 }
 
 /// The form of the fields of a type.
-pub trait Form<T> {
+pub(crate) trait Form<T> {
     const EXPECTED: &str;
 
     fn read(scalar: Scalar) -> Option<T>;
@@ -34,7 +34,7 @@ pub trait Form<T> {
 }
 
 /// The form of all types but enums.
-pub struct Plain;
+pub(crate) struct Plain;
 
 macro_rules! forms {
     ($($form:ty, $type:ty, $expected:expr, { $($case:pat => $read:expr),* }, |$value:ident| $write:expr;)*) => {
@@ -89,20 +89,20 @@ fn from_base64(text: String) -> Option<Bytes> {
 }
 
 /// A field in the form `F`.
-pub struct One<F>(PhantomData<F>);
+pub(crate) struct One<F>(PhantomData<F>);
 
 /// A repeated field in the form `F`.
-pub struct Many<F>(PhantomData<F>);
+pub(crate) struct Many<F>(PhantomData<F>);
 
 impl<F> One<F> {
-    pub fn serialize<T, S: Serializer>(value: &T, out: S) -> Result<S::Ok, S::Error>
+    pub(crate) fn serialize<T, S: Serializer>(value: &T, out: S) -> Result<S::Ok, S::Error>
     where
         F: Form<T>,
     {
         F::write(value).serialize(out)
     }
 
-    pub fn deserialize<'de, T: Default, D: Deserializer<'de>>(input: D) -> Result<T, D::Error>
+    pub(crate) fn deserialize<'de, T: Default, D: Deserializer<'de>>(input: D) -> Result<T, D::Error>
     where
         F: Form<T>,
     {
@@ -111,14 +111,14 @@ impl<F> One<F> {
 }
 
 impl<F> Many<F> {
-    pub fn serialize<T, S: Serializer>(values: &[T], out: S) -> Result<S::Ok, S::Error>
+    pub(crate) fn serialize<T, S: Serializer>(values: &[T], out: S) -> Result<S::Ok, S::Error>
     where
         F: Form<T>,
     {
         out.collect_seq(values.iter().map(F::write))
     }
 
-    pub fn deserialize<'de, T, D: Deserializer<'de>>(input: D) -> Result<Vec<T>, D::Error>
+    pub(crate) fn deserialize<'de, T, D: Deserializer<'de>>(input: D) -> Result<Vec<T>, D::Error>
     where
         F: Form<T>,
     {
@@ -131,11 +131,11 @@ fn read<F: Form<T>, T, E: Error>(scalar: Scalar) -> Result<T, E> {
 }
 
 /// Reads a field that may be null.
-pub fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
+pub(crate) fn or_default<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
     Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
-pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

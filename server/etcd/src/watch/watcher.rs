@@ -40,7 +40,7 @@ pub(super) struct Watcher {
 pub(super) type Read = (Box<Watcher>, Result<Batch, Error>);
 
 impl Watcher {
-    pub fn new(id: i64, reader: keyspace::Watcher, request: &WatchCreateRequest) -> Box<Watcher> {
+    pub(super) fn new(id: i64, reader: keyspace::Watcher, request: &WatchCreateRequest) -> Box<Watcher> {
         Box::new(Watcher {
             id,
             reader,
@@ -54,7 +54,7 @@ impl Watcher {
     }
 
     /// `turns` limits the reads of a stream that reserve memory.
-    pub async fn read(mut self: Box<Self>, waits: bool, turns: Rc<Semaphore>) -> Read {
+    pub(super) async fn read(mut self: Box<Self>, waits: bool, turns: Rc<Semaphore>) -> Read {
         let _turn = if self.reader.is_behind() { turns.acquire().await.ok() } else { None };
         let until_progress = |heard_ms: u64| (heard_ms + PROGRESS_MS).saturating_sub(runtime::now().mono_ms);
         let wait_ms = self.heard_ms.map_or(WAIT.as_millis() as u64, until_progress).max(EARLY_MS_MAX);
@@ -68,7 +68,7 @@ impl Watcher {
 
     /// Returns the responses with some events, or with progress if that is due. The watcher must have
     /// all events up to the header's revision then.
-    pub fn responses(&mut self, header: Header, mut events: Vec<Event>) -> Vec<WatchResponse> {
+    pub(super) fn responses(&mut self, header: Header, mut events: Vec<Event>) -> Vec<WatchResponse> {
         events.retain(|event| if event.is_removal() { self.wants_removals } else { self.wants_puts });
         let now_ms = runtime::now().mono_ms;
         let is_due = self.heard_ms.is_some_and(|heard_ms| now_ms + EARLY_MS_MAX >= heard_ms + PROGRESS_MS);

@@ -13,14 +13,14 @@ use crate::value::Value;
 pub(crate) struct Room(usize);
 
 impl Room {
-    pub const WHOLE: Room = Room(TASK_REPLY_BYTES_MAX);
+    pub(crate) const WHOLE: Room = Room(TASK_REPLY_BYTES_MAX);
 
     /// Takes room for a string, before it is made.
-    pub fn take_string(&mut self, bytes: usize) -> Result<(), Refusal> {
+    pub(crate) fn take_string(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.take(Value::FRAME_BYTES + bytes)
     }
 
-    pub fn take_value(&mut self, value: &Value) -> Result<(), Refusal> {
+    pub(crate) fn take_value(&mut self, value: &Value) -> Result<(), Refusal> {
         self.take(value.size(Value::FRAME_BYTES))
     }
 

@@ -21,7 +21,7 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    pub fn new(keys: &[Bytes], kind: Kind, timeout_ms: u64) -> Wait {
+    pub(crate) fn new(keys: &[Bytes], kind: Kind, timeout_ms: u64) -> Wait {
         Wait { keys: keys.to_vec(), kind: kind.name().to_owned(), timeout_ms, last_arguments: Vec::new() }
     }
 }

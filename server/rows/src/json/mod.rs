@@ -60,7 +60,7 @@ fn is_row_in_brackets(head: &[u8]) -> bool {
 }
 
 impl Json {
-    pub fn new(options: &Options) -> Json {
+    pub(crate) fn new(options: &Options) -> Json {
         let dialect = match options.format {
             Some(Format::Rows) => Some(Dialect::Plain),
             Some(Format::Consul) => Some(Dialect::Consul),

@@ -34,7 +34,7 @@ pub(super) enum Dialect {
 pub(super) struct Fields<'a>(pub Vec<(String, &'a RawValue)>);
 
 impl Fields<'_> {
-    pub fn dialect(&self) -> Dialect {
+    pub(super) fn dialect(&self) -> Dialect {
         let has_flags =
             self.get("flags").is_some_and(|flags| flags == "null" || flags.trim_matches('"').parse::<f64>().is_ok());
         if self.get("create_revision").and(self.get("mod_revision")).is_some() {
@@ -46,15 +46,21 @@ impl Fields<'_> {
         }
     }
 
-    pub fn has(&self, role: Role, options: &Options) -> bool {
+    pub(super) fn has(&self, role: Role, options: &Options) -> bool {
         self.0.iter().any(|(name, _)| Role::of(name, options) == role)
     }
 
-    pub fn get(&self, wanted: &str) -> Option<&str> {
+    pub(super) fn get(&self, wanted: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| is_same(name, wanted)).map(|(_, json)| json.get())
     }
 
-    pub fn row(&self, dialect: Dialect, options: &Options, text: &Text, notes: &mut Notes) -> Result<Row, Error> {
+    pub(super) fn row(
+        &self,
+        dialect: Dialect,
+        options: &Options,
+        text: &Text,
+        notes: &mut Notes,
+    ) -> Result<Row, Error> {
         let (mut key, mut value, mut ttl, mut collection) = (None, None, None, None);
         for (name, json) in &self.0 {
             let place = match Role::of(name, options) {

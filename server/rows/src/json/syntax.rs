@@ -73,13 +73,13 @@ pub(super) struct Open {
 
 impl Open {
     /// Passes the opening bracket, which is the next byte.
-    pub fn enter(text: &mut Text, closing: u8) -> Open {
+    pub(super) fn enter(text: &mut Text, closing: u8) -> Open {
         text.consume(1);
         Open { closing, line: text.line(), has_items: false }
     }
 
     /// Goes to the next item, and begins a row there. Returns false after the closing bracket.
-    pub fn next_item(&mut self, text: &mut Text) -> Result<bool, Error> {
+    pub(super) fn next_item(&mut self, text: &mut Text) -> Result<bool, Error> {
         let mut next = text.skip_to_row(COMMENTS)?;
         let lacks_comma = std::mem::replace(&mut self.has_items, true) && next != Some(b',');
         if next == Some(b',') {
@@ -101,7 +101,7 @@ impl Open {
     }
 
     /// Goes to the value of an object's next member, and returns its name.
-    pub fn next_name(&mut self, text: &mut Text) -> Result<Option<String>, Error> {
+    pub(super) fn next_name(&mut self, text: &mut Text) -> Result<Option<String>, Error> {
         if !self.next_item(text)? {
             return Ok(None);
         }

@@ -68,7 +68,7 @@ fn number(column: &Option<String>) -> Option<usize> {
 
 impl Header {
     /// Returns the first line that names both columns.
-    pub fn find(head: &[u8], options: &Options) -> Option<Header> {
+    pub(super) fn find(head: &[u8], options: &Options) -> Option<Header> {
         let are_numbers = number(&options.key_column).and(number(&options.value_column)).is_some();
         let names = if are_numbers { &Options::default() } else { options };
         let has = |header: &Header, role, column| number(column).is_some() || !header.places(role, names).is_empty();
@@ -77,7 +77,7 @@ impl Header {
     }
 
     /// Returns the first row of a table without a header. The user must have numbered its columns.
-    pub fn first_row(head: &[u8], options: &Options) -> Result<Header, Error> {
+    pub(super) fn first_row(head: &[u8], options: &Options) -> Result<Header, Error> {
         if head.trim_ascii().is_empty() {
             return Err(Error::new(None, "the file is empty, and a table must name the columns `key` and `value`"));
         }
@@ -111,7 +111,7 @@ impl Header {
         Err(line.error(head, why).advise(format!("{NAME_COLUMNS}; without a header, their numbers, from 1")))
     }
 
-    pub fn columns(&self, head: &[u8], options: &Options) -> Result<Columns, Error> {
+    pub(super) fn columns(&self, head: &[u8], options: &Options) -> Result<Columns, Error> {
         if let Some(&place) = self.places(Role::OtherTtl, options).first() {
             let (why, advice) = other_ttl(&self.names[place]);
             return Err(self.error(head, why).advise(advice));
@@ -134,7 +134,7 @@ impl Header {
 
     /// Returns whether the header and most rows have spaces beside their first delimiter, as in
     /// `key, value`.
-    pub fn is_padded(&self, head: &[u8]) -> bool {
+    pub(super) fn is_padded(&self, head: &[u8]) -> bool {
         let mut padded = head[self.at..].split(|byte| is_line_end(*byte)).filter_map(|line| {
             let (before, after) = line.split_at(line.iter().position(|byte| *byte == self.delimiter)?);
             (after.len() > 1 && !is_rule(line)).then(|| before.ends_with(b" ") || after[1] == b' ')

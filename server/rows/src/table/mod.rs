@@ -27,7 +27,7 @@ pub(crate) fn has_header(head: &[u8], options: &Options) -> bool {
 
 impl Table {
     /// Reads up to the first row. `head` is the start of `text`.
-    pub fn open(head: &[u8], text: &mut Text, options: &Options, notes: &mut Notes) -> Result<Table, Error> {
+    pub(crate) fn open(head: &[u8], text: &mut Text, options: &Options, notes: &mut Notes) -> Result<Table, Error> {
         let found = Header::find(head, options);
         let has_header = found.is_some();
         let mut header = found.map_or_else(|| Header::first_row(head, options), Ok).map_err(|error| {

@@ -21,7 +21,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub fn new(delimiter: u8, is_padded: bool) -> Records {
+    pub(super) fn new(delimiter: u8, is_padded: bool) -> Records {
         let mut reader = ReaderBuilder::new().delimiter(delimiter).build();
         // It would remove a byte order mark from its first input, which may be a part of a key.
         reader.read_field(b"\n", &mut [0]);
@@ -29,7 +29,7 @@ impl Records {
     }
 
     /// Reads the cells of the next line that is not empty.
-    pub fn next(&mut self, text: &mut Text) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    pub(super) fn next(&mut self, text: &mut Text) -> Result<Option<Vec<Vec<u8>>>, Error> {
         if text.skip(is_line_end)?.is_none() {
             return Ok(None);
         }

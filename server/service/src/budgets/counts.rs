@@ -33,7 +33,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub fn new(limits: &Limits, share: Arc<Share>) -> Counts {
+    pub(super) fn new(limits: &Limits, share: Arc<Share>) -> Counts {
         Counts {
             calls: AtomicU64::new(0),
             leased: AtomicU64::new(0),

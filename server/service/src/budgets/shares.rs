@@ -109,7 +109,7 @@ impl Resource {
 pub(super) struct Usage([AtomicU64; Resource::ALL.len()]);
 
 impl Usage {
-    pub fn of(&self, resource: Resource) -> &AtomicU64 {
+    pub(super) fn of(&self, resource: Resource) -> &AtomicU64 {
         &self.0[resource as usize]
     }
 }
@@ -139,7 +139,7 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub fn new(tenant: Tenant, budgets: Arc<Budgets>) -> Share {
+    pub(super) fn new(tenant: Tenant, budgets: Arc<Budgets>) -> Share {
         let share = Share {
             tenant,
             budgets,
@@ -158,7 +158,7 @@ impl Share {
     }
 
     /// Applies the node's present limits.
-    pub fn resize(&self) {
+    pub(super) fn resize(&self) {
         let limits = &self.budgets.limits;
         self.requests.resize(self.tenant.share_of(limits.request_bytes.max()));
         self.replies.resize(self.tenant.share_of(limits.reply_bytes.max()));
@@ -168,7 +168,7 @@ impl Share {
     }
 
     /// Returns how much of a resource the tenant can take.
-    pub fn max(&self, resource: Resource) -> u64 {
+    pub(super) fn max(&self, resource: Resource) -> u64 {
         let max = self.budgets.limit_of(resource).max();
         match self.tenant {
             tenant if resource.is_of_node() => tenant.share_of(max),
@@ -181,7 +181,7 @@ impl Share {
     }
 
     /// Counts an amount, if the tenant and the node have room for it.
-    pub fn add(&self, resource: Resource, amount: u64) -> Result<(), Error> {
+    pub(super) fn add(&self, resource: Resource, amount: u64) -> Result<(), Error> {
         let (limit, max) = (self.budgets.limit_of(resource), self.max(resource));
         let refuse = |max: u64, whose: &str| {
             limit.refuse();
@@ -198,7 +198,7 @@ impl Share {
         Ok(())
     }
 
-    pub fn remove(&self, resource: Resource, amount: u64) {
+    pub(super) fn remove(&self, resource: Resource, amount: u64) {
         self.usage.of(resource).fetch_sub(amount, Relaxed);
         if resource.is_of_node() {
             self.budgets.usage.of(resource).fetch_sub(amount, Relaxed);

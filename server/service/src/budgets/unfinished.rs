@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use super::counts::add;
 
 /// A client that transfers nothing for this long is stalled.
-pub const STALLED_MS_MAX: u64 = 5_000;
+pub(super) const STALLED_MS_MAX: u64 = 5_000;
 
 /// The time within which a client must transfer all its unfinished data. A client that has
 /// transferred a part of the data gets that part of this time before it counts as stalled.
@@ -33,20 +33,20 @@ pub(super) struct Unfinished {
 
 impl Unfinished {
     /// Counts a transfer that starts now. Returns its generation.
-    pub fn begin(&self, bytes: usize) -> usize {
+    pub(super) fn begin(&self, bytes: usize) -> usize {
         let generation = self.younger.load(Relaxed);
         add(&self.started[generation], bytes as i64);
         generation
     }
 
     /// Counts bytes that were sent or received.
-    pub fn advance(&self, generation: usize, bytes: usize) {
+    pub(super) fn advance(&self, generation: usize, bytes: usize) {
         add(&self.transferred[generation], bytes as i64);
     }
 
     /// Removes bytes that will not be sent or received any more. They are not progress, so a client
     /// gains nothing by cancelling its calls.
-    pub fn cancel(&self, generation: usize, bytes: usize) {
+    pub(super) fn cancel(&self, generation: usize, bytes: usize) {
         add(&self.started[generation], -(bytes as i64));
     }
 }
@@ -60,7 +60,7 @@ pub(super) struct StallCheck {
 
 impl StallCheck {
     /// Returns whether the client has made too little progress since the older generation began.
-    pub fn is_stalled(&mut self, unfinished: &Unfinished, now_ms: u64) -> bool {
+    pub(super) fn is_stalled(&mut self, unfinished: &Unfinished, now_ms: u64) -> bool {
         let younger = unfinished.younger.load(Relaxed);
         let older = 1 - younger;
         let transferred = unfinished.transferred.each_ref().map(|transferred| transferred.load(Relaxed));

@@ -24,7 +24,7 @@ fn each_call_withstands_its_worst_inputs() {
     walk(|_| drey_etcd::internal::call_names().map(str::to_owned).collect(), store, inputs);
 }
 
-pub fn store(target: &Target) {
+pub(super) fn store(target: &Target) {
     let write = |row, request| target.grpc(&path(row), &[request], ALL).expect_served();
     write("Lease/LeaseGrant", LeaseGrantRequest { ttl: 86_400, id: LEASE }.encode_to_vec());
     for number in 0..LARGE_KEYS {
@@ -90,7 +90,7 @@ fn json(row: &str, path: &'static str, what: &str, body: String) -> Input {
     Input::new(row, format!("{what} in JSON"), send)
 }
 
-pub fn inputs() -> Vec<Input> {
+pub(super) fn inputs() -> Vec<Input> {
     let own: Vec<Input> =
         [keys(), transactions(), watches(), locks(), others(), leases()].into_iter().flatten().collect();
     let rows: BTreeSet<&str> = own.iter().map(|input| input.row.as_str()).collect();

@@ -12,15 +12,15 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use super::{Input, Target, walk};
 
 /// The keys `large/N` have 1 MiB each. Together, they are more than a call may hold.
-pub const LARGE_KEYS: usize = 72;
+pub(super) const LARGE_KEYS: usize = 72;
 /// The keys `small/N` are more than a call may delete.
-pub const SMALL_KEYS: usize = 17_000;
+pub(super) const SMALL_KEYS: usize = 17_000;
 /// The key `large/0` of the bucket with history has so many versions of 1 MiB.
 const VERSIONS: usize = 24;
 /// Nearly the largest request.
-pub const REQUEST_BYTES: usize = 4_000_000;
+pub(super) const REQUEST_BYTES: usize = 4_000_000;
 /// The whole response is read.
-pub const ALL: usize = usize::MAX;
+pub(super) const ALL: usize = usize::MAX;
 
 #[test]
 fn each_call_withstands_its_worst_inputs() {
@@ -45,7 +45,7 @@ fn rows() -> BTreeSet<String> {
     rows
 }
 
-pub fn store(target: &Target) {
+pub(super) fn store(target: &Target) {
     let create = |name, history_ms| {
         let request = CreateBucketRequest { name, history_ms, if_not_exists: true, ..Default::default() };
         write(target, "Buckets/Create", request);
@@ -71,17 +71,17 @@ fn write(target: &Target, method: &str, request: impl Message) {
     target.grpc(&format!("/drey.v1.{method}"), &[request.encode_to_vec()], ALL).expect_served();
 }
 
-pub fn filled(bytes: usize) -> Bytes {
+pub(super) fn filled(bytes: usize) -> Bytes {
     vec![b'x'; bytes].into()
 }
 
 /// Returns a text that fills a request, and grows if it is escaped.
-pub fn endless() -> String {
+pub(super) fn endless() -> String {
     "\u{1}".repeat(REQUEST_BYTES)
 }
 
 /// Encodes a field with bytes or a message.
-pub fn field(number: u32, content: &[u8]) -> Vec<u8> {
+pub(super) fn field(number: u32, content: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::new();
     encode_key(number, WireType::LengthDelimited, &mut encoded);
     encode_varint(content.len() as u64, &mut encoded);
@@ -90,12 +90,12 @@ pub fn field(number: u32, content: &[u8]) -> Vec<u8> {
 }
 
 /// Returns as many empty elements of a list as fit into a request.
-pub fn empty_elements(number: u32) -> Vec<u8> {
+pub(super) fn empty_elements(number: u32) -> Vec<u8> {
     field(number, b"").repeat(REQUEST_BYTES / 2)
 }
 
 /// Returns groups inside each other, which any message can have as an unknown field.
-pub fn nested_groups() -> Vec<u8> {
+pub(super) fn nested_groups() -> Vec<u8> {
     let mut start = Vec::new();
     encode_key(1_000, WireType::StartGroup, &mut start);
     start.repeat(2_000)
@@ -139,7 +139,7 @@ fn raw(row: &str, what: &str, enough_bytes: usize, messages: impl Fn(&Target) ->
     Input::new(row, what, move |target| target.grpc(&path, &messages(target), enough_bytes))
 }
 
-pub fn inputs() -> Vec<Input> {
+pub(super) fn inputs() -> Vec<Input> {
     let own: Vec<Input> =
         [reads(), writes(), batches(), buckets(), cluster(), others()].into_iter().flatten().collect();
     let rows: BTreeSet<String> = own.iter().map(|input| input.row.clone()).collect();
@@ -209,7 +209,7 @@ fn reads() -> Vec<Input> {
 }
 
 /// Returns the version of the last change in the bucket with history.
-pub fn current_version(target: &Target) -> u64 {
+pub(super) fn current_version(target: &Target) -> u64 {
     let found = target.fetch(&format!("GET /v1/buckets/{}/keys?keys_only=true", target.history_bucket()));
     let found: serde_json::Value = serde_json::from_str(&found).unwrap_or_default();
     found["entries"][0]["version"].as_u64().unwrap_or(VERSIONS as u64)

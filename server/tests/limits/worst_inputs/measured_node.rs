@@ -20,7 +20,7 @@ mod child_process;
 
 const DATA_DIR_VARIABLE: &str = "MEASURED_DATA_DIR";
 
-pub struct MeasuredNode {
+pub(super) struct MeasuredNode {
     pub address: String,
     process: Child,
     output: BufReader<ChildStdout>,
@@ -29,7 +29,7 @@ pub struct MeasuredNode {
 
 impl MeasuredNode {
     /// Runs the calling test again. There, this function is the node, and does not return.
-    pub fn start() -> MeasuredNode {
+    pub(super) fn start() -> MeasuredNode {
         if child_process::is_child() {
             serve();
         }
@@ -45,7 +45,7 @@ impl MeasuredNode {
     }
 
     /// Returns the result of some calls, and their cost. Fails if they end the node.
-    pub fn measure<T>(&mut self, what: &str, calls: impl FnOnce() -> T) -> (T, Cost) {
+    pub(super) fn measure<T>(&mut self, what: &str, calls: impl FnOnce() -> T) -> (T, Cost) {
         self.take_cost(what);
         (calls(), self.take_cost(what))
     }

@@ -22,7 +22,7 @@ const MIB: u64 = 1 << 20;
 
 /// What a call costs the node.
 #[derive(Clone, Copy, Debug)]
-pub struct Cost {
+pub(super) struct Cost {
     /// The most bytes that it had allocated at once, beyond those before the call.
     pub peak_bytes: u64,
     /// The size of all its allocations.
@@ -36,7 +36,7 @@ pub struct Cost {
 impl Cost {
     /// The most that an input may cost, unless it has its own limit. It allows to read all stored
     /// data twice, but not to hold it.
-    pub const MAX: Cost =
+    pub(super) const MAX: Cost =
         Cost { peak_bytes: 64 * MIB, allocated_bytes: 1_024 * MIB, read_records: 200_000, read_bytes: 192 * MIB };
 
     fn is_within(self, max: Cost) -> bool {
@@ -48,7 +48,7 @@ impl Cost {
 }
 
 /// One of the worst inputs of a call.
-pub struct Input {
+pub(super) struct Input {
     /// The call, as the table of its protocol names it.
     pub row: String,
     /// What makes the input bad.
@@ -64,7 +64,11 @@ pub struct Input {
 
 impl Input {
     /// Creates an input that the node serves.
-    pub fn new(row: impl Into<String>, what: impl Into<String>, send: impl Fn(&Target) -> Outcome + 'static) -> Input {
+    pub(super) fn new(
+        row: impl Into<String>,
+        what: impl Into<String>,
+        send: impl Fn(&Target) -> Outcome + 'static,
+    ) -> Input {
         Input {
             row: row.into(),
             what: what.into(),
@@ -76,16 +80,16 @@ impl Input {
     }
 
     /// Expects an error with this text, and that nothing changes.
-    pub fn refused(self, text: &'static str) -> Input {
+    pub(super) fn refused(self, text: &'static str) -> Input {
         Input { refusal: Some(text), ..self }
     }
 
-    pub fn after(self, prepare: impl Fn(&Target) + 'static) -> Input {
+    pub(super) fn after(self, prepare: impl Fn(&Target) + 'static) -> Input {
         Input { prepare: Box::new(prepare), ..self }
     }
 
     /// Allows another cost. Say why.
-    pub fn within(self, cost_max: Cost) -> Input {
+    pub(super) fn within(self, cost_max: Cost) -> Input {
         Input { cost_max, ..self }
     }
 }
@@ -93,7 +97,11 @@ impl Input {
 /// Checks that each row has an input, and the outcome and the cost of each input, in their order.
 /// It must be all that its test does, because that test also runs as the node. `--nocapture` shows
 /// the costs.
-pub fn walk(rows: impl FnOnce(&Target) -> BTreeSet<String>, store: impl FnOnce(&Target), inputs: fn() -> Vec<Input>) {
+pub(super) fn walk(
+    rows: impl FnOnce(&Target) -> BTreeSet<String>,
+    store: impl FnOnce(&Target),
+    inputs: fn() -> Vec<Input>,
+) {
     let mut node = MeasuredNode::start();
     let target = Target { address: node.address.clone(), token: None, bucket: "worst".to_owned() };
     let rows = rows(&target);

@@ -368,7 +368,7 @@ fn run(target: &Target, commands: &[Command]) -> Outcome {
     attempt().unwrap_or_else(|error| Outcome::Broken(error.to_string()))
 }
 
-pub fn store(target: &Target) {
+pub(super) fn store(target: &Target) {
     target.http(&format!("PUT /v1/buckets/{}", target.bucket), "", b"").expect_served();
     for line in DATA {
         let (count, template) = line.split_once("x ").unwrap();
@@ -404,7 +404,7 @@ impl Place {
     }
 }
 
-pub fn inputs() -> Vec<Input> {
+pub(super) fn inputs() -> Vec<Input> {
     let tables: [(_, &[Place]); 3] = [
         (ON_KEYS, &[Place::Alone, Place::InMulti, Place::InScript]),
         (OTHERS, &[Place::Alone, Place::InMulti]),

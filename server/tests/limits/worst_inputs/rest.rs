@@ -92,7 +92,7 @@ fn all_over(text: &str) -> String {
 }
 
 /// Returns an object with lists inside each other in a field.
-pub fn nested(field: &str) -> String {
+pub(super) fn nested(field: &str) -> String {
     format!("{{\"{field}\":{}", "[".repeat(REQUEST_BYTES))
 }
 
@@ -101,7 +101,7 @@ fn of_large_keys(element: impl Fn(String) -> Value) -> Vec<Value> {
     (0..BATCH_OPS_MAX).map(|number| element(format!("large/{}", number % LARGE_KEYS))).collect()
 }
 
-pub fn inputs() -> Vec<Input> {
+pub(super) fn inputs() -> Vec<Input> {
     [keys(), ranges(), batches(), buckets(), cluster(), node(), nested_bodies()].into_iter().flatten().collect()
 }
 

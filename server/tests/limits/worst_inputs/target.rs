@@ -14,7 +14,7 @@ const KEPT_BYTES_MAX: u64 = 1 << 20;
 
 /// A tenant of a node. The names of all its buckets begin with `bucket`.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub(crate) struct Target {
     pub address: String,
     pub token: Option<String>,
     pub bucket: String,
@@ -22,7 +22,7 @@ pub struct Target {
 
 /// How a call has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Served,
     /// With this error.
     Refused(String),
@@ -35,23 +35,23 @@ type Attempt<T> = Result<T, Box<dyn std::error::Error>>;
 impl Outcome {
     /// Fails unless the call was served.
     #[track_caller]
-    pub fn expect_served(self) {
+    pub(crate) fn expect_served(self) {
         assert_eq!(self, Outcome::Served);
     }
 }
 
 impl Target {
-    pub fn history_bucket(&self) -> String {
+    pub(crate) fn history_bucket(&self) -> String {
         format!("{}-history", self.bucket)
     }
 
     /// Returns the bucket behind etcd's API.
-    pub fn keyspace(&self) -> String {
+    pub(crate) fn keyspace(&self) -> String {
         format!("{}-etcd", self.bucket)
     }
 
     /// Makes a gRPC call. A stream counts as served after `enough_bytes` of its response.
-    pub fn grpc(&self, path: &str, messages: &[Vec<u8>], enough_bytes: usize) -> Outcome {
+    pub(crate) fn grpc(&self, path: &str, messages: &[Vec<u8>], enough_bytes: usize) -> Outcome {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let call = async { tokio::time::timeout(TIMEOUT, self.try_grpc(path, messages, enough_bytes)).await? };
         runtime.block_on(call).unwrap_or_else(|error| Outcome::Broken(error.to_string()))
@@ -96,7 +96,7 @@ impl Target {
     }
 
     /// Makes an HTTP request, whose method and target are one string: `GET /health`.
-    pub fn http(&self, line: &str, headers: &str, body: &[u8]) -> Outcome {
+    pub(crate) fn http(&self, line: &str, headers: &str, body: &[u8]) -> Outcome {
         match self.try_http(line, headers, body) {
             // The error of a stream follows its status.
             Ok((200..400, text)) if !text.contains("\n{\"error\":") => Outcome::Served,
@@ -106,7 +106,7 @@ impl Target {
     }
 
     /// Returns the body of the response to a request without one.
-    pub fn fetch(&self, line: &str) -> String {
+    pub(crate) fn fetch(&self, line: &str) -> String {
         self.try_http(line, "", b"").unwrap().1
     }
 

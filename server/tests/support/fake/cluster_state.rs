@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use drey_client::proto;
 
 /// Number of groups in a fake cluster, without the system group.
-pub const GROUPS: u32 = 4;
+pub(super) const GROUPS: u32 = 4;
 
 const FORMAT: u32 = 8;
 const OLD_FORMAT: u32 = 5;
 
 /// The cluster as all of its nodes report it.
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     pub members: Vec<(u64, String)>,
     /// The leader of all groups, or 0 for none.
     pub leader: u64,
@@ -23,12 +23,12 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    pub fn new(store: SocketAddr) -> ClusterState {
+    pub(crate) fn new(store: SocketAddr) -> ClusterState {
         ClusterState { members: Vec::new(), leader: 1, term: 1, old: None, store }
     }
 
     /// Returns the status that node `id` reports.
-    pub fn status(&self, id: u64) -> proto::StatusResponse {
+    pub(crate) fn status(&self, id: u64) -> proto::StatusResponse {
         let groups = (0..=GROUPS).map(|group| proto::GroupStatus {
             id: group,
             leader: self.leader,

@@ -9,8 +9,8 @@ mod cluster_state;
 mod node;
 mod service;
 
-pub use cluster_state::ClusterState;
-pub use node::{Fault, Node};
+pub(crate) use cluster_state::ClusterState;
+pub(crate) use node::{Fault, Node};
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ use tempfile::TempDir;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fake nodes in front of one real node.
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub nodes: Vec<Node>,
     cluster_state: Arc<Mutex<ClusterState>>,
     store: Option<drey_io::Node>,
@@ -36,7 +36,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts `count` nodes. The first one is the leader of all groups.
-    pub fn of(count: usize) -> Cluster {
+    pub(crate) fn of(count: usize) -> Cluster {
         let directory = tempfile::tempdir().expect("a directory");
         let store = start_store(&directory);
         let cluster_state = Arc::new(Mutex::new(ClusterState::new(store.address().expect("it listens"))));
@@ -47,17 +47,17 @@ impl Cluster {
     }
 
     /// Returns the addresses of all nodes in the format of `--server`.
-    pub fn servers(&self) -> String {
+    pub(crate) fn servers(&self) -> String {
         self.nodes.iter().map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
     }
 
     /// Reads or changes the status that all nodes report.
-    pub fn cluster_state<T>(&self, visit: impl FnOnce(&mut ClusterState) -> T) -> T {
+    pub(crate) fn cluster_state<T>(&self, visit: impl FnOnce(&mut ClusterState) -> T) -> T {
         visit(&mut self.cluster_state.lock().expect("not poisoned"))
     }
 
     /// Writes all pairs to the bucket `default` in one batch.
-    pub fn put_all(&self, pairs: impl IntoIterator<Item = (String, String)>) {
+    pub(crate) fn put_all(&self, pairs: impl IntoIterator<Item = (String, String)>) {
         let put = |(key, value): (String, String)| BatchOp::Put {
             key: Key::new(key).expect("a good key"),
             value: value.into(),
@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Kills a node and restarts it at the same address.
-    pub fn restart(&mut self, index: usize) {
+    pub(crate) fn restart(&mut self, index: usize) {
         self.nodes[index].kill();
         self.nodes[index].start_server(&self.cluster_state);
     }

@@ -27,7 +27,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// A fault of a call on keys or buckets.
 #[derive(Debug, Clone)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Refuses the call with this status and this `drey-error`.
     Refuse(tonic::Code, &'static str),
     /// Refuses the call with this status alone.
@@ -40,7 +40,7 @@ pub enum Fault {
 
 /// A call that the node received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
+pub(crate) struct Call {
     pub name: &'static str,
     /// The timeout in the `grpc-timeout` header.
     pub timeout: Option<Duration>,
@@ -48,7 +48,7 @@ pub struct Call {
 
 /// State that a node's service shares with the test.
 #[derive(Default)]
-pub struct Shared {
+pub(super) struct Shared {
     pub calls: Mutex<Vec<Call>>,
     pub faults: Mutex<VecDeque<Fault>>,
 }
@@ -59,7 +59,7 @@ struct Running {
 }
 
 /// A node that listens on loopback until it is dropped.
-pub struct Node {
+pub(crate) struct Node {
     pub id: u64,
     pub address: String,
     shared: Arc<Shared>,
@@ -96,7 +96,7 @@ impl Node {
     }
 
     /// Stops the node like a crash: its connections break, and it accepts no more.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(running) = self.running.take() {
             drop(running.stop);
             running.thread.join().expect("the node did not panic");
@@ -104,17 +104,17 @@ impl Node {
     }
 
     /// Adds a fault for the next call on keys or buckets. Each fault applies to one call, in order.
-    pub fn fail_next(&self, fault: Fault) {
+    pub(crate) fn fail_next(&self, fault: Fault) {
         self.shared.faults.lock().expect("not poisoned").push_back(fault);
     }
 
     /// Returns the received calls, except `Cluster.Status` and health checks.
-    pub fn calls(&self) -> Vec<Call> {
+    pub(crate) fn calls(&self) -> Vec<Call> {
         self.shared.calls.lock().expect("not poisoned").clone()
     }
 
     /// Returns the number of received calls with this name.
-    pub fn count(&self, name: &str) -> usize {
+    pub(crate) fn count(&self, name: &str) -> usize {
         self.calls().iter().filter(|call| call.name == name).count()
     }
 }

@@ -21,7 +21,7 @@ use super::node::{Call, Fault, Shared};
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone)]
-pub struct Service {
+pub(super) struct Service {
     pub id: u64,
     pub cluster_state: Arc<Mutex<ClusterState>>,
     pub shared: Arc<Shared>,
@@ -48,7 +48,7 @@ fn answer<T>(answered: Result<Response<T>, Status>) -> Result<Response<T>, Statu
 
 impl Service {
     /// Creates the service. Must be called on the runtime that serves it.
-    pub fn new(id: u64, cluster_state: Arc<Mutex<ClusterState>>, shared: Arc<Shared>) -> Service {
+    pub(super) fn new(id: u64, cluster_state: Arc<Mutex<ClusterState>>, shared: Arc<Shared>) -> Service {
         let address = cluster_state.lock().expect("not poisoned").store;
         let store = Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy();
         Service { id, cluster_state, shared, store }
@@ -208,7 +208,7 @@ impl Cluster for Service {
 }
 
 /// The standard health service. All services are always healthy.
-pub struct Health;
+pub(super) struct Health;
 
 #[async_trait]
 impl health::health_server::Health for Health {

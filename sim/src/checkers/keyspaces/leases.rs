@@ -27,31 +27,31 @@ struct Lifetime {
 }
 
 impl Lifetimes {
-    pub fn granted(&mut self, lease: Lease, ttl_ms: u64, began_ms: u64) -> Result<(), Violation> {
+    pub(crate) fn granted(&mut self, lease: Lease, ttl_ms: u64, began_ms: u64) -> Result<(), Violation> {
         let before = self.0.entry(lease.id).or_default().ttl_ms.replace(ttl_ms);
         ensure(before.is_none() && lease.id != 0, DESCRIBED, || format!("{lease:?} was granted twice"))?;
         self.renewed(lease, began_ms);
         self.existed(lease, began_ms)
     }
 
-    pub fn renewed(&mut self, lease: Lease, began_ms: u64) {
+    pub(crate) fn renewed(&mut self, lease: Lease, began_ms: u64) {
         let known = self.0.entry(lease.id).or_default();
         known.promised_ms = known.promised_ms.max(if lease.exists() { began_ms + lease.ttl_ms } else { 0 });
     }
 
-    pub fn revoked(&mut self, id: u64) {
+    pub(crate) fn revoked(&mut self, id: u64) {
         self.0.entry(id).or_default().is_revoked = true;
     }
 
     /// A request that began at this time has found a lease.
-    pub fn existed(&mut self, lease: Lease, began_ms: u64) -> Result<(), Violation> {
+    pub(crate) fn existed(&mut self, lease: Lease, began_ms: u64) -> Result<(), Violation> {
         let known = self.0.entry(lease.id).or_default();
         let has_its_time = known.ttl_ms.is_none_or(|ttl_ms| ttl_ms == lease.ttl_ms) && lease.left_ms <= lease.ttl_ms;
         let has_returned = known.gone.is_some_and(|(gone_ms, _)| gone_ms < began_ms);
         ensure(has_its_time && !has_returned, DESCRIBED, || format!("{lease:?} at {began_ms} ms is {known:?}"))
     }
 
-    pub fn ended(&mut self, id: u64, now_ms: u64, at: Version) {
+    pub(crate) fn ended(&mut self, id: u64, now_ms: u64, at: Version) {
         self.0.entry(id).or_default().gone.get_or_insert((now_ms, at));
     }
 

@@ -48,7 +48,7 @@ pub(crate) struct Observations {
 }
 
 impl Observations {
-    pub fn new(plan: &Plan) -> Observations {
+    pub(crate) fn new(plan: &Plan) -> Observations {
         let versions = FIRST_VERSION.next().0 as usize;
         Observations {
             events: vec![Default::default(); versions],
@@ -59,12 +59,12 @@ impl Observations {
     }
 
     /// Returns the first version whose events are not known.
-    pub fn first_unknown(&self) -> Version {
+    pub(crate) fn first_unknown(&self) -> Version {
         Version(self.states.len() as u64)
     }
 
     /// A client asks to delete all keys at once. That makes a version even if there are none.
-    pub fn may_be_emptied(&mut self) {
+    pub(crate) fn may_be_emptied(&mut self) {
         if !std::mem::replace(&mut self.was_emptied, true) {
             let all = TransactionOp::Remove { range: KeyRange::default(), with_previous: false };
             self.doubtful.push(Transaction::new(Vec::new(), vec![all], Vec::new()));
@@ -72,7 +72,7 @@ impl Observations {
     }
 
     /// A watcher has got the events before `next`. One that `leads` watches all keys with their previous values, and skips no version.
-    pub fn watched(
+    pub(crate) fn watched(
         &mut self,
         read: &EventsRead,
         found: Vec<Event>,
@@ -101,7 +101,7 @@ impl Observations {
     }
 
     /// A transaction was answered at a version. `known` was acknowledged before it began.
-    pub fn ran(
+    pub(crate) fn ran(
         &mut self,
         transaction: Transaction,
         known: Version,
@@ -112,7 +112,7 @@ impl Observations {
     }
 
     /// The same for all pages of a query.
-    pub fn queried(&mut self, query: Query, known: Version, at: Version, found: Found) -> Result<(), Violation> {
+    pub(crate) fn queried(&mut self, query: Query, known: Version, at: Version, found: Found) -> Result<(), Violation> {
         let transaction = Transaction::new(Vec::new(), vec![TransactionOp::Query(query)], Vec::new());
         self.gave(transaction, known, at, vec![Step::Decided(true), Step::of_query(found)])
     }
@@ -129,12 +129,12 @@ impl Observations {
         Ok(())
     }
 
-    pub fn listed_keys(&mut self, lease: u64, at: Version, range: KeyRange, keys: Vec<Bytes>) {
+    pub(crate) fn listed_keys(&mut self, lease: u64, at: Version, range: KeyRange, keys: Vec<Bytes>) {
         self.listed.push((lease, at, range, keys));
     }
 
     /// Returns the steps of an import of the known past from a version on, and its last version.
-    pub fn import_steps(&self, first: Version, rng: &mut Rng) -> (Vec<ImportStep>, Version) {
+    pub(crate) fn import_steps(&self, first: Version, rng: &mut Rng) -> (Vec<ImportStep>, Version) {
         let keys: Vec<KeyValue> = self.states[first.0 as usize].values().cloned().collect();
         let versions = self.events[first.0 as usize + 1..].iter().take_while(|(events, _)| !events.is_empty());
         let last = Version(first.0 + versions.clone().count() as u64);
@@ -166,7 +166,7 @@ impl Observations {
         (steps, last)
     }
 
-    pub fn check(&self) -> Result<(), Violation> {
+    pub(crate) fn check(&self) -> Result<(), Violation> {
         self.check_watches()?;
         let written = self.check_transactions()?;
         let versions = FIRST_VERSION.next().0..self.first_unknown().0;

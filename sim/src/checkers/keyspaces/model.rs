@@ -40,14 +40,14 @@ pub(super) struct Run<'a> {
 }
 
 impl Step {
-    pub fn of_query(found: Found) -> Step {
+    pub(super) fn of_query(found: Found) -> Step {
         match found.rest {
             Some(_) => Step::Partial,
             None => Step::Read { entries: found.entries, count: Some(found.count), more: found.more },
         }
     }
 
-    pub fn of_branch(branch: Branch) -> Vec<Step> {
+    pub(super) fn of_branch(branch: Branch) -> Vec<Step> {
         let of_result = |result| match result {
             TransactionResult::Transaction(nested) => Step::of_branch(nested),
             TransactionResult::Found(found) => vec![Step::of_query(found)],
@@ -74,22 +74,22 @@ fn within(state: &State, range: &KeyRange) -> Vec<KeyValue> {
 }
 
 impl Run<'_> {
-    pub fn of<'a>(transaction: &Transaction, states: &'a [State]) -> Run<'a> {
+    pub(super) fn of<'a>(transaction: &Transaction, states: &'a [State]) -> Run<'a> {
         let mut run = Run { states, state: states[states.len() - 1].clone(), steps: Vec::new(), changes: Vec::new() };
         run.branch(transaction);
         run
     }
 
-    pub fn steps(&self) -> &[Step] {
+    pub(super) fn steps(&self) -> &[Step] {
         &self.steps
     }
 
-    pub fn has_given(&self, steps: &[Step]) -> bool {
+    pub(super) fn has_given(&self, steps: &[Step]) -> bool {
         let fits = |(own, given): (&Step, &Step)| own == given || *given == Step::Partial;
         self.steps.len() == steps.len() && self.steps.iter().zip(steps).all(fits)
     }
 
-    pub fn has_made(&self, events: &[Event]) -> bool {
+    pub(super) fn has_made(&self, events: &[Event]) -> bool {
         self.changes.iter().eq(events.iter().map(|event| &event.new))
     }
 

@@ -57,7 +57,7 @@ pub(super) struct KeepingReads<'a, 'b> {
 }
 
 impl<'a, 'b> KeepingReads<'a, 'b> {
-    pub fn new(runner: &'a mut EffectRunner<'b>, is_store_stalled: bool) -> KeepingReads<'a, 'b> {
+    pub(super) fn new(runner: &'a mut EffectRunner<'b>, is_store_stalled: bool) -> KeepingReads<'a, 'b> {
         KeepingReads {
             runner,
             is_store_stalled,
@@ -129,15 +129,15 @@ impl Effects for KeepingReads<'_, '_> {
 }
 
 impl Reads {
-    pub fn new(reader: Reader) -> Reads {
+    pub(super) fn new(reader: Reader) -> Reads {
         Reads { reader, view: None, applied: BTreeMap::new(), pool: BTreeMap::new(), count: 0 }
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.pool.is_empty()
     }
 
-    pub fn push(&mut self, due_ms: u64, work: PoolWork) {
+    pub(super) fn push(&mut self, due_ms: u64, work: PoolWork) {
         self.count += 1;
         self.pool.insert((due_ms, self.count), work);
     }

@@ -23,7 +23,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.blocks.is_empty() && self.jobs.is_empty()
     }
 }

@@ -66,7 +66,7 @@ struct WaitingWrite {
 }
 
 impl Tasks {
-    pub fn new(plan: &Plan, host: usize) -> Tasks {
+    pub(super) fn new(plan: &Plan, host: usize) -> Tasks {
         let mut rng = Rng::stream(plan.seed, "tasks", host as u64);
         let (is_embedded, sessions_expire) = (rng.chance(150), plan.clients.floods > 0 || plan.disks_lie);
         let (finished, repeated, found, term, starved, committed_lists, waiting_writes) = Default::default();

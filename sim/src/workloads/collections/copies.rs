@@ -45,7 +45,7 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    pub fn new(plan: &Plan) -> Copies {
+    pub(super) fn new(plan: &Plan) -> Copies {
         Copies {
             rng: Rng::stream(plan.seed, "copies", 0),
             groups: plan.groups,
@@ -58,12 +58,12 @@ impl Copies {
         }
     }
 
-    pub fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.step != Step::Idle
     }
 
     /// Begins to copy one of these collections. It gets a new key, because a lost write may still arrive.
-    pub fn begin(&mut self, mut collections: Vec<Vec<Part>>) {
+    pub(super) fn begin(&mut self, mut collections: Vec<Vec<Part>>) {
         self.rng.shuffle(&mut collections);
         let Some(mut parts) = collections.pop() else { return };
         self.count += 1;
@@ -85,7 +85,7 @@ impl Copies {
         self.parts.iter().flat_map(|part| part.elements.iter().cloned()).collect()
     }
 
-    pub fn next(&mut self) -> Option<Request> {
+    pub(super) fn next(&mut self) -> Option<Request> {
         let (key, group) = (self.key(), group_of(&bucket(), self.groups));
         let (condition, return_previous) = (None, false);
         let write = match self.step {
@@ -116,7 +116,7 @@ impl Copies {
         Some(write_to(bucket(), write))
     }
 
-    pub fn answered(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Result<(), Violation> {
+    pub(super) fn answered(&mut self, answer: Answer<'_>, origin: ReplyOrigin) -> Result<(), Violation> {
         self.step = match (self.step, self.pages.take(answer, origin), answer) {
             (Step::Read(position), Paged::Whole(page), _) => {
                 self.compare(position, page.entries.iter().filter_map(|entry| entry.collection_part()).collect())?;

@@ -76,7 +76,7 @@ pub(super) struct Collections {
 }
 
 impl Collections {
-    pub fn new(plan: &Plan) -> Collections {
+    pub(super) fn new(plan: &Plan) -> Collections {
         Collections {
             rng: Rng::stream(plan.seed, "collections", 0),
             groups: plan.groups,

@@ -46,21 +46,21 @@ pub(super) fn same<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expecte
 }
 
 impl Pair {
-    pub fn len(&self) -> u64 {
+    pub(super) fn len(&self) -> u64 {
         self.model.items.len() as u64
     }
 
-    pub fn rank_of(&self, name: u32) -> Option<usize> {
+    pub(super) fn rank_of(&self, name: u32) -> Option<usize> {
         self.model.items.iter().position(|item| item[0] == name)
     }
 
     /// Returns a name, which mostly exists.
-    pub fn some_name(&self, rng: &mut Rng) -> u32 {
+    pub(super) fn some_name(&self, rng: &mut Rng) -> u32 {
         let known = self.model.items.get(rng.below(self.len() + self.len() / 4 + 1) as usize);
         known.map_or_else(|| rng.below(NAMES) as u32, |item| item[0])
     }
 
-    pub fn edit(&mut self, edit: Edit, rng: &mut Rng) -> Result<(), Stop> {
+    pub(super) fn edit(&mut self, edit: Edit, rng: &mut Rng) -> Result<(), Stop> {
         let count = *rng.pick(&[1, 1, 2, 5, 20]);
         match (edit, self.kind) {
             (_, Kind::Bitmap) => self.write_bytes(rng),
@@ -131,7 +131,7 @@ impl Pair {
         same("whether a removed element existed", existed, removed.is_some())
     }
 
-    pub fn remove_ranks(&mut self, first: u64, count: u64) -> Result<(), Stop> {
+    pub(super) fn remove_ranks(&mut self, first: u64, count: u64) -> Result<(), Stop> {
         let end = (first + count).min(self.len());
         self.model.items.drain(first as usize..end as usize);
         Ok(self.real.remove_ranks(first..end)?)

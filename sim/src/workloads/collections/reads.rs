@@ -17,7 +17,7 @@ const CELL_BYTES: usize = 8;
 
 impl Pair {
     /// Compares all elements, which it reads in parts.
-    pub fn compare_all(&self, rng: &mut Rng) -> Result<(), Stop> {
+    pub(super) fn compare_all(&self, rng: &mut Rng) -> Result<(), Stop> {
         let (bytes_max, mut elements, mut more) = (*rng.pick(&[400, usize::MAX]), Vec::new(), true);
         while more {
             let part;
@@ -32,7 +32,7 @@ impl Pair {
     }
 
     /// Returns the size that its summary must have, unless that depends on how it is stored.
-    pub fn bytes(&self) -> Option<u64> {
+    pub(super) fn bytes(&self) -> Option<u64> {
         let bytes = |&[name, value]: &Item| match self.kind {
             Kind::Hash => Some(string(name).len() + string(value).len() + CELL_BYTES),
             Kind::List | Kind::Set => Some(string(name).len() + CELL_BYTES),
@@ -44,7 +44,7 @@ impl Pair {
     }
 
     /// Asks a few questions that suit its type.
-    pub fn ask(&self, rng: &mut Rng) -> Result<(), Stop> {
+    pub(super) fn ask(&self, rng: &mut Rng) -> Result<(), Stop> {
         if self.kind == Kind::Bitmap {
             return self.ask_bitmap(rng);
         }

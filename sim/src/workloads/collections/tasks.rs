@@ -104,14 +104,14 @@ fn some_ttl_ms(rng: &mut Rng) -> Option<u64> {
 }
 
 impl Interpreter {
-    pub fn new(seed: u64) -> Interpreter {
+    pub(crate) fn new(seed: u64) -> Interpreter {
         let mut kinds = KINDS.map(|kind| (kind, if kind == Kind::Bitmap { 1 } else { 2 }));
         let rng = &mut Rng::stream(seed, "kinds of collections", 0);
         rng.shuffle(&mut kinds);
         Interpreter { commands: Command::subset(seed), edits: Edit::subset(seed), kinds: Subset::draw(rng, &kinds) }
     }
 
-    pub fn run(&self, Program { verb, number }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
+    pub(crate) fn run(&self, Program { verb, number }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
         same("a write of a refused transaction", view.get(&key(REFUSED_KEY))?, None)?;
         let rng = &mut Rng::new(number);
         match verb {

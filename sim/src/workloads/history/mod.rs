@@ -124,7 +124,7 @@ pub(super) struct History {
 }
 
 impl History {
-    pub fn new(plan: &Plan) -> History {
+    pub(super) fn new(plan: &Plan) -> History {
         let mut rng = Rng::stream(plan.seed, "history", 0);
         let (mut past, mut watchers) = (Past::default(), <[Watcher; WATCHERS]>::default());
         past.keep_ms = rng.chance(500).then(|| rng.between(1_000, 4_000));

@@ -128,7 +128,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub fn new(plan: &Plan) -> Leases {
+    pub(super) fn new(plan: &Plan) -> Leases {
         let mut workload = Leases {
             rng: Rng::stream(plan.seed, "leases", 0),
             groups: plan.groups,

@@ -40,60 +40,60 @@ pub(super) struct BlockSpan {
 }
 
 impl Entry {
-    pub fn key(&self) -> &[u8] {
+    pub(super) fn key(&self) -> &[u8] {
         &self.0.key.user_key
     }
 
-    pub fn is_tombstone(&self) -> bool {
+    pub(super) fn is_tombstone(&self) -> bool {
         self.0.is_tombstone()
     }
 
     /// Returns the size of the key and the value.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.key().len() + self.0.value.len()
     }
 }
 
 impl Table {
-    pub fn id(&self) -> u64 {
+    pub(super) fn id(&self) -> u64 {
         self.0.id()
     }
 
-    pub fn first_key(&self) -> &[u8] {
+    pub(super) fn first_key(&self) -> &[u8] {
         self.0.metadata.key_range.min()
     }
 
-    pub fn last_key(&self) -> &[u8] {
+    pub(super) fn last_key(&self) -> &[u8] {
         self.0.metadata.key_range.max()
     }
 
     /// Returns the size of the file up to its last part, which takes about a kilobyte.
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         *self.0.regions.metadata.offset()
     }
 
     /// Returns the size of the blocks of entries.
-    pub fn data_bytes(&self) -> u64 {
+    pub(super) fn data_bytes(&self) -> u64 {
         self.0.metadata.file_size
     }
 
     /// Returns the table's line in the list of tables.
-    pub fn listed(&self) -> ListedTable {
+    pub(super) fn listed(&self) -> ListedTable {
         ListedTable { id: self.id(), checksum: self.0.checksum().into_u128(), seqno: self.0.global_seqno() }
     }
 
     /// Returns whether the table has a value or a tombstone with this key.
-    pub fn has(&self, key: &[u8]) -> Result<bool> {
+    pub(super) fn has(&self, key: &[u8]) -> Result<bool> {
         Ok(self.0.get(key, SeqNo::MAX, Filter::get_hash(key))?.is_some())
     }
 
     /// Reads all entries, past the cache. Those with the same key begin with the newest.
-    pub fn entries(&self) -> Result<impl Iterator<Item = Result<Entry>> + use<>> {
+    pub(super) fn entries(&self) -> Result<impl Iterator<Item = Result<Entry>> + use<>> {
         Ok(self.0.scan()?.map(|entry| entry.map(Entry)))
     }
 
     /// Reads the entries with keys above `after`, up to and including `last`.
-    pub fn entries_between(&self, after: &[u8], last: &[u8]) -> Result<Vec<Entry>> {
+    pub(super) fn entries_between(&self, after: &[u8], last: &[u8]) -> Result<Vec<Entry>> {
         use std::ops::Bound::{Excluded, Included};
         self.0
             .range((Excluded(Slice::from(after)), Included(Slice::from(last))))
@@ -102,7 +102,7 @@ impl Table {
     }
 
     /// Reads the index, and visits the blocks of entries in order.
-    pub fn visit_blocks(&self, mut visit: impl FnMut(BlockSpan) -> Result<()>) -> Result<()> {
+    pub(super) fn visit_blocks(&self, mut visit: impl FnMut(BlockSpan) -> Result<()>) -> Result<()> {
         let file = File::open(&*self.0.path)?;
         let read = |handle: BlockHandle| -> Result<Vec<KeyedBlockHandle>> {
             let index = IndexBlock::new(Block::from_file(&file, handle, self.0.metadata.index_block_compression)?);

@@ -47,7 +47,7 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub fn open(args: &'a ImportArgs, bucket: &str, connection: String) -> Result<Input<'a>, Failure> {
+    pub(super) fn open(args: &'a ImportArgs, bucket: &str, connection: String) -> Result<Input<'a>, Failure> {
         let open = || {
             let is_stdin = args.file.as_os_str() == "-";
             let mut file =
@@ -63,7 +63,7 @@ impl<'a> Input<'a> {
         open().map_err(|error| unreadable(args, &error))
     }
 
-    pub fn can_be_read_twice(&self) -> bool {
+    pub(super) fn can_be_read_twice(&self) -> bool {
         self.start.is_some()
     }
 
@@ -72,7 +72,7 @@ impl<'a> Input<'a> {
     }
 
     /// Returns the rows, from the first one.
-    pub fn rows(&self) -> Result<Pass<'_>, Failure> {
+    pub(super) fn rows(&self) -> Result<Pass<'_>, Failure> {
         if let Some(start) = self.start {
             (&self.file).seek(SeekFrom::Start(start)).map_err(|error| unreadable(self.args, &error))?;
         }
@@ -81,7 +81,7 @@ impl<'a> Input<'a> {
     }
 
     /// Returns how many rows of this file an interrupted import has written.
-    pub fn rows_done(&self) -> Result<u64, Failure> {
+    pub(super) fn rows_done(&self) -> Result<u64, Failure> {
         let (path, state) = (&self.args.file, &self.state);
         let refused = |why: &str| {
             let what = format!("cannot continue the import of {}", path.display());
@@ -105,7 +105,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    pub fn forget_progress(&self) -> Result<(), Failure> {
+    pub(super) fn forget_progress(&self) -> Result<(), Failure> {
         let has_progress = self.is_resumable() && checkpoint::path_of(&self.args.file).exists();
         if has_progress { checkpoint::remove(&self.args.file) } else { Ok(()) }
     }

@@ -20,7 +20,7 @@ use crate::keys::key_path::implied_bucket;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
-pub use args::ImportArgs;
+pub(crate) use args::ImportArgs;
 use batches::Batches;
 use redis_url::RedisUrl;
 

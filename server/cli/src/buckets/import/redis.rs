@@ -41,7 +41,7 @@ pub(super) struct Redis {
 }
 
 impl Redis {
-    pub fn connect(url: RedisUrl, args: &ImportArgs, timeout: Duration) -> Result<Redis, Failure> {
+    pub(super) fn connect(url: RedisUrl, args: &ImportArgs, timeout: Duration) -> Result<Redis, Failure> {
         let credentials = url.has_tls.then(|| args.source_credentials()).transpose()?;
         let stream = Stream::connect(&url.address, credentials.as_ref(), timeout).map_err(|error| {
             let why = error.to_string().replace("--tls-ca", "--source-ca");

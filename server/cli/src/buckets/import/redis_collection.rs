@@ -77,7 +77,7 @@ fn next_id(elements: &[Element], column: usize) -> Option<Id> {
 }
 
 impl Reading {
-    pub fn new(key: Key, kind: Kind) -> Reading {
+    pub(super) fn new(key: Key, kind: Kind) -> Reading {
         let steps = match kind {
             Kind::List | Kind::Bitmap => vec![Step::Range(0)],
             Kind::Stream => vec![Step::Entries(Id(0)), Step::State, Step::Groups],
@@ -87,7 +87,7 @@ impl Reading {
     }
 
     /// Returns the next command, unless the collection is complete.
-    pub fn command(&self) -> Option<Vec<Bytes>> {
+    pub(super) fn command(&self) -> Option<Vec<Bytes>> {
         let count = text(ELEMENTS_PER_STEP);
         let (name, arguments) = match (self.steps.front()?, self.kind) {
             (Step::Scan(cursor), kind) => {
@@ -110,7 +110,7 @@ impl Reading {
     }
 
     /// Takes the reply to that command. None if it does not fit.
-    pub fn take(&mut self, reply: &OwnedFrame) -> Option<Vec<Element>> {
+    pub(super) fn take(&mut self, reply: &OwnedFrame) -> Option<Vec<Element>> {
         let (next, elements) = match self.steps.pop_front()? {
             Step::Scan(_) => {
                 let [cursor, found] = items(reply)? else { return None };
@@ -176,7 +176,7 @@ impl Reading {
     }
 
     /// Returns the parts for the elements of a step.
-    pub fn parts(&mut self, elements: Vec<Element>) -> Vec<Part> {
+    pub(super) fn parts(&mut self, elements: Vec<Element>) -> Vec<Part> {
         let (mut rest, mut parts) = (VecDeque::from(elements), Vec::new());
         while parts.is_empty() || !rest.is_empty() {
             let (mut part, mut bytes) = (Part::new(self.key.clone(), self.kind, Vec::new()), 0);
@@ -193,7 +193,7 @@ impl Reading {
     }
 
     /// Ends the reading. Returns the part that removes what was copied so far, if there is anything.
-    pub fn abandon(self) -> Option<Part> {
+    pub(super) fn abandon(self) -> Option<Part> {
         (self.position > 0).then(|| Part::new(self.key, Kind::List, Vec::new()))
     }
 }

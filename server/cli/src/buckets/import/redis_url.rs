@@ -19,7 +19,7 @@ pub(super) struct RedisUrl {
 
 impl RedisUrl {
     /// Returns `None` if the source is a file.
-    pub fn parse(args: &ImportArgs) -> Result<Option<RedisUrl>, Failure> {
+    pub(super) fn parse(args: &ImportArgs) -> Result<Option<RedisUrl>, Failure> {
         let invalid = |why: &str| Failure::usage("cannot import from this URL", why, USAGE);
         if args.bucket.as_ref().is_some_and(|bucket| bucket.contains("://")) {
             return Err(invalid("the bucket comes first, and the source last"));

@@ -40,7 +40,7 @@ fn parse_offset(text: &[u8], unit: u32) -> Result<u64, Refusal> {
 }
 
 impl Field {
-    pub fn bit(offset: &[u8]) -> Result<Field, Refusal> {
+    pub(super) fn bit(offset: &[u8]) -> Result<Field, Refusal> {
         Ok(Field { offset: parse_offset(offset, 1)?, bits: 1, is_signed: false })
     }
 
@@ -79,12 +79,12 @@ impl Field {
         Some(fitting as i64)
     }
 
-    pub fn read(self, text: &Text) -> Result<i64, Stop> {
+    pub(super) fn read(self, text: &Text) -> Result<i64, Stop> {
         Ok(self.fit(self.surroundings(text)? >> self.place().1, Overflow::Wrap).unwrap_or_default())
     }
 
     /// Returns whether the string has changed.
-    pub fn write(self, text: &mut Text, view: &Overlay, value: i64) -> Result<bool, Stop> {
+    pub(super) fn write(self, text: &mut Text, view: &Overlay, value: i64) -> Result<bool, Stop> {
         let ((bytes, shift), before) = (self.place(), self.surroundings(text)?);
         let mask = ((1 << self.bits) - 1) << shift;
         let after = before & !mask | (i128::from(value) << shift) & mask;

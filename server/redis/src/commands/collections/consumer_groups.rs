@@ -25,7 +25,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    pub fn of(stream: &Open) -> Result<Extent, Stop> {
+    pub(super) fn of(stream: &Open) -> Result<Extent, Stop> {
         Ok(Extent {
             state: stream.state()?,
             first_id: entry_at(stream, End::First)?.unwrap_or_default().0,
@@ -55,13 +55,13 @@ impl Extent {
     }
 
     /// Returns a group after it has read its next entry.
-    pub fn advance(&self, group: Group, id: Id) -> Group {
+    pub(super) fn advance(&self, group: Group, id: Id) -> Group {
         let read = self.reliable_count(group).map(|read| read.saturating_add(1)).or_else(|| self.added_until(id));
         Group { last_id: id, read: read.unwrap_or(UNKNOWN) }
     }
 
     /// Returns how many entries a group has not read, if that is known.
-    pub fn lag(&self, group: Group) -> Option<i64> {
+    pub(super) fn lag(&self, group: Group) -> Option<i64> {
         if self.len == 0 {
             return Some(0);
         }

@@ -21,31 +21,31 @@ pub(super) enum End {
 }
 
 impl End {
-    pub fn last_if(is_last: bool) -> End {
+    pub(super) fn last_if(is_last: bool) -> End {
         if is_last { End::Last } else { End::First }
     }
 
-    pub fn parse(word: &[u8], kind: Kind) -> Result<End, Refusal> {
+    pub(super) fn parse(word: &[u8], kind: Kind) -> Result<End, Refusal> {
         either(word, if kind == Kind::List { ["LEFT", "RIGHT"] } else { ["MIN", "MAX"] }).map(End::last_if)
     }
 
-    pub fn choose<T>(self, [first, last]: [T; 2]) -> T {
+    pub(super) fn choose<T>(self, [first, last]: [T; 2]) -> T {
         if self == End::First { first } else { last }
     }
 
     /// Returns the ranks of at most `count` elements at this end.
-    pub fn ranks(self, len: u64, count: u64) -> Range<u64> {
+    pub(super) fn ranks(self, len: u64, count: u64) -> Range<u64> {
         self.slice(0..len, 0..count)
     }
 
     /// Returns some of these ranks, counted from this end.
-    pub fn slice(self, Range { start, end }: Range<u64>, part: Range<u64>) -> Range<u64> {
+    pub(super) fn slice(self, Range { start, end }: Range<u64>, part: Range<u64>) -> Range<u64> {
         let (near, far) = (part.start.min(end - start), part.end.min(end - start));
         self.choose([start + near..start + far, end - far..end - near])
     }
 
     /// Lets elements begin at this end.
-    pub fn ordered<T>(self, mut elements: Vec<T>) -> Vec<T> {
+    pub(super) fn ordered<T>(self, mut elements: Vec<T>) -> Vec<T> {
         if self == End::Last {
             elements.reverse();
         }

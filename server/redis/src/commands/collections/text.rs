@@ -32,7 +32,7 @@ enum Form {
 
 impl Text {
     /// A key that does not exist is an empty string.
-    pub fn open(view: &mut Overlay, name: &Bytes) -> Result<Text, Stop> {
+    pub(crate) fn open(view: &mut Overlay, name: &Bytes) -> Result<Text, Stop> {
         let key = key(name)?;
         let form = match view.collection(&key)? {
             Some(chunks) if chunks.kind() == Kind::Bitmap => Some(Form::Chunks(chunks)),
@@ -43,12 +43,12 @@ impl Text {
     }
 
     /// Returns a whole string, if it exists.
-    pub fn get(view: &mut Overlay, name: &Bytes) -> Result<Option<Bytes>, Stop> {
+    pub(crate) fn get(view: &mut Overlay, name: &Bytes) -> Result<Option<Bytes>, Stop> {
         let text = Text::open(view, name)?;
         text.exists.then(|| text.read(0..text.len()?)).transpose()
     }
 
-    pub fn len(&self) -> Result<usize, Stop> {
+    pub(crate) fn len(&self) -> Result<usize, Stop> {
         Ok(match &self.form {
             Form::Plain(bytes) => bytes.len(),
             Form::Chunks(chunks) => chunks.byte_len()?,
@@ -64,7 +64,7 @@ impl Text {
     }
 
     /// The bytes after the end are zero.
-    pub fn read(&self, range: Range<usize>) -> Result<Bytes, Stop> {
+    pub(crate) fn read(&self, range: Range<usize>) -> Result<Bytes, Stop> {
         Ok(match &self.form {
             _ if range.len() > READ_BYTES_MAX => {
                 let why = format!(
@@ -79,7 +79,7 @@ impl Text {
         })
     }
 
-    pub fn write(&mut self, offset: usize, part: &[u8]) -> Result<(), Stop> {
+    pub(crate) fn write(&mut self, offset: usize, part: &[u8]) -> Result<(), Stop> {
         let end = offset.saturating_add(part.len());
         match &mut self.form {
             Form::Chunks(chunks) => chunks.write_bytes(offset, part)?,
@@ -124,7 +124,7 @@ impl Text {
     }
 
     /// The key keeps its time to live.
-    pub fn save(self, view: &mut Overlay, event: &'static str) -> Result<(), Stop> {
+    pub(crate) fn save(self, view: &mut Overlay, event: &'static str) -> Result<(), Stop> {
         let mut chunks = match self.form {
             Form::Plain(bytes) => return Ok(view.replace(&self.key, bytes)?),
             Form::Chunks(chunks) => chunks,

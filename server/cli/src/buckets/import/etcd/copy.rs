@@ -58,7 +58,7 @@ fn key(found: KeyValue) -> Key {
 }
 
 impl Received {
-    pub fn add(&mut self, response: Option<WatchResponse>) -> Result<(), Stopped> {
+    pub(super) fn add(&mut self, response: Option<WatchResponse>) -> Result<(), Stopped> {
         let response = response.ok_or_else(|| Status::unavailable("it has ended the watch"))?;
         if response.canceled {
             let is_compacted = response.compact_revision > 0;
@@ -76,11 +76,11 @@ impl Received {
         Ok(())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.changes.len() >= BATCH_ROWS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
@@ -92,7 +92,7 @@ impl Received {
 }
 
 impl Copy<'_> {
-    pub async fn step(&self, step: Step, request: ImportRequest) -> Result<ImportResponse, Stopped> {
+    pub(super) async fn step(&self, step: Step, request: ImportRequest) -> Result<ImportResponse, Stopped> {
         self.target
             .import(ImportRequest { source: self.cluster, step: step.into(), ..request })
             .await
@@ -100,7 +100,7 @@ impl Copy<'_> {
     }
 
     /// Returns the revision from which to copy the past.
-    pub async fn oldest_revision(&self, current: i64) -> Result<i64, Stopped> {
+    pub(super) async fn oldest_revision(&self, current: i64) -> Result<i64, Stopped> {
         let (mut low, mut readable) = ((current - PAST_REVISIONS_MAX).max(1), current);
         while low < readable {
             let middle = low.midpoint(readable);
@@ -114,7 +114,7 @@ impl Copy<'_> {
     }
 
     /// Begins the import with the keys at a revision.
-    pub async fn first_state(&mut self, revision: i64) -> Result<(), Stopped> {
+    pub(super) async fn first_state(&mut self, revision: i64) -> Result<(), Stopped> {
         let at = ImportRequest { version: revision.cast_unsigned(), ..ImportRequest::default() };
         self.step(Step::Begin, at.clone()).await?;
         self.leases.clear();
@@ -137,7 +137,7 @@ impl Copy<'_> {
     }
 
     /// Returns the last revision that the changes complete.
-    pub async fn changes(&mut self, received: &mut Received) -> Result<Option<i64>, Stopped> {
+    pub(super) async fn changes(&mut self, received: &mut Received) -> Result<Option<i64>, Stopped> {
         let changes = received.take();
         let complete = changes.iter().rfind(|change| change.is_last).map(|change| change.version.cast_signed());
         self.send(Step::Changes, &ImportRequest::default(), changes).await.map(|()| complete)
@@ -165,7 +165,7 @@ impl Copy<'_> {
     }
 
     /// Copies the leases that were granted or have ended, or else all, with the times that they have left.
-    pub async fn update_leases(&mut self, copies_all: bool) -> Result<(), Stopped> {
+    pub(super) async fn update_leases(&mut self, copies_all: bool) -> Result<(), Stopped> {
         let listed: LeaseLeasesResponse = self.source.call("/etcdserverpb.Lease/LeaseLeases", EmptyRequest {}).await?;
         let listed: BTreeSet<u64> = listed.leases.iter().map(|lease| lease.id.cast_unsigned()).collect();
         self.copy_leases(if copies_all { &listed | &self.leases } else { &listed ^ &self.leases }).await?;
@@ -175,7 +175,7 @@ impl Copy<'_> {
 
     /// Takes over the leases of an interrupted import, and starts their times again: their holders may
     /// have renewed them just now.
-    pub async fn adopt_leases(&mut self) -> Result<(), Stopped> {
+    pub(super) async fn adopt_leases(&mut self) -> Result<(), Stopped> {
         let mut next = Some(0);
         while let Some(first_lease) = next {
             let page = self.step(Step::Describe, ImportRequest { first_lease, ..ImportRequest::default() }).await?;

@@ -52,7 +52,7 @@ pub(super) fn is_temporary(status: &Status) -> bool {
 impl Source {
     /// `url` is the part behind the scheme. As for etcdctl, `ETCDCTL_USER` and `ETCDCTL_PASSWORD` can
     /// have the login.
-    pub fn new(url: &str, has_tls: bool, args: &ImportArgs) -> Result<Source, Failure> {
+    pub(super) fn new(url: &str, has_tls: bool, args: &ImportArgs) -> Result<Source, Failure> {
         let (login, hosts) = url.rsplit_once('@').unwrap_or(("", url));
         let has_tls = has_tls || hosts.contains("https://") || args.source_ca.is_some() || args.source_cert.is_some();
         let credentials = has_tls.then(|| args.source_credentials()).transpose()?;
@@ -79,12 +79,12 @@ impl Source {
     }
 
     /// Returns the address of the member in use.
-    pub fn address(&self) -> &str {
+    pub(super) fn address(&self) -> &str {
         &self.members[self.current.get()].0
     }
 
     /// Finds a member that answers, beginning with the next one, and logs in. Returns its header.
-    pub async fn connect(&self) -> Result<Header, Status> {
+    pub(super) async fn connect(&self) -> Result<Header, Status> {
         let mut connected = Err(Status::unavailable("there is no address"));
         for _ in &self.members {
             if connected.as_ref().is_err_and(is_temporary) {
@@ -109,23 +109,23 @@ impl Source {
     }
 
     /// Returns the current header. Fails if this revision cannot be read.
-    pub async fn header_at(&self, revision: i64) -> Result<Header, Status> {
+    pub(super) async fn header_at(&self, revision: i64) -> Result<Header, Status> {
         Ok(self.range(RangeRequest { key: ALL, revision, ..RangeRequest::default() }).await?.header.unwrap_or_default())
     }
 
-    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.call("/etcdserverpb.KV/Range", request).await
     }
 
     /// Watches all keys.
-    pub async fn watch(&self, start_revision: i64) -> Result<Streaming<WatchResponse>, Status> {
+    pub(super) async fn watch(&self, start_revision: i64) -> Result<Streaming<WatchResponse>, Status> {
         let create =
             WatchCreateRequest { key: ALL, range_end: ALL, start_revision, fragment: true, ..Default::default() };
         let create = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         self.send("/etcdserverpb.Watch/Watch", stream::once(create).chain(stream::pending()).boxed()).await
     }
 
-    pub async fn call<A: Message + Default + 'static>(
+    pub(super) async fn call<A: Message + Default + 'static>(
         &self,
         path: &'static str,
         request: impl Message + 'static,
