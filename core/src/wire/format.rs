@@ -14,11 +14,11 @@
 //! | 10 | [`crate::operation::Write::RenameBucket`] and [`crate::operation::Write::SkipVersions`] |
 //! | 11 | sessions and idempotency keys with an [`crate::operation::Owner`] |
 //! | 12 | [`super::Notice`], and the receipts of [tasks](crate::executor) |
-//! | 13 | buckets with history: [`crate::operation::ExtendedWrite`] and [`crate::operation::ExtendedRead`] |
+//! | 13 | buckets with history: their writes and reads |
 //! | 14 | [keyspaces](crate::operation::keyspace) with their leases, and values above 1 MiB |
 //! | 15 | [collections](crate::collection), and the tasks of blocked clients |
 //! | 16 | buffers in the pages of collections |
-//! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage |
+//! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage; a flag in replies for values that begin like a collection |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
