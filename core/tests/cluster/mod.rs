@@ -2,9 +2,12 @@
 //! completes, and for which node time passes.
 
 pub(crate) mod disk;
+pub(crate) mod histories;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod programs;
 pub(crate) mod reports;
+pub(crate) mod rounds;
 pub(crate) mod script;
 pub(crate) mod store;
 pub(crate) mod trace;
@@ -14,8 +17,10 @@ pub(crate) mod writes;
 use std::collections::BTreeMap;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
+use drey_core::executor::Task;
 use drey_core::limits::VOTERS_MAX;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Request};
+use drey_core::placement::group_of;
 use drey_core::system::{Founder, Members};
 use drey_core::wire::Body;
 use drey_core::wire::format::FORMAT;
@@ -241,6 +246,18 @@ impl Cluster {
         self.request(id, group, deadline_ms, Operation::Read(group, mode, op), true);
     }
 
+    /// Sends a task to a node, and runs its turn.
+    pub(crate) fn task(&mut self, id: u64, deadline_ms: u64, task: Task) {
+        self.requests += 1;
+        let request = RequestId(self.requests);
+        let group = group_of(&task.bucket, self.settings.groups);
+        let node = self.node(id);
+        let deadline_ms = node.now.mono_ms + deadline_ms;
+        let shard = node.shard_of(group);
+        node.inbox(shard).task(request, deadline_ms, task).expect("there is room");
+        self.turn(id, false);
+    }
+
     /// Delivers all frames in transit, or those of one direction, and runs a turn of each receiver.
     /// Returns the number of frames.
     pub(crate) fn deliver(&mut self, only: Option<Pair>) -> usize {
@@ -310,6 +327,10 @@ impl Cluster {
                         self.network.send((id, to), shard, &envelopes);
                     }
                 }
+                Seen::SentTaskMessage { shard, to, message } => {
+                    self.network.send_task_message((id, to), shard, message)
+                }
+                Seen::Round(line) => self.trace.line(format!("{id} {line}")),
                 Seen::Output(output) => match *output {
                     Output::Reply(request, answer) => self.trace.answer(id, request, &answer),
                     Output::Report(event) => self.trace.event(id, &event),

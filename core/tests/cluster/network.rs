@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use drey_core::executor::Message;
 use drey_core::wire::{Envelope, frame};
 
 /// The sender and the receiver.
@@ -14,6 +15,8 @@ pub(crate) type Pair = (u64, u64);
 pub(crate) struct Frame {
     pub shard: u32,
     pub bytes: Bytes,
+    /// A message about a task. Only core's outbox can encode one, so here it travels beside the bytes.
+    pub task_message: Option<Message>,
 }
 
 /// The queues of all directions.
@@ -48,6 +51,14 @@ impl Network {
     }
 
     pub(crate) fn send(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope]) {
+        self.push(pair, shard, envelopes, None);
+    }
+
+    pub(crate) fn send_task_message(&mut self, pair: Pair, shard: u32, message: Message) {
+        self.push(pair, shard, &[], Some(message));
+    }
+
+    fn push(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope], task_message: Option<Message>) {
         if self.blocked.contains(&pair) || self.cut.contains(&pair) {
             return;
         }
@@ -56,7 +67,7 @@ impl Network {
         let link = self.links.get(&pair).copied().unwrap_or_default();
         let mut bytes = Vec::new();
         frame::encode(link, *sequence, envelopes, &mut bytes);
-        self.queues.entry(pair).or_default().push_back(Frame { shard, bytes: bytes.into() });
+        self.queues.entry(pair).or_default().push_back(Frame { shard, bytes: bytes.into(), task_message });
     }
 
     /// Takes the frames in transit, in the order of the nodes, except for held directions. With

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
+use drey_core::executor::{FinishedRound, Message, Round};
 use drey_core::internal::{CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
@@ -14,8 +15,8 @@ use drey_core::recovery::quorum_loss::SoleMember;
 use drey_core::storage_jobs::{AppliedClock, StorageJob, StorageWorker};
 use drey_core::store::{Read, Store};
 use drey_core::system::Founder;
-use drey_core::wire::Envelope;
 use drey_core::wire::frame::FrameReader;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{
     ClusterId, Config, Effects, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, ShardId, Tick, Ticket,
     start_shard, turn,
@@ -23,6 +24,7 @@ use drey_core::{
 
 use super::disk::{Disk, Done, Torn};
 use super::network::Frame;
+use super::rounds;
 use super::store::SharedStore;
 
 /// The ids of requests that shards submit themselves begin here.
@@ -55,6 +57,8 @@ pub(crate) struct Node {
     pub store: SharedStore,
     /// While set, the storage thread does nothing.
     pub store_held: bool,
+    /// While set, the shards do not get the results of their rounds.
+    pub rounds_held: bool,
     /// While set, the jobs of the spool fail.
     pub spool_failing: bool,
     pub now: Tick,
@@ -80,6 +84,7 @@ struct Executor {
     worker: StorageWorker<SharedStore>,
     inbox: Inbox,
     jobs: VecDeque<StorageJob>,
+    finished_rounds: Vec<FinishedRound>,
     spool: BTreeMap<Ticket, SpoolBlock>,
 }
 
@@ -107,6 +112,13 @@ pub(crate) enum Seen {
         to: u64,
         envelopes: Vec<Envelope>,
     },
+    SentTaskMessage {
+        shard: u32,
+        to: u64,
+        message: Message,
+    },
+    /// A line for the trace about a round.
+    Round(String),
     Output(Box<Output>),
     /// A line for the trace.
     Note(String),
@@ -119,11 +131,22 @@ struct Performed {
     spool_jobs: Vec<SpoolJob>,
     rewinds: Vec<(Ticket, u64)>,
     warnings: Vec<CopyWarning>,
+    task_messages: Vec<(NodeId, Message)>,
+    rounds: Vec<Round>,
 }
 
 impl Effects for Performed {
     fn perform(&mut self, output: Output) {
         self.outputs.push(output);
+    }
+
+    fn send_notice(&mut self, peer: NodeId, notice: Notice) {
+        let Notice::Task(message) = notice else { panic!("no shard sends this: {notice:?}") };
+        self.task_messages.push((peer, message));
+    }
+
+    fn run_round(&mut self, round: Round) {
+        self.rounds.push(round);
     }
 
     fn spool(&mut self, job: SpoolJob) {
@@ -147,6 +170,7 @@ impl Node {
             disk: Disk::default(),
             store: SharedStore::new(),
             store_held: false,
+            rounds_held: false,
             spool_failing: false,
             now: Tick { mono_ms: 1_000_000, wall_ms: WALL_MS },
             starts: 0,
@@ -204,6 +228,7 @@ impl Node {
                 worker,
                 inbox: Inbox::default(),
                 jobs: VecDeque::new(),
+                finished_rounds: Vec::new(),
                 spool: BTreeMap::new(),
             });
         }
@@ -243,6 +268,7 @@ impl Node {
         self.disk.held = false;
         self.disk.failing = false;
         self.store_held = false;
+        self.rounds_held = false;
         self.store.crash(keep);
     }
 
@@ -310,10 +336,16 @@ impl Node {
             let shard = shard_of(envelope.group, shards).0 as usize;
             running.shards[shard].inbox.push(Input::Message(NodeId(from), envelope.clone()));
         }
+        if let Some(message) = frame.task_message
+            && read.is_some()
+        {
+            let shard = shard_of(message.group(), shards).0 as usize;
+            running.shards[shard].inbox.task_message(NodeId(from), message);
+        }
         read.is_some()
     }
 
-    /// Completes the jobs of the disk and the storage thread, unless they are held.
+    /// Completes the jobs of the disk and the storage thread, and the rounds, unless they are held.
     pub(crate) fn work(&mut self) {
         let Some(running) = &mut self.running else { return };
         for done in self.disk.work() {
@@ -330,6 +362,9 @@ impl Node {
             {
                 let done = executor.worker.run(job);
                 executor.inbox.push(Input::Storage(done));
+            }
+            if !self.rounds_held {
+                executor.finished_rounds.drain(..).for_each(|round| executor.inbox.round_finished(round));
             }
         }
     }
@@ -349,7 +384,15 @@ impl Node {
             performed.rewinds.into_iter().for_each(|(ticket, chunk)| executor.worker.rewind_snapshot(ticket, chunk));
             performed.spool_jobs.into_iter().for_each(|job| executor.run_spool_job(job, self.spool_failing));
             seen.extend(performed.warnings.into_iter().map(Seen::Warning));
+            for round in performed.rounds {
+                let (finished, lines) = rounds::run(round, &executor.worker);
+                executor.finished_rounds.push(finished);
+                seen.extend(lines.into_iter().map(Seen::Round));
+            }
             self.perform(number, performed.outputs, &mut seen);
+            for (to, message) in performed.task_messages {
+                seen.push(Seen::SentTaskMessage { shard: number, to: to.0, message });
+            }
         }
         seen
     }
@@ -426,7 +469,11 @@ impl Node {
     /// Whether a shard, the disk or the store has something to do and is not held.
     pub(crate) fn is_busy(&self) -> bool {
         let Some(running) = &self.running else { return false };
-        let busy = |executor: &Executor| !executor.inbox.is_empty() || (!self.store_held && !executor.jobs.is_empty());
+        let busy = |executor: &Executor| {
+            !executor.inbox.is_empty()
+                || (!self.store_held && !executor.jobs.is_empty())
+                || (!self.rounds_held && !executor.finished_rounds.is_empty())
+        };
         running.shards.iter().any(busy) || self.disk.has_work()
     }
 

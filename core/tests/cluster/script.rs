@@ -17,9 +17,9 @@ use raft::eraftpb;
 use super::Cluster;
 use super::disk::Torn;
 use super::node::Node;
-use super::reports;
 use super::words::{DEADLINE_MS, Words, duration_ms, key, number, pair};
 use super::writes::{command, system};
+use super::{histories, programs, reports};
 
 /// The cluster of a script, and the copies of disks that the script has made.
 pub(crate) struct Script {
@@ -118,6 +118,14 @@ impl Script {
                 cluster.write(words.number(1), words.deadline_ms(), command(words));
             }
             "get" | "scan" | "buckets" | "watch" => read(cluster, words),
+            "task" => cluster.task(words.number(1), words.deadline_ms(), programs::task(words)),
+            "hold-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = true),
+            "release-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = false),
+            "finish-rounds" => finish_rounds(cluster, words.number(1)),
+            "create-history" | "compact" | "create-keyspace" | "grant" | "put-leased" => {
+                histories::write(cluster, words)
+            }
+            "get-at" | "lease" => histories::read(cluster, words),
             "fill" => fill(cluster, words),
             "flood" => flood(cluster, words),
             "drop" => {
@@ -244,6 +252,13 @@ fn silence(cluster: &mut Cluster, ids: &[u64]) {
         }
     }
     cluster.network.take(None);
+}
+
+/// Passes the results of a node's held rounds to its shards. Its later rounds are held again.
+fn finish_rounds(cluster: &mut Cluster, id: u64) {
+    cluster.node(id).rounds_held = false;
+    cluster.work(id);
+    cluster.node(id).rounds_held = true;
 }
 
 fn settings(cluster: &mut Cluster, words: &Words) {
