@@ -99,6 +99,7 @@ pub use types::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::codec::Variants;
+    pub use crate::collection::parts::Parts;
     pub use crate::copies::{
         CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone, SpoolJob,
     };

@@ -66,6 +66,16 @@ impl Cursor {
         Ok(self.rest.split_to(len))
     }
 
+    /// Returns the bytes that a function reads.
+    pub(crate) fn bytes_of(
+        &mut self,
+        read: impl FnOnce(&mut Cursor) -> Result<(), DecodeError>,
+    ) -> Result<Bytes, DecodeError> {
+        let before = self.rest.clone();
+        read(self)?;
+        Ok(before.slice(..before.len() - self.rest.len()))
+    }
+
     /// Returns how many bytes are left.
     pub(crate) fn remaining(&self) -> usize {
         self.rest.len()

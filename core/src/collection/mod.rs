@@ -23,6 +23,7 @@ pub(crate) mod head;
 pub mod internal;
 pub(crate) mod page;
 mod part;
+pub(crate) mod parts;
 mod sorted_set;
 pub mod stream;
 mod summary;

@@ -7,6 +7,7 @@ use super::keyspace::KeyspaceRead;
 use super::typed::{Changes, Page};
 use super::typed::{Entry, Reply};
 use super::{ChangesRead, Moment};
+use crate::error::Error;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::types::{Version, ViewId};
 
@@ -221,6 +222,18 @@ impl ReadOp {
         match self {
             ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_) | KeyspaceRead::Wake(_)),
             read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesEnd),
+        }
+    }
+
+    /// Refuses what a released read has carried in vain.
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        match self {
+            ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. }
+                if keys.iter().any(|key| key.as_bytes().is_empty()) =>
+            {
+                Err(Error::invalid("the request cannot be read"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -7,7 +7,8 @@ use super::keyspace::KeyspaceWrite;
 #[cfg(doc)]
 use super::typed::{ReadOp, Reply};
 use super::{Moment, Transaction};
-use crate::collection::{Edits, Part};
+use crate::collection::Edits;
+use crate::collection::parts::Parts;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::system::SystemWrite;
@@ -238,7 +239,7 @@ pub enum Write {
     /// Builds collections from their parts, in order. Can be repeated. Returns [`Reply::Batch`] without results.
     Load {
         /// The parts.
-        parts: Vec<Part>,
+        parts: Parts,
         /// Otherwise, a first part replaces the value of its key, and the bucket's default time to live applies.
         is_restore: bool,
     },

@@ -96,6 +96,7 @@ mirror! {
     }
     adopt |read: &ReadOp| {
         let (bucket, bytes_max, read) = read.carried()?;
+        // One that cannot be read keeps its empty key, for which a shard refuses it.
         Some(read.ok()?.typed(bucket.clone()).up_to(bytes_max))
     };
     release {

@@ -79,6 +79,13 @@ fn a_load_that_no_replica_could_read_is_refused() {
 }
 
 #[test]
+fn a_read_that_is_too_long_to_be_carried_is_refused() {
+    let read = ExtendedRead::GetAt { keys: vec![key(); crate::codec::ITEMS_MAX + 1], at: Moment::Now };
+    let refused = typed::ReadOp::from(read.of(BucketName::DEFAULT)).validate().unwrap_err();
+    assert_eq!(refused.code(), "invalid_argument");
+}
+
+#[test]
 fn later_reads_pass_through_released_gets_with_their_limits() {
     let (bucket, range, at) = (BucketName::DEFAULT, KeyRange::default(), Moment::Now);
     let read = ChangesRead {

@@ -119,7 +119,7 @@ impl From<ExtendedWrite> for typed::Write {
             ExtendedWrite::Transaction(transaction) => typed::Write::Transaction(transaction),
             ExtendedWrite::Keyspace(write) => typed::Write::Keyspace(write),
             ExtendedWrite::Edits(edits) => typed::Write::Edits(edits),
-            ExtendedWrite::Load { parts, is_restore } => typed::Write::Load { parts, is_restore },
+            ExtendedWrite::Load { parts, is_restore } => typed::Write::Load { parts: parts.into(), is_restore },
         }
     }
 }
@@ -144,7 +144,7 @@ impl ExtendedWrite {
             typed::Write::Transaction(transaction) => ExtendedWrite::Transaction(transaction),
             typed::Write::Keyspace(write) => ExtendedWrite::Keyspace(write),
             typed::Write::Edits(edits) => ExtendedWrite::Edits(edits),
-            typed::Write::Load { parts, is_restore } => ExtendedWrite::Load { parts, is_restore },
+            typed::Write::Load { parts, is_restore } => ExtendedWrite::Load { parts: parts.decode()?, is_restore },
             write => return Err(Error::invalid(format!("the write `{}` has no released form", write.name()))),
         })
     }

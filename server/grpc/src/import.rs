@@ -87,8 +87,9 @@ impl WriteRequest for UndecodedLoad {
             return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
         }
         let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
-        let parts = self.parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<_, _>>()?;
-        let write = Write::Load { parts, is_restore: false }.checked()?;
+        let parts =
+            self.parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<Vec<_>, _>>()?;
+        let write = Write::Load { parts: parts.into(), is_restore: false }.checked()?;
         Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
     }
 

@@ -1,8 +1,8 @@
 //! The limits of the writes of collections. `machine::collections` applies them.
 
-use crate::codec::ITEMS_MAX;
+use crate::collection::Edits;
+use crate::collection::parts::Parts;
 use crate::collection::write::Step;
-use crate::collection::{Edits, Part};
 use crate::error::Error;
 use crate::limits::EDITS_MAX;
 use crate::machine::writes::{batch_op, limits};
@@ -17,11 +17,6 @@ pub(super) fn validate_edits(edits: &Edits) -> Result<(), Error> {
     })
 }
 
-/// No replica could read a longer list.
-pub(super) fn validate_load(parts: &[Part]) -> Result<(), Error> {
-    let lengths = parts.iter().flat_map(|part| part.elements.iter().map(Vec::len).chain([part.elements.len()]));
-    if lengths.chain([parts.len()]).any(|len| len > ITEMS_MAX) {
-        return Err(Error::invalid(format!("a list of parts, elements or strings may have {ITEMS_MAX} items")));
-    }
-    parts.iter().try_for_each(|part| limits::check_ttl(part.ttl_ms))
+pub(super) fn validate_load(parts: &Parts) -> Result<(), Error> {
+    parts.decode()?.iter().try_for_each(|part| limits::check_ttl(part.ttl_ms))
 }

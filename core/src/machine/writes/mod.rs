@@ -373,7 +373,7 @@ impl Applier<'_> {
             }
             Write::Keyspace(write) => self.write_keyspace(name, write),
             Write::Edits(edits) => self.apply_edits(name, edits),
-            Write::Load { parts, is_restore } => self.load_parts(name, parts, *is_restore),
+            Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
         }
     }
 }
