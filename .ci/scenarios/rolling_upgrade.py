@@ -19,6 +19,8 @@ import urllib.request
 
 from cluster import PROGRAM, Cluster
 from counters import Counters
+from etcd_watch_load import EtcdWatchLoad
+from queue_load import QueueLoad
 from service import Service, generate_stubs, grpc, error_code, until_answered
 from shared_counter import SharedCounter
 from torture import compare
@@ -36,6 +38,7 @@ READY_WITHIN_S = 60
 # Programs with an older format than this one mistake newer data for damaged data.
 FORMAT_THAT_KNOWS_NEWER = 6
 FORMAT_OF_RELEASE_WITH_SCRIPTS = 10
+FORMAT_OF_RELEASE_WITH_QUEUES = 16
 
 
 def script(cleanup, directory):
@@ -56,6 +59,9 @@ def script(cleanup, directory):
     time.sleep(WRITING_S)
     has_scripts = look(n1).get("format", 0) >= FORMAT_OF_RELEASE_WITH_SCRIPTS
     scripts = SharedCounter(cluster.nodes, services, ["script", "script", "MULTI"] if has_scripts else [])
+    has_queues = look(n1).get("format", 0) >= FORMAT_OF_RELEASE_WITH_QUEUES
+    addresses = [node.address for node in cluster.nodes]
+    loads = [QueueLoad(addresses), EtcdWatchLoad(addresses)] if has_queues else []
 
     upgrade.replace(n1, PROGRAM)
     for bucket in COUNTED:
@@ -80,6 +86,8 @@ def script(cleanup, directory):
     if has_scripts:
         check(*scripts.verdict())
         check("ERR" not in scripts.errors(), "no script is refused")
+    for load in loads:
+        load.stop_and_check()
     knows_newer = seen["format"] >= FORMAT_THAT_KNOWS_NEWER
     unreadable = "cannot read its own data"
     upgrade.go_back_too_late(cluster.nodes, unreadable if knows_newer else "unknown format of the members")

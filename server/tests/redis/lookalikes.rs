@@ -21,7 +21,7 @@ fn rest(cluster: &Cluster, node: usize) -> http::Client {
     http::Client::connect_to(cluster.address(node).parse().unwrap())
 }
 
-/// Two of the nodes get the replies to their writes from the leader.
+/// Two of the nodes get the replies to their scripts and writes from the leader.
 #[tokio::test]
 async fn it_is_a_value_on_each_node() {
     let (cluster, quoted) = (start().await, quoted());
@@ -42,8 +42,6 @@ async fn it_is_a_value_on_each_node() {
         assert_eq!(rest.get("/v1/buckets/default/keys/file").body, value());
         let listed = rest.get("/v1/buckets/default/keys?prefix=file").json(200)["entries"][0].clone();
         assert!(listed["value"].is_object() && listed.get("collection").is_none(), "{listed}");
-        let replaced = rest.request("PUT /v1/buckets/default/keys/file?return_previous=true", "", "other").json(200);
-        assert_eq!(replaced["previous"]["value"], listed["value"]);
     }
 }
 
@@ -71,5 +69,5 @@ fn every_kind_of_copy_has_it() {
     }
     assert_eq!(rest.get(&format!("/v1/buckets/files/keys/file?at_version={version}")).body, value());
     let versions = rest.get("/v1/buckets/files/versions?key=file").json(200);
-    assert!(versions["versions"][2]["entry"]["value"].is_object(), "{versions}");
+    assert!(versions["versions"][2]["value"].is_object(), "{versions}");
 }

@@ -1,0 +1,61 @@
+"""A producer and a worker on one queue of Redis's protocol, which move on when a node fails."""
+
+import itertools
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from harness import check
+from resp import Connection
+
+PAUSE_S = 0.02
+TIMEOUT_S = 15
+
+
+class QueueLoad:
+    """Each acknowledged job must be done once, and in order."""
+
+    def __init__(self, addresses: list[str]) -> None:
+        self.addresses = addresses
+        self.acknowledged: list[int] = []
+        self.numbers = itertools.count()
+        self.stopping = threading.Event()
+        steps = [self.produce, self.work]
+        self.threads = [threading.Thread(target=self.repeat, args=(step,), daemon=True) for step in steps]
+        for thread in self.threads:
+            thread.start()
+
+    def repeat(self, step: Callable[[Connection], None]) -> None:
+        for address in itertools.cycle(self.addresses):
+            try:
+                connection = Connection(address, TIMEOUT_S)
+                while not self.stopping.is_set():
+                    step(connection)
+                return
+            except OSError:
+                time.sleep(PAUSE_S)
+
+    def produce(self, connection: Connection) -> None:
+        number = next(self.numbers)
+        if connection.call("RPUSH", "jobs", number)[0] == ":":
+            self.acknowledged.append(number)
+        time.sleep(PAUSE_S)
+
+    def work(self, connection: Connection) -> None:
+        """A job whose reply is lost is among the done ones, too."""
+        if connection.call("BLMOVE", "jobs", "done", "LEFT", "RIGHT", 1)[0] == "-":
+            time.sleep(PAUSE_S)
+
+    def stop_and_check(self) -> None:
+        self.stopping.set()
+        for thread in self.threads:
+            thread.join()
+        lists: Any = Connection(self.addresses[0]).pipeline([("LRANGE", name, 0, -1) for name in ("done", "jobs")])
+        done, waiting = ([int(job) for _, job in jobs] for _, jobs in lists)
+        jobs = done + waiting
+        check(len(done) > len(waiting), f"the worker has done {len(done)} jobs, and {len(waiting)} wait")
+        check(len(set(jobs)) == len(jobs), "no job is there twice")
+        acknowledged = set(self.acknowledged)
+        in_order = [job for job in jobs if job in acknowledged] == self.acknowledged
+        check(in_order, f"all {len(acknowledged)} acknowledged jobs are there, in order")
