@@ -1,6 +1,7 @@
 """A writer and a watcher on etcd's JSON gateway, which move on when a node fails."""
 
 import base64
+import contextlib
 import http.client
 import itertools
 import json
@@ -41,10 +42,8 @@ class EtcdWatchLoad:
         for address in itertools.cycle(self.addresses):
             if self.stopping.is_set() and step == self.write:
                 return
-            try:
+            with contextlib.suppress(OSError, http.client.HTTPException, json.JSONDecodeError):
                 step(address)
-            except (OSError, http.client.HTTPException, json.JSONDecodeError):
-                pass
             time.sleep(PAUSE_S)
 
     def write(self, address: str) -> None:
