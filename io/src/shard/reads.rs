@@ -100,7 +100,7 @@ impl Reads {
         handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.report(vec![result]))));
     }
 
-    /// See [`Reader::follow`].
+    /// See [`Reader::observe`].
     pub(crate) fn follow(&mut self, done: &mut StorageDone) {
         self.reader.observe(done);
     }
