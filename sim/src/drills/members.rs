@@ -58,6 +58,8 @@ pub(super) fn false_members(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 
 /// More nodes join than a leader waits for. None of them starts, so all lose their places again.
 pub(super) fn many_joins(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    // A join that was refused when it was applied keeps its place for some seconds.
+    client.world.run_for(WAITS_MS_MAX)?;
     let before = read_members(client)?.iter().count();
     if before > client.world.member_hosts().len() {
         // An earlier member has not come, and has one of the places.

@@ -151,8 +151,11 @@ fn full_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     create(client, Some(BOUND_BYTES))?;
     client.apply([put("k", vec![7; VALUE_BYTES as usize])])?;
     let fitting = (HISTORY_PER_BOUND + 1) * BOUND_BYTES / VALUE_BYTES;
-    let expire = |number| client.batch([BatchOp::Expire { key: key("k"), ttl_ms: Some(KEEP_MS + number) }]);
-    let answers = client.request_all((0..2 * fitting).map(expire).collect::<Vec<_>>())?;
+    let mut answers = Vec::new();
+    for number in 0..2 * fitting {
+        let expire = client.batch([BatchOp::Expire { key: key("k"), ttl_ms: Some(KEEP_MS + number) }]);
+        answers.push(client.request(expire)?);
+    }
     let served = answers.iter().filter(|answer| !has_code(answer, "quota_exceeded")).count() as u64;
     ensure("a history keeps to its bound", (HISTORY_PER_BOUND..=fitting).contains(&served), answers)?;
     client.apply([BatchOp::Delete { key: key("k") }])?;
