@@ -5,6 +5,7 @@
 //! `replica_state.md` in this folder lists which invariant notices a stale value in each field of
 //! core's state.
 
+pub(crate) mod clock_offsets;
 pub(crate) mod collections;
 pub mod corruptions;
 pub mod counters;

@@ -71,6 +71,8 @@ pub(crate) struct Past {
     pub keep_ms: Option<u64>,
     /// The versions to which clients may have compacted.
     pub compactions: BTreeSet<u64>,
+    /// How far the times of past versions may have moved back: see [`super::clock_offsets`].
+    pub fall_ms: u64,
     writes: Vec<Written>,
     changes: ByVersion,
     watches: Vec<(KeyRange, Range<u64>, ByVersion)>,
@@ -149,7 +151,7 @@ impl Past {
     /// later. So earlier reads of these times show that a version is too new, and later ones that it is too old.
     pub(crate) fn resolved(&mut self, time_ms: u64, version: u64, known: u64) -> Result<(), Violation> {
         self.resolutions.push((time_ms, version, known));
-        let later = self.times.range(..=version).find(|(_, other_ms)| **other_ms > time_ms + WALL_CLOCK_SKEW_MS_MAX);
+        let later = self.times.range(..=version).find(|(_, other_ms)| **other_ms > time_ms + self.error_ms());
         ensure(later.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {later:?}"))
     }
 
@@ -158,11 +160,15 @@ impl Past {
         self.times.extend(times.iter().copied());
         self.resolutions.iter().try_for_each(|&(time_ms, version, known)| {
             let is_missed = |(other, other_ms): &&(u64, u64)| {
-                (version + 1..=known).contains(other) && other_ms + WALL_CLOCK_SKEW_MS_MAX < time_ms
+                (version + 1..=known).contains(other) && other_ms + self.error_ms() < time_ms
             };
             let missed = times.iter().find(is_missed);
             ensure(missed.is_none(), TIMED, || format!("{time_ms} ms has version {version}, but {missed:?}"))
         })
+    }
+
+    fn error_ms(&self) -> u64 {
+        WALL_CLOCK_SKEW_MS_MAX + self.fall_ms
     }
 
     /// Returns the last version that may be too old.

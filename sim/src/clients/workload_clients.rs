@@ -99,6 +99,7 @@ impl Clients {
         let event = self.next_event();
         let context = Context { ms: shared.now_ms, event, keyspace: &self.keyspace };
         let workload = &mut self.workloads[workload_client.workload_index];
+        workload.see_clocks(&|group| shared.clock_offsets.fall_ms(group));
         let result = workload.answered(workload_client.number, Answer::of(answer), place, &context);
         if matches!(answer, Some(Ok(_))) && workload.is_hurried(workload_client.number) {
             let place = self.workload_clients.iter().position(|other| *other == workload_client);

@@ -133,6 +133,10 @@ pub trait Workload {
         context: &Context<'_>,
     ) -> Result<(), Violation>;
 
+    /// Tells before each answer how far the times of each group's past versions may have moved back.
+    #[doc(hidden)]
+    fn see_clocks(&mut self, _fall_ms: &dyn Fn(drey_core::GroupId) -> u64) {}
+
     /// Says that the faults have ended. Its clients go on only as long as [`Workload::unserved`] has any.
     fn wind_down(&mut self) {}
 

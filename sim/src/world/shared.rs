@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{DiskSpace, GroupId, NodeId};
 
+use crate::checkers::clock_offsets::ClockOffsets;
 use crate::checkers::corruptions::Corruptions;
 use crate::checkers::divergence::Divergence;
 use crate::checkers::{ClusterChecker, Violation};
@@ -66,6 +67,7 @@ pub struct Shared {
     pub divergence: Divergence,
     /// A leader's host that has run a round in this tick.
     pub(crate) host_of_round: Option<usize>,
+    pub(crate) clock_offsets: ClockOffsets,
     violation: Option<Violation>,
 }
 
@@ -93,6 +95,7 @@ impl Shared {
             format_is_raised: false,
             divergence: Divergence::default(),
             host_of_round: None,
+            clock_offsets: ClockOffsets::default(),
             violation: None,
         }
     }

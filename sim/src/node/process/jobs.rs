@@ -80,11 +80,12 @@ impl Process {
 
     fn check_state(&self, number: usize, done: &StorageDone, shared: &mut Shared) {
         match done {
-            StorageDone::Applied { group, .. } | StorageDone::SnapshotInstalled { group, .. } => {
+            StorageDone::Applied { group, clock, .. } | StorageDone::SnapshotInstalled { group, clock, .. } => {
                 // All nodes compare their states at the same indexes, however the entries were
                 // batched.
                 let applied = self.applied(*group);
                 shared.exchange.applied.insert((*group, self.host), applied);
+                shared.clock_offsets.applied(*group, drey_core::LogIndex(applied), clock.stamp.walls_ahead_ms);
                 let is_corrupted =
                     shared.corrupted.is_wrong(*group, self.node) || shared.divergence.has_diverged(*group, self.node);
                 if applied.is_multiple_of(self.compare_every) && !is_corrupted && !self.has_lost(*group) {

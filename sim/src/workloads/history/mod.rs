@@ -406,6 +406,10 @@ impl Workload for History {
         Ok(())
     }
 
+    fn see_clocks(&mut self, fall_ms: &dyn Fn(drey_core::GroupId) -> u64) {
+        self.past.fall_ms = fall_ms(group_of(&bucket(), self.groups));
+    }
+
     fn wind_down(&mut self) {
         self.phase = Phase::Expiring;
         // The keys of a copy get their times to live only from the rest of a real restore.
