@@ -8,6 +8,7 @@ use crate::collection::head::Head;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::name::Key;
 use crate::operation::typed::Entry;
+use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 
 /// A bucket that has reached its maximum size.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,9 @@ impl FullBucket {
 impl Overlay {
     /// Returns whether the current task may write to its full bucket. None if the bucket is not full.
     pub(super) fn admit_to_full_bucket(&mut self) -> Option<bool> {
-        let bucket = self.full_bucket?;
+        // Only a write of collections can say that it adds no data. A node that has just started may not
+        // know the cluster's format yet, but a task that uses a collection makes such a write anyway.
+        let bucket = self.full_bucket.filter(|_| self.format >= FORMAT_WITH_COLLECTIONS || self.uses_collections)?;
         let growth: i64 = self.pending.by_key.iter().map(|(key, pending)| self.growth_of(key, pending)).sum();
         let is_admitted = growth <= 0 || (self.is_worker && bucket.has_reserve());
         if is_admitted {
@@ -48,4 +51,25 @@ fn size(entry: Option<&Entry>, head: Option<&Head>) -> i64 {
     let Some(entry) = entry else { return 0 };
     let value_bytes = head.map_or(entry.value.len() as u64, |head| head.summary().bytes);
     entry.key.len() as i64 + value_bytes as i64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::format::FORMAT_OLDEST;
+
+    /// Returns whether the note of a worker in a full bucket counts as new data, which the leader refuses.
+    fn is_refused(format: u16, uses_collections: bool) -> bool {
+        let full_bucket = Some(FullBucket { max_bytes: 100, bytes: 100 });
+        let mut overlay = Overlay { format, full_bucket, uses_collections, is_worker: true, ..Overlay::default() };
+        overlay.put(&Key::new("job").expect("a key"), "taken".into(), None);
+        overlay.end_task().adds_data
+    }
+
+    #[test]
+    fn a_worker_has_its_reserve_at_a_node_that_does_not_know_the_format_yet() {
+        assert!(!is_refused(FORMAT_WITH_COLLECTIONS, true));
+        assert!(!is_refused(FORMAT_OLDEST, true));
+        assert!(is_refused(FORMAT_OLDEST, false), "older members could not read its write");
+    }
 }

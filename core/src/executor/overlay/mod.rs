@@ -23,7 +23,6 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::name::{Key, KeyRange};
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BatchOp, Condition, Owner};
-use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 use bound::FullBucket;
 use limits::{Savepoint, TaskView};
 
@@ -100,8 +99,7 @@ impl Pending {
 
 impl Overlay {
     pub(super) fn on(source: Source, waiters: Waiters, format: u16) -> Overlay {
-        // Only a write of collections can say that it adds no data.
-        let full_bucket = if format >= FORMAT_WITH_COLLECTIONS { source.full_bucket() } else { None };
+        let full_bucket = source.full_bucket();
         Overlay { source: Some(source), waiters, format, full_bucket, ..Overlay::default() }
     }
 
