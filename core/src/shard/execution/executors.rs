@@ -384,10 +384,13 @@ impl Shard {
                 executor.run_again_behind_fence(ran);
                 self.fail_tasks(now, refused, &Error::SessionExpired, out);
             }
-            (
-                Step::Committing(ran, _),
-                Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_) | QuotaExceeded(_)),
-            ) if ran.len() > 1 => {
+            (Step::Committing(ran, _), Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_)))
+                if ran.len() > 1 =>
+            {
+                executor.run_again(ran, true);
+            }
+            // The bucket may have filled up since the round's view, in which a task could not ask for its reserve.
+            (Step::Committing(ran, _), Err(QuotaExceeded(_))) if ran.iter().any(|(queued, _)| !queued.is_alone) => {
                 executor.run_again(ran, true);
             }
             (Step::Committing(ran, _), answer) => {
