@@ -9,7 +9,7 @@ use drey_core::log::BLOCK_BYTES;
 use drey_core::operation::{Command, Reply};
 use drey_core::storage_jobs::StorageJob;
 use drey_core::system::Members;
-use drey_core::{Effects, Error, Event, NodeId, Output, RequestId};
+use drey_core::{Effects, Error, Event, GroupId, NodeId, Output, RequestId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkers::Violation;
@@ -79,6 +79,8 @@ pub struct EffectRunner<'a> {
     pub last_work: &'a mut (u64, &'static str),
     /// Replies to clients.
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
+    /// The groups of which the node has become the only voter.
+    pub left_alone_in: Vec<GroupId>,
     /// The list of members, if it changed.
     pub new_members: Option<Arc<Members>>,
     /// Peers whose links were closed because they are not members any more.
@@ -288,6 +290,7 @@ impl EffectRunner<'_> {
                 self.shared.record_result(result);
             }
             Event::MembershipChanged(group, voters, learners) => {
+                self.left_alone_in.extend((voters == [self.node]).then_some(group));
                 self.shared.configuration_changed(group, &voters, &learners);
             }
             Event::JoinTimedOut(member) => self.shared.member_timed_out(member),

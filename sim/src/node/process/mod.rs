@@ -428,6 +428,7 @@ impl Process {
                 died: &mut self.died,
                 last_work: &mut self.last_work,
                 answers: Vec::new(),
+                left_alone_in: Vec::new(),
                 new_members: None,
                 removed_peers: Vec::new(),
                 submitted: Vec::new(),
@@ -436,7 +437,8 @@ impl Process {
             let mut effects = KeepingReads::new(&mut runner, is_store_stalled);
             turn(shard, now, inbox, &mut self.outputs, &mut effects);
             let KeepingReads { admitted, rounds, preparations, spool_jobs, rewinds, .. } = effects;
-            let EffectRunner { answers, new_members, removed_peers, submitted, .. } = runner;
+            let EffectRunner { answers, left_alone_in, new_members, removed_peers, submitted, .. } = runner;
+            left_alone_in.into_iter().for_each(|group| self.tasks.stop_repeating(group));
             admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
             rounds.into_iter().for_each(|round| self.run_round(number, round, shared));
             preparations.into_iter().for_each(|entry| self.shards[number].worker.prepare(entry));

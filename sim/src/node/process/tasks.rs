@@ -88,6 +88,11 @@ impl Tasks {
         }
     }
 
+    /// The only voter of a group sends its calls without ids, also those that it has accepted before.
+    pub(super) fn stop_repeating(&mut self, group: GroupId) {
+        self.repeated.retain(|_, of_call| *of_call != group);
+    }
+
     fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
         let (request, by) = (program.get_u64(), program.get_u64());
         let key = Key::new(program.clone()).expect("it was a key");
