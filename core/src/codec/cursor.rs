@@ -11,13 +11,6 @@ pub(crate) const TRUNCATED: DecodeError = DecodeError("the bytes end too early")
 #[error("{0}")]
 pub struct DecodeError(pub &'static str);
 
-impl DecodeError {
-    /// Returns whether a newer program may have written the bytes.
-    pub(crate) fn is_of_later_format(self) -> bool {
-        self.0.starts_with("unknown format")
-    }
-}
-
 /// A position in a buffer. Numbers are little-endian.
 pub(crate) struct Cursor {
     rest: Bytes,

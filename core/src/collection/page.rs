@@ -318,6 +318,7 @@ impl Page {
     /// Replaces the items at these positions, and their bytes, with `count` others. The caller
     /// corrects the totals.
     pub(super) fn replace(&mut self, positions: Range<usize>, bytes: Range<usize>, count: usize, items: &[u8]) {
+        assert!(positions.end <= self.len && self.start <= bytes.start, "the items are in the page");
         self.splice(bytes, items);
         self.edited.retain(|(position, _)| !positions.contains(position));
         let later = self.edited.iter_mut().filter(|(position, _)| *position >= positions.end);
@@ -332,6 +333,7 @@ impl Page {
 
     /// Adds a link to a new page, at a position and its offset. Returns the offset of the next one.
     pub(super) fn insert_link(&mut self, position: usize, offset: usize, separator: &[u8], page: Page) -> usize {
+        assert!(page.height + 1 == self.height, "all leaves have the same depth");
         let mut link = Vec::new();
         put_string(separator, &mut link);
         put_link_fields(page.id, &[], page.totals, &mut link);
@@ -394,6 +396,7 @@ impl Page {
     /// Passes on the changed pages below this one. New ones get the ids after `last_id`.
     pub(super) fn store_below(&mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) {
         for at in 0..self.edited.len() {
+            assert!(at == 0 || self.edited[at - 1].0 < self.edited[at].0, "a link has one edited page");
             let (position, page) = (self.edited[at].0, Arc::make_mut(&mut self.edited[at].1));
             page.store_below(last_id, store);
             let is_new = page.id == 0;

@@ -3,6 +3,9 @@
 //! A small [`Change`] waits in the buffer of a link until that is full, or until another edit passes.
 //! So several changes at random places share the read and the write of each page.
 //!
+//! Assertions check what this code maintains. What a page or a change says is checked with an error,
+//! because its bytes can come from a faulty peer.
+//!
 //! Replicas compare their pages, so a change of these rules needs a new format of the cluster.
 
 use std::borrow::Cow;
@@ -212,6 +215,7 @@ impl Page {
         place: Place,
         edit: impl FnOnce(&mut Page, &mut Editor) -> Result<T>,
     ) -> Result<T> {
+        assert!(self.height > 0, "a leaf has no links");
         let (finger, found) = (self.point_at(place), self.find_edited(place.position));
         let (link, Ok(at) | Err(at)) = (self.item(finger, |_| true)?, found);
         let (former, buffer) = (link.totals, link.value.to_vec());
@@ -238,6 +242,7 @@ impl Page {
 
     /// Removes the `former` cell from a place of a leaf, and adds a cell if there is a value.
     fn set_cell(&mut self, place: Place, former: Option<Totals>, key: &[u8], value: Option<&[u8]>) {
+        assert!(self.height == 0 && place.position <= self.len, "a cell is in a leaf");
         let (Place { position, start, end, .. }, mut item) = (place, Vec::new());
         let (next, end) = if former.is_some() { (position + 1, end) } else { (position, start) };
         self.totals = self.totals - former.unwrap_or_default();
@@ -284,6 +289,7 @@ impl Page {
         let moved = self.edited.extract_if(.., |(position, _)| *position >= at);
         right.edited = moved.map(|(position, page)| (position - at, page)).collect();
         self.replace(at..self.len, place.start..self.record.len(), 0, &[]);
+        assert!(self.len > 0 && right.len > 0, "a split leaves no empty page");
         let (before, after) = (self.split(Growth::Other)?, right.split(Growth::Other)?);
         Ok(before.into_iter().chain([(separator, right)]).chain(after).collect())
     }

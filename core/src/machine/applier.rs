@@ -15,10 +15,10 @@ use bytes::Bytes;
 
 use crate::codec::DecodeError;
 use crate::error::Error;
+use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, Undo};
-use crate::machine::recent_changes::{RecentChange, RecentKind};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
 use crate::machine::reply_sizes::ReplySizes;
 use crate::machine::state::Machine;

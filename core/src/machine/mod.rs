@@ -9,6 +9,7 @@
 //! - `apply` goes through the commands of an entry.
 //! - `writes` has one file for each write: its bytes in the log, its effect, the bytes of its
 //!   reply.
+//! - `evaluator` compares, and applies a list of operations, for all writes that have several.
 //! - `applier` is the state that writes see and change. Every change of a key goes through
 //!   `Applier::change`.
 //! - `pending` keeps these changes in bounded memory until they are committed.
@@ -18,7 +19,7 @@
 //! - `collections` stores the pages of collections, and removes unused ones.
 //! - `history` keeps and reads the past of buckets.
 //! - `read` and `scan` answer reads.
-//! - `recent_changes` keeps the latest changes for watchers.
+//! - `feed` has the changes for watchers.
 //! - `audit` finds records that nothing refers to, for the simulator.
 //!
 //! Invariants:
@@ -35,7 +36,9 @@ mod blind_writes;
 mod collections;
 mod digest;
 pub mod entry;
+mod evaluator;
 mod expiry;
+mod feed;
 mod fields;
 mod history;
 pub mod keys;
@@ -46,7 +49,6 @@ mod purge;
 mod quorum_loss;
 mod read;
 pub(crate) mod receipts;
-mod recent_changes;
 mod record;
 pub(crate) mod reply;
 mod reply_entries;
@@ -71,12 +73,12 @@ pub use state::Machine;
 
 pub use applier::Failure;
 pub(crate) use collections::{ElementScan, StoredPages, check_heap_record, visit_parts};
+pub(crate) use feed::{RecentChange, Watch};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};
 pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::MemoryBounds;
 pub(crate) use read::Catalog;
-pub(crate) use recent_changes::RecentChange;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;
 pub(crate) use writes::op_bytes;

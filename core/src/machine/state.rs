@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::collections::{Heap, Prepared};
+use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP,
@@ -19,7 +20,6 @@ use crate::machine::keys::{
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
 use crate::machine::pending::UndoLog;
-use crate::machine::recent_changes::RecentChanges;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
@@ -285,6 +285,10 @@ impl Machine {
         self.histories.get(name).map_or(self.meta.version, History::version)
     }
 
+    pub(crate) fn shared_buckets(&self) -> &Arc<BTreeMap<BucketName, Bucket>> {
+        &self.buckets
+    }
+
     pub(crate) fn histories(&self) -> &Arc<Histories> {
         &self.histories
     }
@@ -349,10 +353,6 @@ impl Machine {
 
     pub(crate) fn recent_changes(&self) -> &RecentChanges {
         &self.recent_changes
-    }
-
-    pub(crate) fn recent_changes_mut(&mut self) -> &mut RecentChanges {
-        &mut self.recent_changes
     }
 
     pub(crate) fn meta(&self) -> &Meta {

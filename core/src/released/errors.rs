@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 
+use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::name::BucketName;
 use crate::operation::keyspace::Refusal;
@@ -53,6 +54,13 @@ impl Error {
             "{NO_HISTORY}bucket {:?}: `drey history {bucket} --keep 7d` keeps its changes from now on",
             bucket.as_str()
         ))
+    }
+}
+
+impl DecodeError {
+    /// Returns whether a newer program may have written the bytes.
+    pub(crate) fn is_of_later_format(self) -> bool {
+        self.0.starts_with("unknown format")
     }
 }
 

@@ -6,7 +6,7 @@
 
 use crate::error::Error;
 use crate::operation::ChangesRead;
-use crate::operation::typed::{Changes, ReadOp, Reply};
+use crate::operation::typed::{ReadOp, Reply};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::requests::{Pending, Progress, Stage};
@@ -72,7 +72,7 @@ impl Shard {
             Some(next) => {
                 // A change up to this version would have ended the wait.
                 let after = if progress == Progress::OfGroup { replica.version().next() } else { next };
-                Ok(Reply::Changes(Changes { changes: Vec::new(), next: next.max(after) }))
+                Ok(Reply::no_changes(next.max(after)))
             }
             None => Err(Error::DeadlineExceeded),
         };

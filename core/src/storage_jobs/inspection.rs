@@ -18,7 +18,6 @@ impl<S: Store> AtRest for StorageWorker<S> {
         // The pattern names every field, so that a new table cannot escape this check.
         let StorageWorker {
             watches,
-            event_watches,
             snapshots,
             staging,
             divergent_searches,
@@ -37,7 +36,6 @@ impl<S: Store> AtRest for StorageWorker<S> {
         } = self;
         let parts = [
             ("watches", watches.is_idle()),
-            ("watches of events", event_watches.is_idle()),
             ("the view of a snapshot", snapshots.is_empty()),
             ("a part of a snapshot", staging.is_empty()),
             ("a search for divergent data", divergent_searches.is_empty()),

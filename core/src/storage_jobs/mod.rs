@@ -10,7 +10,7 @@
 //! - `preparation` edits the pages of an entry before it is committed.
 //! - `view` is the state that the worker publishes, and `reader` answers reads from it.
 //! - `background` has the jobs whose reads another thread can do.
-//! - `watches` has the reads that wait for a change, and `history_watches` those of histories.
+//! - `watches` answers the reads of watchers, and `waiting` has those that wait for a change.
 //! - `scans` has the views of scans that have more than one page.
 //! - `snapshot_reader` reads a snapshot in chunks, `staging` writes received chunks, and `chunk`
 //!   has their bytes.
@@ -19,8 +19,6 @@
 mod background;
 mod chunk;
 mod divergent_data;
-mod event_watches;
-mod history_watches;
 mod inline;
 pub(crate) mod inspection;
 pub(crate) mod job;
@@ -33,6 +31,7 @@ mod staging;
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod view;
+mod waiting;
 mod watches;
 mod worker;
 

@@ -16,15 +16,14 @@ use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::typed::ReadOp;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
-use crate::storage_jobs::event_watches::EventWatches;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
-use crate::storage_jobs::watches::{Before, Watches};
+use crate::storage_jobs::waiting::Watches;
+use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
@@ -40,7 +39,6 @@ pub struct StorageWorker<S: Store> {
     pub(super) store: S,
     pub(super) machines: BTreeMap<GroupId, Machine>,
     pub(super) watches: Watches,
-    pub(super) event_watches: EventWatches,
     /// The memory for recent changes of all groups.
     pub(super) changes_bytes_max: usize,
     pub(super) memory: MemoryBounds,
@@ -69,7 +67,6 @@ impl<S: Store> StorageWorker<S> {
             store,
             machines: machines.into_iter().map(|machine| (machine.group(), machine)).collect(),
             watches: Watches::default(),
-            event_watches: EventWatches::default(),
             changes_bytes_max: CHANGES_BYTES_DEFAULT,
             memory: MemoryBounds::default(),
             reader: Reader::new(epoch),
@@ -265,8 +262,7 @@ impl<S: Store> StorageWorker<S> {
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
         let bounds = changed_bounds(machine, &mut self.bounds);
         let members = machine.members().cloned().filter(|members| members_before.as_ref() != Some(members));
-        let mut watched = self.event_watches.answer_changes(machine, &position_before.histories);
-        watched.extend(self.answer_watches(group, position_before));
+        let watched = self.watches.answer_changed(machine, &position_before);
         self.shrink_recent_changes();
         Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members })
     }
@@ -282,15 +278,8 @@ impl<S: Store> StorageWorker<S> {
         let (mut results, mut view) = (Vec::with_capacity(reads.len()), None);
         for (ticket, read) in reads {
             match read {
-                ReadOp::Changes(read) => results.push((ticket, self.read_changes(group, ticket, &read, clock_ms)?)),
-                ReadOp::ChangesEnd => {
-                    let reply = self.machines.get(&group).and_then(|machine| {
-                        self.watches.end(machine, ticket).or_else(|| self.event_watches.end(machine, ticket))
-                    });
-                    results.extend(reply.map(|reply| (ticket, Ok(reply))));
-                }
                 read if read.needs_worker() => match self.machines.get_mut(&group) {
-                    Some(machine) => self.event_watches.read(machine, ticket, read, &mut results),
+                    Some(machine) => self.watches.read(machine, ticket, read, clock_ms, &mut results),
                     None => return Err(StoreError::Failed(format!("group {group} is not on this shard"))),
                 },
                 read => {
@@ -432,8 +421,7 @@ impl<S: Store> StorageWorker<S> {
             )));
         }
         self.reader.close_group(group);
-        self.watches.remove_all(group, &|_| true);
-        self.event_watches.forget_group(group);
+        self.watches.forget_group(group);
         let staged = Meta { configuration: meta.configuration.clone(), ..staged };
         let mut writes = self.machine_mut(group)?.replace(staged, buckets);
         writes.changes.insert(keys::staged(group), None);

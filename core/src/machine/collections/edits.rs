@@ -8,17 +8,15 @@ use super::Heap;
 use super::prepared::Edited;
 use crate::collection::head::Head;
 use crate::collection::page::Subtree;
-use crate::collection::write::{Expected, Step};
-use crate::collection::{Collection, Edits, Kind, Part, Summary};
+use crate::collection::{Collection, Kind, Part, Summary};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
-use crate::machine::recent_changes::RecentKind;
+use crate::machine::evaluator::Conditional;
+use crate::machine::feed::RecentKind;
 use crate::machine::record::{Lineage, ValueRecord};
-use crate::operation::typed::Content;
-
 use crate::name::{BucketName, Key};
 use crate::operation::BatchOp;
-use crate::operation::typed::Reply;
+use crate::operation::typed::{Content, Reply};
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -37,20 +35,16 @@ struct Opened {
     version: Version,
 }
 
-impl Applier<'_> {
-    pub(in crate::machine) fn apply_edits(&mut self, name: &BucketName, edits: &Edits) -> Outcome {
-        let target = self.target(name)?;
-        let (prepared, mut succeeded) = (self.machine.take_prepared(target.data_version, edits), true);
-        for Expected { key, version } in &edits.compare {
-            let record = self.existing(&target, key)?.record;
-            succeeded &= record.map(|record| record.version).unwrap_or_default() == *version;
-        }
-        if succeeded {
-            self.atomically(&target, |applier| applier.apply_steps(&target, &edits.steps, prepared))?;
-        }
-        Ok(Reply::Txn { succeeded, version: self.version_of(&target), results: Vec::new() })
-    }
+/// The collections that the steps of a round have changed so far.
+pub(in crate::machine) struct OpenCollections {
+    open: BTreeMap<Key, Opened>,
+    /// Those that were edited before the entry was committed.
+    prepared: BTreeMap<Key, Edited>,
+    /// That of the write.
+    version: Version,
+}
 
+impl Applier<'_> {
     pub(in crate::machine) fn load_parts(&mut self, name: &BucketName, parts: &[Part], is_restore: bool) -> Outcome {
         let (target, version) = (self.target(name)?, self.next_version());
         let load = |applier: &mut Self, part: &Part| {
@@ -59,74 +53,83 @@ impl Applier<'_> {
                 Error::invalid(format!("key {:?}: {error}", String::from_utf8_lossy(part.key.as_bytes())))
             })?)
         };
-        self.atomically(&target, |applier| parts.iter().try_for_each(|part| load(applier, part)))?;
+        if target.has_history {
+            return Err(Error::no_collections(name).into());
+        }
+        self.begin(&target);
+        parts.iter().try_for_each(|part| load(self, part)).inspect_err(|_: &Failure| self.roll_back())?;
+        self.commit();
         Ok(Reply::Batch { version: self.version_of(&target), results: Vec::new() })
     }
 
-    fn atomically(
+    /// Begins a write that may change collections.
+    pub(in crate::machine) fn open_collections(
         &mut self,
         target: &TargetBucket,
-        write: impl FnOnce(&mut Self) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        if target.has_history {
-            return Err(Error::no_collections(target.name).into());
-        }
-        self.begin(target);
-        write(self).inspect(|()| self.commit()).inspect_err(|_| self.roll_back())
+        write: Conditional,
+    ) -> OpenCollections {
+        let prepared = match write {
+            Conditional::Edits(edits) => self.machine.take_prepared(target.data_version, edits),
+            Conditional::Txn { .. } | Conditional::Transaction(_) => BTreeMap::new(),
+        };
+        OpenCollections { open: BTreeMap::new(), prepared, version: self.next_version() }
     }
 
-    fn apply_steps(
+    /// Stores the collections that a write has changed.
+    pub(in crate::machine) fn close_collections(&mut self, target: &TargetBucket, collections: OpenCollections) {
+        self.close(target, collections.open.into_values());
+    }
+
+    /// Stores the collection whose key an operation is about to change.
+    pub(in crate::machine) fn close_collection_under(
         &mut self,
         target: &TargetBucket,
-        steps: &[Step],
-        mut prepared: BTreeMap<Key, Edited>,
-    ) -> Result<(), Failure> {
-        let (version, mut open) = (self.next_version(), BTreeMap::<Key, Opened>::new());
-        let mut batch = self.start_batch(target);
-        for step in steps {
-            match step {
-                Step::Edit { key, new, event, edits } => {
-                    let mut opened = match open.remove(key) {
-                        Some(opened) if new.is_none() && opened.head.exists() => opened,
-                        replaced => {
-                            self.close(target, replaced);
-                            self.open(target, key, *new, version)?
-                        }
-                    };
-                    if let Some(Edited { head, unused, summaries }) = prepared.remove(key) {
-                        opened = Opened { head, unused, summaries, ..opened };
-                    }
-                    if opened.summaries.is_empty() {
-                        opened.head.repeat(&self.pages(target.data_version), edits.clone(), &mut opened.unused)?;
-                    }
-                    self.note_event(target, &opened, event.clone())?;
-                    opened.summaries.pop_front();
-                    open.insert(key.clone(), opened);
-                }
-                Step::Rename { from, to } => {
-                    self.close(target, [open.remove(from), open.remove(to)].into_iter().flatten());
-                    self.rename_collection(target, from, to, version)?;
-                }
-                Step::Op(op) => {
-                    let key = key_of(op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
-                    self.close(target, open.remove(key));
-                    self.apply_op(&mut batch, op)?;
-                }
-            }
-        }
-        // Nothing can fail from here on, so the pages need no undo.
-        self.commit();
-        self.close(target, open.into_values());
+        collections: &mut OpenCollections,
+        op: &BatchOp,
+    ) -> Result<(), Error> {
+        let key = key_of(op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
+        self.close(target, collections.open.remove(key));
         Ok(())
     }
 
-    fn rename_collection(
+    /// Edits the collection at a key, or a `new` one that replaces what is there.
+    pub(in crate::machine) fn edit_collection(
         &mut self,
         target: &TargetBucket,
+        OpenCollections { open, prepared, version }: &mut OpenCollections,
+        key: &Key,
+        new: Option<Kind>,
+        event: &Bytes,
+        edits: &Bytes,
+    ) -> Result<(), Failure> {
+        let mut opened = match open.remove(key) {
+            Some(opened) if new.is_none() && opened.head.exists() => opened,
+            replaced => {
+                self.close(target, replaced);
+                self.open(target, key, new, *version)?
+            }
+        };
+        if let Some(Edited { head, unused, summaries }) = prepared.remove(key) {
+            opened = Opened { head, unused, summaries, ..opened };
+        }
+        if opened.summaries.is_empty() {
+            opened.head.repeat(&self.pages(target.data_version), edits.clone(), &mut opened.unused)?;
+        }
+        self.note_event(target, &opened, event.clone())?;
+        opened.summaries.pop_front();
+        open.insert(key.clone(), opened);
+        Ok(())
+    }
+
+    pub(in crate::machine) fn rename_collection(
+        &mut self,
+        target: &TargetBucket,
+        collections: &mut OpenCollections,
         from: &Key,
         to: &Key,
-        version: Version,
     ) -> Result<(), Failure> {
+        let version = collections.version;
+        self.close(target, [from, to].map(|key| collections.open.remove(key)).into_iter().flatten());
         let source = self.open(target, from, None, version)?;
         self.note_event(target, &source, "rename_from".into())?;
         self.note_change(target, &source.store_key, NewValue::Delete, version)?;

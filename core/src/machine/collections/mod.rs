@@ -27,6 +27,7 @@ use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
+pub(super) use edits::OpenCollections;
 pub(super) use prepared::Prepared;
 pub(crate) use scan::{ElementScan, visit_parts};
 

@@ -10,17 +10,13 @@ use super::state::{State, visit_records};
 use super::{Mark, Position};
 use crate::codec::DecodeError;
 use crate::knobs::Knob;
-use crate::limits::CHANGES_EXAMINED_MAX;
 use crate::machine::record::{StoredRecord, damaged};
-use crate::operation::ChangesRead;
-use crate::operation::typed::{Change, ChangeKind, Changes, ReadOp, Reply};
+use crate::operation::typed::ChangeKind;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
 /// The approximate number of changes that are fetched with one seek.
 const FETCHED_MAX: usize = 512;
-/// How far a version may take a reply beyond its limit. For more, the caller must reserve memory.
-const EXCESS_BYTES_MAX: usize = 256 << 10;
 
 /// Visits the `c` records with the changes from a position on, each with the mark of its last one.
 pub(in crate::machine) fn visit_changes(
@@ -76,56 +72,6 @@ impl Past<'_> {
         let Some(store_key) = listed.replaced_bytes.map(|_| self.keys().replaced(listed)) else { return Ok(None) };
         let record = self.reader.get(&store_key)?.ok_or_else(|| damaged(&store_key, DecodeError("it is missing")))?;
         StoredRecord::decode(&store_key, record).map(Some)
-    }
-
-    fn change_of(&self, listed: &Listed, with_previous: bool) -> Result<Change, StoreError> {
-        // The key shares the buffer of its record.
-        let key = Bytes::copy_from_slice(&listed.key);
-        let previous = if with_previous { self.replaced_by(listed)? } else { None };
-        let previous = previous.map(|record| record.entry(key.clone(), self.clock_ms));
-        let kind = match listed.kind {
-            Kind::Put => ChangeKind::Put(self.written_by(listed)?.entry(key, self.clock_ms)),
-            kind => kind.removal_of(key),
-        };
-        Ok(Change { version: listed.mark.position.version, kind, previous })
-    }
-
-    /// Answers a watcher's read.
-    pub(super) fn read_changes(&self, read: ChangesRead) -> Result<Reply, StoreError> {
-        let from = read.from.unwrap_or_default();
-        let first = self.history.first_watchable(from);
-        if first > from {
-            return Ok(Reply::ChangesForgotten { first });
-        }
-        let (mut changes, mut bytes, mut examined, mut rest) = (Vec::new(), 0, 0, None);
-        let bytes_held_max = read.bytes_max.saturating_add(EXCESS_BYTES_MAX);
-        let mut fetched = self.fetch_changes(Position::first_of(from))?;
-        'fetch: while let Some(last) = fetched.last() {
-            for listed in &fetched {
-                let is_full = bytes >= read.bytes_max.max(1) || changes.len() >= Knob::FetchedChanges.or(FETCHED_MAX);
-                // A watcher must get all changes of a version at once.
-                if listed.mark.position.ordinal == 0
-                    && (is_full || examined >= Knob::ExaminedChanges.or(CHANGES_EXAMINED_MAX))
-                {
-                    rest = Some(listed.mark.position.version);
-                    break 'fetch;
-                }
-                examined += 1;
-                if listed.kind == Kind::Clear || read.range.contains(&listed.key) {
-                    let change = self.change_of(listed, read.with_previous)?;
-                    bytes += change.size();
-                    changes.extend((bytes <= bytes_held_max).then_some(change));
-                }
-            }
-            fetched = self.fetch_changes(last.mark.position.next())?;
-        }
-        Ok(if bytes > bytes_held_max {
-            Reply::TooLarge { bytes, read: Box::new(ReadOp::Changes(read.into())) }
-        } else if changes.is_empty() && rest.is_some() {
-            Reply::ChangesOnDisk(Box::new(ChangesRead { from: rest, ..read }))
-        } else {
-            Reply::Changes(Changes { changes, next: rest.unwrap_or(self.history.version().next().max(from)) })
-        })
     }
 
     /// Returns the first version in the first `c` record with a change from `version` on, and the

@@ -66,6 +66,7 @@ impl Applier<'_> {
             (history.first, history.first_ms) = (position.version, clock_ms);
             history.first_change = position.version.next();
         }
+        debug_assert!(history.first <= history.version(), "the current state stays readable");
         self.purge_emptied(name);
         Ok(count)
     }

@@ -36,7 +36,7 @@ pub(crate) use export::Export;
 pub(super) use export::{Beginning, Step};
 pub(super) use reads::Past;
 pub(super) use recorder::{Recorder, Savepoint};
-pub(super) use records::Kind;
+pub(super) use records::{Kind, Listed};
 pub(crate) use records::{check_changes_record, check_replaced_record};
 pub(crate) use scan::PastScan;
 pub(super) use state::{Order, State, visit_records};

@@ -94,7 +94,7 @@ impl Catalog {
             return Ok(Reply::Changes(Changes { changes: Vec::new(), next: read.from.unwrap_or_default() }));
         };
         past.history.check_complete()?;
-        Ok(past.read_changes(read.clone())?)
+        Ok(past.stored_changes(read)?)
     }
 }
 

@@ -1,4 +1,6 @@
 //! Writes the records of changes while entries are applied.
+//!
+//! What a faulty peer's snapshot could break is only asserted in tests, since it must end no node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use crate::error::Error;
 use crate::limits::{HISTORY_PER_BOUND, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::Machine;
 use crate::machine::applier::{Applier, NewValue, TargetBucket};
-use crate::machine::recent_changes::{RecentChange, RecentKind};
+use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::record::{Lineage, StoredRecord};
 use crate::name::BucketName;
 use crate::store::{StoreError, WriteSet};
@@ -106,8 +108,10 @@ impl Applier<'_> {
 
     /// Gives a history to a bucket that has none.
     pub(in crate::machine) fn attach_history(&mut self, name: &BucketName, history: History) {
+        debug_assert!(self.machine.buckets.contains_key(name), "only a bucket has a history");
         self.recorder.of(name);
-        Arc::make_mut(&mut self.machine.histories).insert(name.unshared(), history);
+        let replaced = Arc::make_mut(&mut self.machine.histories).insert(name.unshared(), history);
+        debug_assert!(replaced.is_none(), "the records of a replaced history would stay forever");
     }
 
     /// Takes a bucket's history from it. The records of its changes stay.
@@ -188,6 +192,7 @@ impl Applier<'_> {
             last.position = last.position.next();
             return (*id, *last);
         }
+        debug_assert!(version > last.position.version, "the state at a version never changes");
         *last = Mark { position: Position::first_of(version), clock_ms: clock_ms.max(last.clock_ms) };
         let advanced = (*id, *last);
         self.machine.meta.version = self.next_version();
@@ -208,10 +213,7 @@ impl Applier<'_> {
         unwritten.bytes += change.bytes();
         if self.machine.watched_histories.contains_key(name) {
             let (kind, previous) = for_watchers(change.key.clone());
-            let lineages =
-                Some(Box::new([previous.as_ref().map(|old| old.header.lineage).unwrap_or_default(), lineage]));
-            let (version, previous) = (change.mark.position.version, previous.map(|old| Box::new(old.into())));
-            let recent = RecentChange { bucket: name.clone(), version, kind, previous, lineages };
+            let recent = RecentChange::of_history(name, change.mark.position.version, kind, lineage, previous);
             self.watched_history_bytes += recent.bytes();
             unwritten.recent.push(recent);
             if self.watched_history_bytes > self.bounds.changes_bytes_max {
@@ -234,6 +236,7 @@ impl Applier<'_> {
     pub(in crate::machine) fn return_to(&mut self, Savepoint { name, last, listed, recent, bytes }: Savepoint) {
         self.history_mut(&name).last = last;
         let unwritten = self.recorder.of(&name);
+        assert!(listed <= unwritten.listed.len(), "a command's changes are not written before it ends");
         unwritten.listed.truncate(listed);
         unwritten.recent.truncate(recent);
         unwritten.bytes = bytes;

@@ -182,6 +182,7 @@ impl Applier<'_> {
             }
             done += 1;
         }
+        assert!(done <= limit, "an entry does bounded work");
         Ok(done)
     }
 

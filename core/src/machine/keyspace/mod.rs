@@ -3,14 +3,12 @@
 //! - `writes` and `reads` are the tables of operations.
 //! - `leases` grants, renews and ends leases, whose records `lease_records` describes.
 //! - `query` reads ranges, and `counts` counts their keys.
-//! - `events` reads changes for watchers.
 //! - `import` copies another store.
 //! - `former_names` keeps versions from repeating under one name.
 //! - `audit` checks that the records of leases fit each other.
 
 mod audit;
 mod counts;
-mod events;
 mod former_names;
 mod import;
 mod lease_records;

@@ -6,14 +6,14 @@ use super::Allowance;
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::machine::applier::Failure;
+use crate::machine::evaluator::{Conditional, Effort, Grounds, Op, Path};
 use crate::machine::history::{History, Past};
-use crate::machine::writes::decision::{Decisions, Grounds};
 use crate::machine::writes::transaction;
 use crate::machine::{Catalog, keyspace::KeyCounts};
 use crate::name::BucketName;
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceRead, Outcome};
 use crate::operation::typed::Reply;
-use crate::operation::{Branch, Transaction, TransactionOp, TransactionResult};
+use crate::operation::{Branch, TransactionOp, TransactionResult};
 use crate::store::{MemoryStore, Read, StoreError};
 use crate::types::Version;
 
@@ -61,8 +61,8 @@ impl Past<'_> {
             KeyspaceRead::Transaction(transaction) => {
                 transaction::validate(transaction, true)?;
                 let grounds = Grounds { name, state: self.state(self.history.version()), past: Some(self) };
-                let mut decisions = grounds.decide(transaction, &mut 0)?;
-                Outcome::Branch(self.read_branch(transaction, &mut decisions, counts, &mut left)?)
+                let path = grounds.decide(Conditional::Transaction(transaction), &mut Effort::default())?;
+                Outcome::Branch(self.read_branch(path, counts, &mut left)?)
             }
             KeyspaceRead::Lease { id, keys_from } => self.lease_with_keys(*id, keys_from.clone())?,
             KeyspaceRead::Leases { from } => {
@@ -70,23 +70,20 @@ impl Past<'_> {
                 leases.retain(|lease| lease.exists());
                 Outcome::Leases { leases, next }
             }
-            KeyspaceRead::StoredEvents(read) => Outcome::Events(self.stored_events(read)?),
+            KeyspaceRead::StoredEvents(read) => Outcome::Events(self.stored_events(name, read)?),
             KeyspaceRead::Events(_) | KeyspaceRead::Wake(_) => unreachable!("the worker has the waiting reads"),
         })
     }
 
-    fn read_branch(
-        &self,
-        transaction: &Transaction,
-        decisions: &mut Decisions,
-        counts: &KeyCounts,
-        left: &mut Allowance,
-    ) -> Result<Branch, Failure> {
-        let (succeeded, ops) = decisions.take(transaction);
-        let results = ops.iter().map(|op| match op {
-            TransactionOp::Query(query) => self.query(query, Some(counts), left).map(TransactionResult::Found),
-            TransactionOp::Transaction(nested) => {
-                self.read_branch(nested, decisions, counts, left).map(TransactionResult::Transaction)
+    fn read_branch(&self, path: Path, counts: &KeyCounts, left: &mut Allowance) -> Result<Branch, Failure> {
+        let (succeeded, mut nested) = (path.succeeded, path.nested.into_iter());
+        let results = path.ops.into_iter().map(|op| match op {
+            Op::Transaction(TransactionOp::Query(query)) => {
+                self.query(query, Some(counts), left).map(TransactionResult::Found)
+            }
+            Op::Transaction(TransactionOp::Transaction(_)) => {
+                let path = nested.next().expect("each nested transaction was decided");
+                self.read_branch(path, counts, left).map(TransactionResult::Transaction)
             }
             _ => Err(Error::invalid("a transaction that is read can only have queries").into()),
         });

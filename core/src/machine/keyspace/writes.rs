@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::limits::{BATCH_OPS_MAX, LEASE_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
+use crate::machine::evaluator::Conditional;
 use crate::machine::history::History;
 use crate::machine::writes::transaction;
 use crate::name::BucketName;
@@ -47,7 +48,8 @@ impl Applier<'_> {
             KeyspaceWrite::Import { source, ref step } => self.import(name, source, step.clone()).map(done)?,
             KeyspaceWrite::Transaction { ref transaction, reply_bytes_max } => {
                 self.past(name)?;
-                self.transaction(name, transaction, reply_bytes_max)?.map_or(Outcome::Unfinished, Outcome::Branch)
+                let evaluated = self.evaluate_within(name, Conditional::Transaction(transaction), reply_bytes_max)?;
+                evaluated.map_or(Outcome::Unfinished, |evaluated| Outcome::Branch(evaluated.branch))
             }
             KeyspaceWrite::Grant { id, ttl_ms } => leases(vec![self.grant(name, id, ttl_ms)?]),
             KeyspaceWrite::Revoke { id } => match self.end_lease(name, id, NewValue::Delete)? {

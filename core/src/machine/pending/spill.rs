@@ -129,6 +129,7 @@ impl Applier<'_> {
     /// Begins a command that may be refused after it has changed keys.
     /// [`Applier::commit`] or [`Applier::roll_back`] must follow.
     pub(in crate::machine) fn begin(&mut self, target: &TargetBucket) {
+        assert!(self.undo.is_none(), "the last command has ended");
         self.undo = Some(Undo {
             version: self.machine.meta.version,
             writes: BTreeMap::new(),

@@ -12,7 +12,8 @@ use bytes::BufMut;
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX};
-use crate::machine::applier::{Applier, Failure, Outcome, TargetBucket};
+use crate::machine::applier::{Applier, Outcome};
+use crate::machine::evaluator::Conditional;
 use crate::machine::fields::{put_keys, take_count, take_keys};
 use crate::machine::reply_entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
@@ -73,31 +74,8 @@ pub(super) fn validate(compare: &[(Key, Condition)], lists: &[&Vec<BatchOp>]) ->
 
 impl Applier<'_> {
     pub(super) fn batch(&mut self, bucket: &BucketName, ops: &[BatchOp]) -> Outcome {
-        let target = self.target(bucket)?;
-        let results = self.apply_ops(&target, ops)?;
-        Ok(Reply::Batch { version: self.version_of(&target), results })
-    }
-
-    /// Applies all operations, or none if one of them is refused.
-    pub(super) fn apply_ops(&mut self, target: &TargetBucket, ops: &[BatchOp]) -> Result<Vec<OpResult>, Failure> {
-        self.check_rewrites(target, ops)?;
-        let can_be_refused = |op: &BatchOp| !matches!(op, BatchOp::Put { .. } | BatchOp::Delete { .. });
-        if target.has_history || ops.iter().any(can_be_refused) {
-            self.begin(target);
-        }
-        let mut batch = self.start_batch(target);
-        let mut results = Vec::with_capacity(ops.len());
-        for op in ops {
-            match self.apply_op(&mut batch, op) {
-                Ok(result) => results.push(result),
-                Err(failure) => {
-                    self.roll_back();
-                    return Err(failure);
-                }
-            }
-        }
-        self.commit();
-        Ok(results)
+        let evaluated = self.evaluate(bucket, Conditional::Txn { compare: &[], success: ops, failure: &[] })?;
+        Ok(Reply::Batch { version: evaluated.version, results: evaluated.into_results() })
     }
 }
 

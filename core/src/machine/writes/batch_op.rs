@@ -158,11 +158,11 @@ pub(super) fn came_with_ranges(op: &BatchOp) -> bool {
 pub(in crate::machine) struct RunningBatch<'a> {
     target: &'a TargetBucket<'a>,
     /// The version of all changes.
-    pub(super) version: Version,
+    pub(in crate::machine) version: Version,
     /// The size of all keys and values in the results so far.
-    pub(super) reply_bytes: usize,
+    pub(in crate::machine) reply_bytes: usize,
     /// What the entry had added to histories before.
-    pub(super) recorded_bytes: u64,
+    pub(in crate::machine) recorded_bytes: u64,
     /// The size of the values that it has stored so far.
     stored_bytes: usize,
     /// The keys that it has appended to.
@@ -174,7 +174,7 @@ const COPIES_PER_STORE: usize = 8;
 
 impl RunningBatch<'_> {
     /// Counts bytes of a result. Returns an error if the reply becomes too large.
-    pub(super) fn add_reply_bytes(&mut self, bytes: usize) -> Result<(), Error> {
+    pub(in crate::machine) fn add_reply_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         self.reply_bytes += bytes;
         if self.reply_bytes > REPLY_BYTES_MAX {
             return Err(Error::invalid(format!("the batch reads more than {REPLY_BYTES_MAX} bytes: split it")));
@@ -197,7 +197,7 @@ impl Applier<'_> {
     }
 
     /// Counts a value that a batch is about to store. Fails if the batch must not store it.
-    pub(super) fn check_room(&self, batch: &mut RunningBatch, value_bytes: usize) -> Result<(), Error> {
+    pub(in crate::machine) fn check_room(&self, batch: &mut RunningBatch, value_bytes: usize) -> Result<(), Error> {
         batch.stored_bytes += value_bytes;
         self.check_stored(batch.stored_bytes)?;
         self.check_history_room(batch.target, batch.recorded_bytes)
@@ -205,7 +205,7 @@ impl Applier<'_> {
 
     /// Refuses operations that would write too many present values again, before they write any. A
     /// later refusal would have to take all these writes back.
-    pub(super) fn check_rewrites(&self, target: &TargetBucket, ops: &[BatchOp]) -> Result<(), Failure> {
+    pub(in crate::machine) fn check_rewrites(&self, target: &TargetBucket, ops: &[BatchOp]) -> Result<(), Failure> {
         let rewritten = ops.iter().filter_map(|op| match op {
             BatchOp::Append { key, .. } => Some((key, COPIES_PER_STORE)),
             BatchOp::Expire { key, .. } => Some((key, 1)),

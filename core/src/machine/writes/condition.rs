@@ -60,7 +60,7 @@ pub(super) fn validate(condition: Option<&Condition>) -> Result<(), Error> {
 }
 
 /// Returns whether a write may be applied to a key with this value.
-pub(super) fn holds(condition: Option<&Condition>, existing: Option<&ValueRecord>) -> bool {
+pub(in crate::machine) fn holds(condition: Option<&Condition>, existing: Option<&ValueRecord>) -> bool {
     match condition {
         None => true,
         Some(Condition::VersionIs(version)) => existing.map(|record| record.version).unwrap_or_default() == *version,

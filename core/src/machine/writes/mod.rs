@@ -20,8 +20,7 @@ mod batch_op;
 mod bucket;
 mod collections;
 mod command_writer;
-mod condition;
-pub(super) mod decision;
+pub(super) mod condition;
 mod delete;
 mod delete_range;
 mod expire;
@@ -44,12 +43,14 @@ use bytes::{BufMut, Bytes};
 use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
+use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::operation::{BatchOp, WriteId};
 use crate::system::SystemWrite;
+pub(super) use batch_op::RunningBatch;
 pub(crate) use batch_op::size as op_bytes;
 
 const FORMAT: u8 = 1;
@@ -368,11 +369,14 @@ impl Applier<'_> {
             Write::Compact { to } => self.compact(name, *to),
             Write::Replay { part, steps, is_copy } => self.replay(name, *part, steps.clone(), *is_copy),
             Write::Transaction(transaction) => {
-                let branch = self.transaction(name, transaction, usize::MAX)?.expect("no reply is so large");
-                Ok(Reply::Transaction { version: self.machine.version_of(name), branch })
+                let Evaluated { branch, version } = self.evaluate(name, Conditional::Transaction(transaction))?;
+                Ok(Reply::Transaction { version, branch })
             }
             Write::Keyspace(write) => self.write_keyspace(name, write),
-            Write::Edits(edits) => self.apply_edits(name, edits),
+            Write::Edits(edits) => {
+                let Evaluated { branch, version } = self.evaluate(name, Conditional::Edits(edits))?;
+                Ok(Reply::Txn { succeeded: branch.succeeded, version, results: Vec::new() })
+            }
             Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
         }
     }

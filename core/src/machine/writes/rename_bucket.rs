@@ -8,8 +8,8 @@
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
+use crate::machine::feed::RecentKind;
 use crate::machine::fields::take_bucket;
-use crate::machine::recent_changes::RecentKind;
 use crate::machine::record::Bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};

@@ -8,9 +8,9 @@
 use bytes::BufMut;
 
 use crate::codec::{Cursor, DecodeError};
-use crate::error::Error;
-use crate::limits::{BATCH_OPS_MAX, COMPARED_BYTES_MAX};
+use crate::limits::BATCH_OPS_MAX;
 use crate::machine::applier::{Applier, Outcome};
+use crate::machine::evaluator::Conditional;
 use crate::machine::fields::take_key;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch, condition};
@@ -55,20 +55,9 @@ impl Applier<'_> {
         success: &[BatchOp],
         failure: &[BatchOp],
     ) -> Outcome {
-        let target = self.target(bucket)?;
-        let mut succeeded = true;
-        let mut compared_bytes = 0;
-        for (key, condition) in compare {
-            let record = self.existing(&target, key)?.record;
-            compared_bytes += record.as_ref().map_or(0, |record| record.value.len());
-            if compared_bytes > COMPARED_BYTES_MAX && self.has_bounds() {
-                let max_mib = COMPARED_BYTES_MAX >> 20;
-                return Err(Error::invalid(format!("the compared keys have more than {max_mib} MiB: split it")).into());
-            }
-            succeeded &= condition::holds(Some(condition), record.as_ref());
-        }
-        let results = self.apply_ops(&target, if succeeded { success } else { failure })?;
-        Ok(Reply::Txn { succeeded, version: self.version_of(&target), results })
+        let evaluated = self.evaluate(bucket, Conditional::Txn { compare, success, failure })?;
+        let (succeeded, version) = (evaluated.branch.succeeded, evaluated.version);
+        Ok(Reply::Txn { succeeded, version, results: evaluated.into_results() })
     }
 }
 

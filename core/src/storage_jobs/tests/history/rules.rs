@@ -135,7 +135,7 @@ fn a_watcher_follows_a_bucket_into_its_history_and_learns_of_its_end() {
     replica.read(ReadOp::Changes(ChangesRead { waits: true, ..watch(5) }.into())).unwrap();
     assert_eq!(replica.apply(&[put("default", "k", "v"), put("default", "k", "v")]).len(), 2, "it still waits");
     let woken = replica.apply(&[put("h", "c", "3"), drop_bucket("h")]).pop();
-    assert_eq!(woken, Some(Ok(Reply::Changes(Changes { changes: Vec::new(), next: Version(5) }))));
+    assert_eq!(woken, Some(Ok(Reply::ChangesForgotten { first: Version(6) })));
     assert_eq!(replica.changes(5), Err(6), "the last change is gone with the bucket");
 }
 

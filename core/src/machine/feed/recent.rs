@@ -11,13 +11,11 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 
-use crate::knobs::Knob;
-use crate::limits::{BUCKETS_PER_GROUP_MAX, CHANGES_EXAMINED_MAX};
-use crate::machine::record::{Lineage, ValueRecord};
-use crate::mutation::{Mutation, is_on};
+use super::FeedRead;
+use crate::limits::BUCKETS_PER_GROUP_MAX;
+use crate::machine::record::{Lineage, StoredRecord, ValueRecord};
 use crate::name::BucketName;
-use crate::operation::ChangesRead;
-use crate::operation::typed::{Change, ChangeKind, Changes, Content, Entry};
+use crate::operation::typed::Content;
 use crate::types::Version;
 
 /// How many changes keep their previous values after a watcher has asked for them.
@@ -55,10 +53,10 @@ pub(crate) struct RecentChange {
     pub(crate) kind: RecentKind,
     pub(crate) previous: Option<Box<ValueRecord>>,
     /// Those before and after the change, in a bucket with history.
-    pub(super) lineages: Option<Box<[Lineage; 2]>>,
+    pub(in crate::machine) lineages: Option<Box<[Lineage; 2]>>,
 }
 
-/// See [`ChangeKind`].
+/// See [`ChangeKind`](crate::operation::typed::ChangeKind).
 #[derive(Clone, Debug)]
 pub(crate) enum RecentKind {
     Put { key: Bytes, value: Bytes, expiry_ms: Option<NonZeroU64>, content: Content },
@@ -70,13 +68,26 @@ pub(crate) enum RecentKind {
 
 impl RecentKind {
     /// No key expires at 0. So the time needs no tag, whose place the content takes.
-    pub(super) fn put(key: Bytes, value: Bytes, expiry_ms: Option<u64>, content: Content) -> RecentKind {
+    pub(in crate::machine) fn put(key: Bytes, value: Bytes, expiry_ms: Option<u64>, content: Content) -> RecentKind {
         let expiry_ms = expiry_ms.map(|expiry_ms| NonZeroU64::new(expiry_ms).unwrap_or(NonZeroU64::MIN));
         RecentKind::Put { key, value, expiry_ms, content }
     }
 }
 
 impl RecentChange {
+    /// Returns a change of a bucket with history. `lineage` is that of the key afterwards.
+    pub(in crate::machine) fn of_history(
+        bucket: &BucketName,
+        version: Version,
+        kind: RecentKind,
+        lineage: Lineage,
+        previous: Option<StoredRecord>,
+    ) -> RecentChange {
+        let lineages = [previous.as_ref().map(|old| old.header.lineage).unwrap_or_default(), lineage];
+        let previous = previous.map(|old| Box::new(old.into()));
+        RecentChange { bucket: bucket.clone(), version, kind, previous, lineages: Some(Box::new(lineages)) }
+    }
+
     /// Returns the changed key. None: the change is of the whole bucket.
     pub(crate) fn key(&self) -> Option<&Bytes> {
         match &self.kind {
@@ -85,25 +96,9 @@ impl RecentChange {
         }
     }
 
-    fn is_in(&self, read: &ChangesRead) -> bool {
-        self.bucket == read.bucket && self.key().is_none_or(|key| read.range.contains(key))
-    }
-
-    fn to_change(&self, with_previous: bool, clock_ms: u64) -> Change {
-        let key = self.key().cloned().unwrap_or_default();
-        let previous = self.previous.as_ref().filter(|_| with_previous);
-        let previous = previous.map(|record| ValueRecord::clone(record).entry(&key, clock_ms));
-        let kind = match &self.kind {
-            RecentKind::Put { value, expiry_ms, content, .. } => {
-                let record = ValueRecord::plain(self.version, expiry_ms.map(NonZeroU64::get), value.clone());
-                ChangeKind::Put(Entry { content: *content, ..record.entry(&key, clock_ms) })
-            }
-            RecentKind::Delete(_) => ChangeKind::Delete(key),
-            RecentKind::Expire(_) => ChangeKind::Expire(key),
-            RecentKind::Clear => ChangeKind::Clear,
-            RecentKind::Drop => ChangeKind::Drop,
-        };
-        Change { version: self.version, kind, previous }
+    /// Returns the key's record before the change, if the read wants it.
+    pub(super) fn previous_for(&self, read: &FeedRead) -> Option<&ValueRecord> {
+        if read.with_previous { self.previous.as_deref() } else { None }
     }
 
     /// The size of the new value, which can be a part of the log entry.
@@ -140,6 +135,9 @@ impl RecentChanges {
         if changes.is_empty() {
             return;
         }
+        // Reads search for their first version.
+        let newest = self.entries.back().and_then(|entry| entry.changes.last());
+        debug_assert!(newest.into_iter().chain(&changes).is_sorted_by_key(|change| change.version));
         // An append, or a new time to live, keeps a whole value, which can be much larger than the
         // log entry.
         let value_bytes = changes.iter().map(RecentChange::value_bytes).sum::<usize>();
@@ -179,7 +177,7 @@ impl RecentChanges {
     }
 
     /// Forgets the changes of a bucket up to `version`.
-    pub(super) fn forget(&mut self, bucket: &BucketName, version: Version) {
+    pub(in crate::machine) fn forget(&mut self, bucket: &BucketName, version: Version) {
         if let Some(forgotten) = self.forgotten.get_mut(bucket) {
             *forgotten = version.max(*forgotten);
             return;
@@ -201,27 +199,6 @@ impl RecentChanges {
     /// Returns the last version that was forgotten for this bucket in particular, or 0.
     pub(crate) fn last_forgotten(&self, bucket: &BucketName) -> Version {
         self.forgotten.get(bucket).copied().unwrap_or_default()
-    }
-
-    /// Returns the changes from a version on, which must be known. `last` is the group's version.
-    pub(crate) fn read(&self, read: &ChangesRead, from: Version, last: Version, clock_ms: u64) -> Changes {
-        let (mut found, mut bytes, mut previous) = (Vec::new(), 0, Version(0));
-        for (examined, change) in self.starting_at(from).enumerate() {
-            // A watcher must get all changes of a version at once.
-            let is_next_version = change.version != previous || is_on(Mutation::WatchSplitsVersion);
-            if is_next_version
-                && (bytes >= read.bytes_max || examined >= Knob::ExaminedChanges.or(CHANGES_EXAMINED_MAX))
-            {
-                return Changes { changes: found, next: change.version };
-            }
-            previous = change.version;
-            if change.is_in(read) {
-                let change = change.to_change(read.with_previous, clock_ms);
-                bytes += change.size();
-                found.push(change);
-            }
-        }
-        Changes { changes: found, next: Version(last.0 + 1).max(from) }
     }
 
     /// Returns the changes from a version on, in order.

@@ -1,76 +1,86 @@
-//! Decides all branches of a transaction, and checks their operations, on the state before it.
+//! Decides all branches of a write, and checks their operations, on the state before it.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::conditional::{Conditional, Op, Test};
 use crate::error::Error;
-use crate::limits::{SCAN_PAGE_ENTRIES_MAX, TRANSACTION_READ_BYTES_MAX};
+use crate::limits::{COMPARED_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, TRANSACTION_READ_BYTES_MAX};
 use crate::machine::applier::Failure;
 use crate::machine::history::{Order, Past, State};
-use crate::machine::record::StoredRecord;
+use crate::machine::record::{StoredRecord, ValueRecord};
 use crate::machine::writes::condition;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{Query, Refusal};
-use crate::operation::{Comparison, Operand, Relation, Transaction, TransactionOp};
+use crate::operation::{Operand, Relation, TransactionOp};
 use crate::types::Version;
 
-/// A bucket before a transaction.
+/// A bucket before a write.
 pub(in crate::machine) struct Grounds<'a> {
     pub name: &'a BucketName,
     pub state: State<'a>,
     pub past: Option<&'a Past<'a>>,
 }
 
-/// The path through a transaction.
-#[derive(Default)]
-pub(in crate::machine) struct Decisions {
-    /// Whether each transaction on it has succeeded, in the order in which they begin.
-    succeeded: VecDeque<bool>,
-    /// The past versions that it reads.
-    versions: Vec<Version>,
+/// The operations that the comparisons have chosen.
+pub(in crate::machine) struct Path<'a> {
+    pub succeeded: bool,
+    pub ops: Vec<Op<'a>>,
+    /// The paths through the transactions among them, in order.
+    pub nested: Vec<Path<'a>>,
 }
 
-impl Decisions {
-    /// Returns whether the next transaction has succeeded, and its operations.
-    pub(crate) fn take<'t>(&mut self, transaction: &'t Transaction) -> (bool, &'t [TransactionOp]) {
-        let succeeded = self.succeeded.pop_front().expect("`decide` took the same path");
-        (succeeded, if succeeded { &transaction.success } else { &transaction.failure })
+/// What the comparisons have cost.
+#[derive(Default)]
+pub(in crate::machine) struct Effort {
+    /// For ranges.
+    pub(super) read_bytes: usize,
+    /// What the values of single keys may still add up to, if that is limited.
+    pub(super) compared_bytes_left: Option<usize>,
+}
+
+impl Effort {
+    fn count_compared(&mut self, bytes: usize) -> Result<(), Error> {
+        let Some(left) = &mut self.compared_bytes_left else { return Ok(()) };
+        let max_mib = COMPARED_BYTES_MAX >> 20;
+        let too_much = || Error::invalid(format!("the compared keys have more than {max_mib} MiB: split it"));
+        *left = left.checked_sub(bytes).ok_or_else(too_much)?;
+        Ok(())
     }
 }
 
 impl Grounds<'_> {
-    /// Adds the effort to `read_bytes`.
-    pub(crate) fn decide(&self, transaction: &Transaction, read_bytes: &mut usize) -> Result<Decisions, Failure> {
-        let mut decisions = Decisions::default();
-        self.walk(transaction, &mut decisions, read_bytes)?;
+    pub(crate) fn decide<'w>(&self, write: Conditional<'w>, effort: &mut Effort) -> Result<Path<'w>, Failure> {
+        let mut versions_read = Vec::new();
+        let path = self.walk(write, &mut versions_read, effort)?;
         // As in etcd, the error of a put comes before that of a read.
-        decisions.versions.iter().try_for_each(|version| self.past()?.history.check_readable(*version))?;
-        Ok(decisions)
+        versions_read.iter().try_for_each(|version| self.past()?.history.check_readable(*version))?;
+        Ok(path)
     }
 
     fn past(&self) -> Result<&Past<'_>, Error> {
         self.past.ok_or_else(|| Error::no_history(self.name))
     }
 
-    fn walk(
+    fn walk<'w>(
         &self,
-        transaction: &Transaction,
-        decisions: &mut Decisions,
-        read_bytes: &mut usize,
-    ) -> Result<(), Failure> {
+        write: Conditional<'w>,
+        versions_read: &mut Vec<Version>,
+        effort: &mut Effort,
+    ) -> Result<Path<'w>, Failure> {
         let mut succeeded = true;
-        for comparison in &transaction.compare {
-            succeeded &= self.compare(comparison, read_bytes)?;
+        for test in write.tests() {
+            succeeded &= self.holds(test, effort)?;
         }
-        decisions.succeeded.push_back(succeeded);
-        for op in if succeeded { &transaction.success } else { &transaction.failure } {
+        let mut path = Path { succeeded, ops: write.ops(succeeded), nested: Vec::new() };
+        for op in &path.ops {
+            let Op::Transaction(op) = *op else { continue };
             match op {
-                TransactionOp::Transaction(nested) => self.walk(nested, decisions, read_bytes)?,
-                TransactionOp::Scan(read) | TransactionOp::Query(Query { read, .. }) => {
-                    decisions.versions.extend(read.at)
+                TransactionOp::Transaction(nested) => {
+                    path.nested.push(self.walk(Conditional::Transaction(nested), versions_read, effort)?);
                 }
+                TransactionOp::Scan(read) | TransactionOp::Query(Query { read, .. }) => versions_read.extend(read.at),
                 TransactionOp::Set { key, value, lease, .. } => {
                     if (value.is_none() || lease.is_none()) && self.state.get(key.as_bytes())?.is_none() {
                         return Err(Refusal::KeyNotFound.error().into());
@@ -84,22 +94,24 @@ impl Grounds<'_> {
                 TransactionOp::Op(_) | TransactionOp::Remove { .. } => {}
             }
         }
-        Ok(())
+        Ok(path)
     }
 
-    fn compare(&self, comparison: &Comparison, read_bytes: &mut usize) -> Result<bool, Failure> {
-        let (range, relation, operand) = match comparison {
-            Comparison::Key { key, condition } => {
-                return Ok(condition::holds(Some(condition), self.state.get(key.as_bytes())?.map(Into::into).as_ref()));
+    fn holds(&self, test: Test, effort: &mut Effort) -> Result<bool, Failure> {
+        let (range, relation, operand) = match test {
+            Test::Key(key, condition) => {
+                let record = self.state.get(key.as_bytes())?.map(ValueRecord::from);
+                effort.count_compared(record.as_ref().map_or(0, |record| record.value.len()))?;
+                return Ok(condition::holds(Some(&condition), record.as_ref()));
             }
-            Comparison::Range { range, relation, operand } => (range, *relation, operand),
+            Test::Range(range, relation, operand) => (range, relation, operand),
         };
         if matches!(operand, Operand::Created(_) | Operand::Puts(_)) {
             self.past()?;
         }
         let order = Order { reverse: false, keys_only: !matches!(operand, Operand::Value(_)) };
         let mut holds = relates(None, relation, operand);
-        visit_keys(self.state, range, order, read_bytes, &mut |_, record| {
+        visit_keys(self.state, range, order, &mut effort.read_bytes, &mut |_, record| {
             holds = relates(Some(&record), relation, operand);
             Ok(holds)
         })?;

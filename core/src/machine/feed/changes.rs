@@ -1,0 +1,110 @@
+//! The feed as drey's own watchers see it.
+
+use std::num::NonZeroU64;
+
+use super::page::{End, Item, Limits, Page, Size};
+use super::{FeedRead, Polled, RecentChange, RecentKind};
+use crate::error::Error;
+use crate::knobs::Knob;
+use crate::machine::Machine;
+use crate::machine::history::{History, Past};
+use crate::machine::record::ValueRecord;
+use crate::operation::ChangesRead;
+use crate::operation::typed::{Change, ChangeKind, Changes, Entry, ReadOp, Reply};
+use crate::store::StoreError;
+use crate::types::Version;
+
+/// After so many changes from the store, a reply takes no further version.
+const STORED_CHANGES_MAX: usize = 512;
+/// How far a version from the store may take a reply beyond its limit. For more, the caller must
+/// reserve memory.
+const EXCESS_BYTES_MAX: usize = 256 << 10;
+
+impl Item for Change {
+    const NEEDS_HISTORY: bool = false;
+
+    fn of(change: &RecentChange, read: &FeedRead) -> Change {
+        let key = change.key().cloned().unwrap_or_default();
+        let previous = change.previous_for(read).map(|record| record.clone().entry(&key, read.clock_ms));
+        let kind = match &change.kind {
+            RecentKind::Put { value, expiry_ms, content, .. } => {
+                let record = ValueRecord::plain(change.version, expiry_ms.map(NonZeroU64::get), value.clone());
+                ChangeKind::Put(Entry { content: *content, ..record.entry(&key, read.clock_ms) })
+            }
+            RecentKind::Delete(_) => ChangeKind::Delete(key),
+            RecentKind::Expire(_) => ChangeKind::Expire(key),
+            RecentKind::Clear => ChangeKind::Clear,
+            RecentKind::Drop => ChangeKind::Drop,
+        };
+        Change { version: change.version, kind, previous }
+    }
+
+    fn bytes(&self) -> usize {
+        self.size()
+    }
+}
+
+impl ChangesRead {
+    /// Returns the read of the feed. Changes in memory cost the reply nothing, so its size is a hint.
+    fn of_feed(&self, clock_ms: u64) -> FeedRead<'_> {
+        FeedRead {
+            bucket: &self.bucket,
+            range: &self.range,
+            from: self.from.unwrap_or_default(),
+            origin: None,
+            with_previous: self.with_previous,
+            limits: Limits {
+                enough: Size { bytes: self.bytes_max, ..Size::UNLIMITED },
+                held_bytes_max: usize::MAX,
+                version_max: Size::UNLIMITED,
+            },
+            clock_ms,
+        }
+    }
+
+    /// Returns the reply with a page of a bucket that has this history.
+    fn reply(&self, Page { items, next, end }: Page<Change>, history: Option<&History>) -> Reply {
+        let from_store = || Reply::ChangesOnDisk(Box::new(ChangesRead { from: Some(next), ..self.clone() }));
+        match end {
+            End::Forgotten(first) => Reply::ChangesForgotten { first },
+            End::Needs(bytes) => Reply::TooLarge { bytes, read: Box::new(ReadOp::Changes(self.clone().into())) },
+            End::Stored => from_store(),
+            // A read of a history returns no changes only if there are none.
+            End::More if items.is_empty() && history.is_some_and(|history| next >= history.first_change) => {
+                from_store()
+            }
+            End::More | End::Current => Reply::Changes(Changes { changes: items, next }),
+        }
+    }
+}
+
+impl Machine {
+    pub(super) fn poll_changes(&self, read: &ChangesRead, has_waited: bool, clock_ms: u64) -> Result<Polled, Error> {
+        let history = self.histories.get(&read.bucket);
+        let next = self.version_of(&read.bucket).next();
+        let origin = history.filter(|_| has_waited).map(|history| history.origin);
+        let page = self.read_feed(FeedRead { from: read.from.unwrap_or(next), origin, ..read.of_feed(clock_ms) })?;
+        // A replica that is behind may not know the bucket yet.
+        if page.awaits() == Some(next) && !self.buckets.contains_key(&read.bucket) {
+            return Err(Error::BucketNotFound(read.bucket.to_string()));
+        }
+        let awaits = read.from.and(page.awaits());
+        Ok(Polled { reply: read.reply(page, history), awaits })
+    }
+}
+
+impl Past<'_> {
+    pub(in crate::machine) fn stored_changes(&self, read: &ChangesRead) -> Result<Reply, StoreError> {
+        let mut of_feed = read.of_feed(self.clock_ms);
+        of_feed.limits.enough.items = Knob::FetchedChanges.or(STORED_CHANGES_MAX);
+        of_feed.limits.held_bytes_max = read.bytes_max.saturating_add(EXCESS_BYTES_MAX);
+        Ok(read.reply(self.read_feed(of_feed)?, Some(self.history)))
+    }
+}
+
+impl Reply {
+    /// Returns the reply that lets a watcher continue at `next`.
+    pub(crate) fn no_changes(next: Version) -> Reply {
+        Reply::Changes(Changes { changes: Vec::new(), next })
+    }
+}

@@ -1,0 +1,100 @@
+//! The feed as the watchers of a keyspace see it.
+
+use bytes::Bytes;
+
+use super::page::{End, Item, Limits, Page, Size};
+use super::{FeedRead, Polled, RecentChange, RecentKind};
+use crate::error::Error;
+use crate::knobs::Knob;
+use crate::limits::{EVENT_BYTES_PER_VERSION_MAX, EVENTS_PER_VERSION_MAX};
+use crate::machine::Machine;
+use crate::machine::history::{History, Past};
+use crate::machine::record::Lineage;
+use crate::name::BucketName;
+use crate::operation::keyspace::{Event, Events, EventsEnd, EventsRead, FIRST_VERSION, Header, Outcome};
+use crate::operation::{Entry, KeyValue};
+use crate::store::StoreError;
+use crate::types::Version;
+
+/// After so many events, a reply takes no further version.
+const EVENTS_MAX: usize = 1_024;
+
+impl Item for Event {
+    const NEEDS_HISTORY: bool = true;
+
+    fn of(change: &RecentChange, read: &FeedRead) -> Event {
+        let key_value = |value: Bytes, version: Version, lineage: Lineage| {
+            let entry = Entry { key: change.key().cloned().unwrap_or_default(), value, version, ttl_ms: None };
+            KeyValue::new(entry, lineage.created, lineage.puts, lineage.lease)
+        };
+        let [old, new] = change.lineages.as_deref().copied().unwrap_or_default();
+        let value = if let RecentKind::Put { value, .. } = &change.kind { value.clone() } else { Bytes::new() };
+        let previous = change.previous_for(read).map(|record| key_value(record.value.clone(), record.version, old));
+        Event { new: key_value(value, change.version, new), previous }
+    }
+
+    fn bytes(&self) -> usize {
+        self.size()
+    }
+}
+
+impl EventsRead {
+    fn of_feed<'a>(&'a self, bucket: &'a BucketName) -> FeedRead<'a> {
+        FeedRead {
+            bucket,
+            range: &self.range,
+            from: self.from,
+            origin: self.origin,
+            with_previous: self.with_previous,
+            limits: Limits {
+                enough: Size { items: Knob::EventsPerReply.or(EVENTS_MAX), ..Size::UNLIMITED },
+                held_bytes_max: self.bytes_max,
+                version_max: Size { items: EVENTS_PER_VERSION_MAX, bytes: EVENT_BYTES_PER_VERSION_MAX },
+            },
+            // Events have no times to live.
+            clock_ms: 0,
+        }
+    }
+}
+
+fn events_of(Page { items, next, end }: Page<Event>, origin: Option<u64>) -> Events {
+    let end = match end {
+        End::Current => EventsEnd::Current,
+        End::More => EventsEnd::More,
+        End::Stored => EventsEnd::Stored,
+        End::Needs(bytes) => EventsEnd::Needs(bytes),
+        End::Forgotten(first) => EventsEnd::Compacted(first),
+    };
+    Events { events: items, next, origin, end }
+}
+
+impl Machine {
+    pub(crate) fn keyspace_header(&self, name: &BucketName) -> Header {
+        Header { version: self.histories.get(name).map_or(FIRST_VERSION, History::version), term: self.meta.term }
+    }
+
+    pub(super) fn poll_events(&self, name: &BucketName, read: &EventsRead) -> Result<Polled, Error> {
+        read.range.check()?;
+        let origin = self.histories.get(name).map(|history| history.origin);
+        let page = match origin {
+            Some(_) => self.read_feed(read.of_feed(name))?,
+            None if self.buckets.contains_key(name) => return Err(Error::no_history(name)),
+            // A keyspace is empty until its first write.
+            None => {
+                let first = FIRST_VERSION.next();
+                Page::empty(read.from.max(first), read.origin.map_or(End::Current, |_| End::Forgotten(first)))
+            }
+        };
+        // A watcher must learn the origin before it waits.
+        let awaits = if origin == read.origin { page.awaits() } else { None };
+        Ok(Polled { reply: self.keyspace_header(name).reply(Outcome::Events(events_of(page, origin))), awaits })
+    }
+}
+
+impl Past<'_> {
+    pub(in crate::machine) fn stored_events(&self, name: &BucketName, read: &EventsRead) -> Result<Events, StoreError> {
+        // An empty history with the id 0 stands in for a keyspace that this replica does not have yet.
+        let origin = (self.history.id != Version(0)).then_some(self.history.origin);
+        Ok(events_of(self.read_feed(read.of_feed(name))?, origin))
+    }
+}
