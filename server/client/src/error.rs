@@ -7,17 +7,14 @@
 
 use std::fmt;
 
+use crate::released::{Cause, NAMED_REFUSALS};
+
 /// The metadata key with which a server sends the [`Code`] of an error.
 pub const ERROR_METADATA_KEY: &str = "drey-error";
 
 /// The metadata key with which a server sends the number of membership changes that it knows. It
 /// does so when the number is new on the connection.
 pub const MEMBERS_METADATA_KEY: &str = "drey-members";
-
-/// The refusals that have a name of their own, each with the first words of its message. Programs
-/// match [`Code`] exhaustively, so it cannot get variants for them.
-const NAMED_REFUSALS: [(&str, &str); 2] =
-    [("future_version", "the bucket has not reached "), ("no_history", "there is no history of ")];
 
 /// Why a call failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -208,7 +205,8 @@ impl Error {
     /// Returns the name of the error in drey's table of errors. It is that of its code, except that a
     /// [`Code::Refused`] can also be `future_version` or `no_history`.
     pub fn name(&self) -> &'static str {
-        let named = NAMED_REFUSALS.iter().find(|(_, words)| self.code == Code::Refused && self.message.contains(words));
+        let cause = Cause::of_answer(self.code, &self.message);
+        let named = NAMED_REFUSALS.iter().find(|(_, named)| Some(*named) == cause);
         named.map_or(self.code.as_str(), |(name, _)| name)
     }
 

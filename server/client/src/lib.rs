@@ -33,6 +33,13 @@
 
 mod error;
 pub mod logic;
+mod released;
+
+/// For drey's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::released::Cause;
+}
 
 #[cfg(feature = "transport")]
 mod backups;

@@ -5,6 +5,7 @@
 //! so a check holds for one connection only.
 
 use crate::proto::{StatusRequest, StatusResponse};
+use crate::released::SILENT;
 use crate::transport::{self, Stubs};
 use crate::{CLUSTER_SERVICE_PREFIX, Code, Error};
 use std::sync::Arc;
@@ -94,15 +95,8 @@ impl Check {
     }
 }
 
-const SILENT: &str = "did not tell its cluster in time";
-
 fn silent(address: &str) -> Error {
     Error::new(Code::Unreachable, format!("{address} {SILENT}")).at(address)
-}
-
-/// Returns whether an error says only that a check did not end in time.
-pub(crate) fn is_silent(error: &Error) -> bool {
-    error.message.ends_with(SILENT)
 }
 
 /// The questions to the node at the other end of a connection.

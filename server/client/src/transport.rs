@@ -4,6 +4,7 @@
 use crate::logic::{ClusterView, GroupView, Outcome};
 use crate::pipeline::Pipeline;
 use crate::proto::{self, buckets_client::BucketsClient, cluster_client::ClusterClient, kv_client::KvClient};
+use crate::released::CLOSED_BEFORE_SENDING;
 use crate::same_cluster::{Check, ExpectedCluster, Probe};
 use crate::tls::{self, Connector};
 use crate::{Code, ERROR_METADATA_KEY, Error};
@@ -121,7 +122,7 @@ pub(crate) fn classify(status: &Status, address: &str) -> (Outcome, Error) {
         }
         if error.downcast_ref().is_some_and(hyper::Error::is_canceled) {
             // The request was waiting for a connection that closed.
-            let message = format!("the connection to {address} {CLOSED_BEFORE}");
+            let message = format!("the connection to {address} {CLOSED_BEFORE_SENDING}");
             return (Outcome::NotSent, Error::new(Code::Unreachable, message).at(address));
         }
         if error.is::<ConnectError>() {
@@ -135,13 +136,6 @@ pub(crate) fn classify(status: &Status, address: &str) -> (Outcome, Error) {
     }
     let message = format!("lost the connection to {address} before it replied: {}", root_cause(first));
     (Outcome::Lost, Error::new(Code::Unavailable, message).at(address))
-}
-
-const CLOSED_BEFORE: &str = "closed before the request was sent";
-
-/// Returns whether an error does not name its cause.
-pub(crate) fn is_without_reason(error: &Error) -> bool {
-    error.message.ends_with(CLOSED_BEFORE)
 }
 
 /// Returns why a node refused the client's certificate, if it did.

@@ -1,6 +1,7 @@
 //! Maps the errors of a node to exit codes and to the command that the user should try next.
 
 use drey_cli::{Exit, StartArgs};
+use drey_client::internal::Cause;
 use drey_core::RecoverError;
 use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, StartError};
 use drey_tls::TlsError;
@@ -71,7 +72,7 @@ pub(super) fn for_join_error(error: &JoinError, args: &StartArgs) -> (Exit, Stri
     };
     match error {
         JoinError::Invalid(_) if args.name.is_none() => (Exit::Usage, with_other_name()),
-        JoinError::Refused { code, .. } if error.to_string().contains("another name") => {
+        JoinError::Refused { code, message } if Cause::of_answer(*code, message) == Some(Cause::NameTaken) => {
             ((*code).into(), with_other_name())
         }
         JoinError::Invalid(_) => (Exit::Usage, help()),

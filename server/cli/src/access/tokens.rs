@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use drey_client::Code;
+use drey_client::internal::Cause;
 use drey_client::proto::{CreateTokenRequest, Token};
 use drey_core::system::Grant;
 use drey_service::text::duration;
@@ -92,7 +93,9 @@ async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> 
     let what = format!("cannot create a token for {name}");
     let token = created.map_err(|error| {
         Failure::of_call(what, &error, |code| match code {
-            Code::Refused if error.message.contains("the first one") => context.suggest("token create admin --admin"),
+            Code::Refused if Cause::of(&error) == Some(Cause::NoAdministrator) => {
+                context.suggest("token create admin --admin")
+            }
             Code::Refused => context.suggest("token ls"),
             code => context.suggest_for(code),
         })

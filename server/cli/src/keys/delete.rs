@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use clap::Args;
+use drey_client::internal::Cause;
 use drey_client::proto::{Condition, DeleteRangeRequest, DeleteRequest, KeyRange};
 use drey_client::{Code, Error};
 use drey_service::json::JsonBytes;
@@ -195,7 +196,7 @@ fn failed(context: &Context, bucket: &str, request: &DeleteRangeRequest, deleted
         _ => format!("the range of bucket `{bucket}` is not empty yet: deleted {}", format_quantity(deleted, "key")),
     };
     Failure::of_call(what, error, |code| match code {
-        Code::InvalidArgument if error.message.contains("in steps") => {
+        Code::InvalidArgument if Cause::of(error) == Some(Cause::NeedsSteps) => {
             let range = request.range.as_ref().map(range_options).unwrap_or_default();
             context.suggest(&format!("delete {bucket_word} {range} --in-steps"))
         }

@@ -4,8 +4,11 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
+use drey_client::internal::Cause;
 use drey_client::{Code, Error};
 use drey_core::printable::printable;
+
+use super::advice;
 
 /// The most characters of each part of an error.
 const CHARS_MAX: usize = 8_192;
@@ -108,27 +111,21 @@ impl Failure {
             }
             _ => error.to_string(),
         };
-        let next = match error.code {
-            Code::Unreachable => super::advice::unreachable(&error.message).to_owned(),
-            // The deadline has come during the last of several attempts to connect.
-            Code::DeadlineExceeded if error.message.contains(super::advice::NEEDS_TLS) => {
-                super::advice::unreachable(&error.message).to_owned()
+        let cause = Cause::of(error);
+        let next = match (cause.and_then(advice::for_cause), error.code) {
+            // A write that has missed its deadline needs the command's advice, whatever an earlier attempt met.
+            (Some(_), Code::DeadlineExceeded) if !matches!(cause, Some(Cause::NeedsTls | Cause::OtherProgram)) => {
+                next(error.code)
             }
-            Code::Unauthenticated if error.message.contains("only clients with a certificate") => {
-                super::advice::WITH_CERTIFICATE.to_owned()
-            }
-            Code::Unauthenticated | Code::PermissionDenied if error.message.contains("need its secret") => {
-                super::advice::WITH_SECRET.to_owned()
-            }
-            code => next(code),
+            (Some(advice), _) => advice.to_owned(),
+            (None, Code::Unreachable) => advice::OTHER_ADDRESS.to_owned(),
+            (None, code) => next(code),
         };
-        let failure = match &error.endpoint {
-            Some(endpoint) if super::advice::is_of_another_program(&error.message) => {
-                let why = format!("the program at {endpoint} is not drey");
-                Failure::new(error.code.into(), what, why, "--server HOST:PORT, with the address of a node of drey")
-            }
-            _ => Failure::new(error.code.into(), what, why, next),
+        let why = match (cause, &error.endpoint) {
+            (Some(Cause::OtherProgram), Some(endpoint)) => format!("the program at {endpoint} is not drey"),
+            _ => why,
         };
+        let failure = Failure::new(error.code.into(), what, why, next);
         match crate::contexts::applied_name().filter(|_| error.code == Code::Unreachable) {
             Some(name) => failure.or(format!("drey context ls, since the options are those of the context {name}")),
             None => failure,

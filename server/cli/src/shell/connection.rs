@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_client::internal::Cause;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::access::credentials::Login;
@@ -117,7 +118,7 @@ impl Connection {
     fn ask(&mut self, words: &[Bytes]) -> Result<OwnedFrame, Lost> {
         let Some((stream, _)) = &mut self.stream else { return Err(self.lost("it is closed")) };
         match stream.ask(words) {
-            Ok(OwnedFrame::Error(why)) if why.contains(advice::NEEDS_TLS) => {
+            Ok(OwnedFrame::Error(why)) if Cause::of_connection(&why) == Some(Cause::NeedsTls) => {
                 Err(self.refused(&why, advice::unreachable(&why)))
             }
             Ok(reply) => Ok(reply),

@@ -4,6 +4,7 @@ use super::{Client, Shared, State};
 use crate::logic::{Call, ClusterView, EndpointId, Kind, Outcome, Step, Verdict, WatchPosition};
 use crate::pool::{Lease, Pool};
 use crate::proto::{StatusRequest, StatusResponse};
+use crate::released::Cause;
 use crate::same_cluster::ExpectedCluster;
 use crate::transport::{self, Stubs};
 use crate::{Code, Error, MEMBERS_METADATA_KEY};
@@ -109,9 +110,11 @@ impl Client {
             }
             let answer = answer.map_err(|error| match outcome {
                 // The error of an earlier attempt may say why the connection closed.
-                Outcome::NotSent if transport::is_without_reason(&error) => last.take().unwrap_or(error),
+                Outcome::NotSent if Cause::of(&error) == Some(Cause::ClosedBeforeSending) => {
+                    last.take().unwrap_or(error)
+                }
                 // The last attempt of a call may have no time left for a check that failed before.
-                Outcome::NotSent if crate::same_cluster::is_silent(&error) => {
+                Outcome::NotSent if Cause::of(&error) == Some(Cause::Silent) => {
                     last.take().filter(|last| last.endpoint == error.endpoint).unwrap_or(error)
                 }
                 Outcome::Refused { .. } => {
