@@ -14,6 +14,7 @@ mod etcd;
 mod grpc;
 mod limits;
 mod operations;
+mod recorded;
 mod redis;
 mod rest;
 mod support;

@@ -77,11 +77,13 @@ async fn put(client: &Client) -> Result<u64, drey_client::Error> {
     client.with_timeout(Duration::from_secs(3)).bucket("default").put("k", "v").await
 }
 
-/// Returns whether a call failed with this code and reason. A client tries to connect until its
-/// deadline, which may come during the last attempt.
-fn has_failed(error: &drey_client::Error, code: Code, why: &str) -> bool {
-    let is_cut_short = code == Code::Unreachable && error.code == Code::DeadlineExceeded;
-    (error.code == code || is_cut_short) && error.message.contains(why)
+/// Returns the error of a put that gives up before its deadline, which could interrupt an attempt. It
+/// tries several times, because a refused connection can close before the reason arrives.
+async fn refusal(cluster: &Cluster, files: Option<CertificateFiles>) -> drey_client::Error {
+    let policy = RetryPolicy { unreachable_rounds_max: Some(8), ..RetryPolicy::default() };
+    let builder = Client::builder(cluster.addresses()).timeout(TIMEOUT).retry_policy(policy);
+    let builder = if let Some(files) = files { builder.tls(files).unwrap() } else { builder };
+    builder.connect().unwrap().bucket("default").put("k", "v").await.unwrap_err()
 }
 
 #[test]
@@ -107,18 +109,17 @@ fn each_invalid_certificate_has_its_own_error() {
             ),
         ];
         for (files, code, why) in refusals {
-            let error = put(&client(&cluster, files)).await.unwrap_err();
-            assert!(has_failed(&error, code, why), "{why}: {error}");
+            let error = refusal(&cluster, Some(files)).await;
+            assert!(error.code == code && error.message.contains(why), "{why}: {error}");
         }
-        let plain = Client::builder(cluster.addresses()).connect().unwrap();
-        let error = put(&plain).await.unwrap_err();
-        assert!(has_failed(&error, Code::Unreachable, "only under TLS"), "{error}");
+        let error = refusal(&cluster, None).await;
+        assert!(error.code == Code::Unreachable && error.message.contains("only under TLS"), "{error}");
 
         // Invalid certificates of nodes
         for (name, why) in [("elsewhere", "is for n9.example.com, not for 127.0.0.1"), ("expired", "has expired")] {
             let cluster = Cluster::start_single_with(&words(&ours.options(name)));
-            let error = put(&client(&cluster, ours.files(Some("app")))).await.unwrap_err();
-            assert!(has_failed(&error, Code::Unreachable, why), "{why}: {error}");
+            let error = refusal(&cluster, Some(ours.files(Some("app")))).await;
+            assert!(error.code == Code::Unreachable && error.message.contains(why), "{why}: {error}");
         }
     });
 }

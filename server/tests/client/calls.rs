@@ -322,8 +322,9 @@ async fn a_restarted_node_is_used_again() {
     let bucket = client([&cluster.nodes[0].address]).bucket("");
     bucket.put("k", "1").await.expect("written");
     cluster.nodes[0].kill();
-    let down = bucket.client().with_timeout(Duration::from_secs(1)).bucket("").get("k").await;
-    assert!(matches!(down.map_err(|error| error.code), Err(Code::Unreachable | Code::Unavailable)));
+    let impatient = bucket.client().with_timeout(Duration::from_secs(1)).bucket("");
+    impatient.get("k").await.expect_err("this call may be the one that notices the closed connection");
+    assert_eq!(impatient.get("k").await.map_err(|error| error.code), Err(Code::Unreachable));
     cluster.restart(0);
     bucket.put("k", "2").await.expect("written");
     assert_eq!(bucket.get("k").await.expect("read").expect("there").value, "2");

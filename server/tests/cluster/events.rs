@@ -44,7 +44,9 @@ fn a_node_forwards_the_events_of_other_members() {
         assert!(seen.iter().any(is_earlier), "{seen:#?}");
 
         cluster.kill(1);
-        assert!(tail.next().await.is_err() || tail.next().await.is_err(), "the member is down");
+        while let Ok(sent_before) = tail.next().await {
+            assert!(sent_before.is_some(), "the stream of a member that is down ends with an error");
+        }
         let lost = first.status_of("n2").await.unwrap_err();
         assert_eq!(lost.code, Code::DeadlineExceeded);
         assert!(lost.message.contains("n2"), "{lost}");

@@ -129,12 +129,12 @@ fn rest_and_grpc_share_a_connection() {
 fn endless_headers_close_the_connection() {
     let server = Server::start();
     let mut client = Client::connect(&server);
-    client.send(b"GET / HTTP/1.1\r\n");
-    // The server may stop reading before everything is sent.
-    let sent = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        (0..1_000).for_each(|n| client.send(format!("x-{n}: {}\r\n", "y".repeat(100)).as_bytes()));
-        client.receive(false).status
-    }));
-    assert!(sent.is_err() || sent.is_ok_and(|status| status == 431));
+    client.send(format!("GET / HTTP/1.1\r\n{}", "x: y\r\n".repeat(200)).as_bytes());
+    assert_eq!(client.receive(false).status, 431);
+
+    let mut socket = TcpStream::connect(server.address()).unwrap();
+    socket.write_all(b"GET / HTTP/1.1\r\nx: ").unwrap();
+    let sent = (0..1_000).try_for_each(|_| socket.write_all(&[b'y'; 100_000]));
+    sent.expect_err("the server does not read a header of 100 MB");
     assert_eq!(Client::connect(&server).get("/livez").status, 200);
 }
