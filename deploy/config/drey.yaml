@@ -167,3 +167,21 @@
 
 # Time limit of a Redis script that a client sends to this node; from 100ms to 1m
 #max-script-time: "2s"
+
+# Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
+#redis-advertise: "10.0.0.1:9000"
+
+# Services that SENTINEL MASTERS lists
+#sentinel-names: "mymaster"
+
+# Further port, on which the node is only a Sentinel
+#sentinel-port: 26379
+
+# Address at which clients reach sentinel-port (default: that port of the advertised host)
+#sentinel-advertise: "10.0.0.1:9000"
+
+# Further port, for clients of Redis Cluster
+#redis-cluster-port: 7000
+
+# Address at which clients reach redis-cluster-port (default: that port of the advertised host)
+#redis-cluster-advertise: "10.0.0.1:9000"

@@ -56,6 +56,21 @@ const WORDS: &[&str] = &[
     "MKSTREAM",
     "MAXLEN",
     "-9223372036854775808",
+    "km",
+    "FROMLONLAT",
+    "BYRADIUS",
+    "BYBOX",
+    "STORE",
+    "IDX",
+    "TRACKING",
+    "ON",
+    "BCAST",
+    "PREFIX",
+    "MASTER",
+    "GETKEYS",
+    // The header of a sparse HyperLogLog, and a script that reads its bytes as a format.
+    "HYLL\x01\0\0\0\0\0\0\0\0\0\0\0",
+    "return {pcall(struct.unpack, ARGV[1], ARGV[2]), pcall(struct.pack, unpack(ARGV))}",
 ];
 
 /// The commands that the node reports.

@@ -117,7 +117,18 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::memory::MemoryPlan;
+    pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
+
+    /// Returns the members, as far as a node knows them.
+    pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {
+        node.shared.roster.members()
+    }
+
+    /// Returns which groups a node can serve now.
+    pub fn readiness(node: &crate::NodeHandle) -> crate::Readiness {
+        node.shared.readiness.now(node.groups())
+    }
 
     /// Returns the maximum number of a node's client connections.
     pub fn client_connections_max(node: &crate::NodeHandle) -> usize {

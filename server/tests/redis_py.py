@@ -58,11 +58,14 @@ class Reasons:
         report = (yield).get_result()
         if not report.failed:
             return
-        unknown = re.search(r"unknown (sub)?command '([^']*)'", str(call.excinfo.value))
-        if unknown and (unknown[1] or unknown[2].upper() not in DOCUMENTED):
-            self.missing[unknown[2].upper()] += 1
+        error = str(call.excinfo.value)
+        unknown = re.search(r"unknown (sub)?command '([^']*)'", error)
+        refused = re.search(r"drey does not support ([^:]*):", error)
+        if refused or (unknown and (unknown[1] or unknown[2].upper() not in DOCUMENTED)):
+            name = refused[1] if refused else unknown[2].upper()
+            self.missing[name] += 1
             report.outcome = "skipped"
-            report.longrepr = (str(item.path), 0, f"needs {unknown[2]}")
+            report.longrepr = (str(item.path), 0, f"needs {name}")
 
     def pytest_terminal_summary(self, terminalreporter):
         missing = ", ".join(f"{name} {count}" for name, count in self.missing.most_common())

@@ -43,6 +43,15 @@ impl Stream {
         }
     }
 
+    /// Returns the port that accepted the connection.
+    #[doc(hidden)]
+    pub fn local_port(&self) -> u16 {
+        match self {
+            Stream::Plain(stream) => stream.local_port,
+            Stream::Tls(stream, _) => stream.get_ref().0.local_port,
+        }
+    }
+
     /// Returns whether the other side has proved to be a member or an operator.
     pub fn is_authenticated(&self) -> bool {
         matches!(self, Stream::Tls(_, Proof::Secret | Proof::NodeCertificate(_)))

@@ -31,7 +31,7 @@ use crate::memory::MemoryPlan;
 use crate::metrics::BucketSizes;
 use crate::metrics::activity::Activity;
 use crate::net::admission::Admissions;
-use crate::net::listener::BoundListener;
+use crate::net::listener::{BoundListener, Listener};
 use crate::net::open_files;
 use crate::net::resolve::reachable_at;
 use crate::peers::cluster_id::ClusterIdAgreement;
@@ -149,18 +149,20 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     let executors = runtime::start(&executor_config, ready.into_iter().map(shards::run).collect())?;
     // Connections are accepted only after this, because clients expect a node that is ready.
     wait_for_format(&handle);
-    let deliver_to = Arc::clone(&handle.mailboxes);
-    let accept = |bound: BoundListener| {
-        bound.accept(Arc::clone(&handle.shared.admissions), move |connection| {
-            // If the mailbox is full, the connection is dropped, which closes it.
-            let _ = deliver_to[connection.executor()].send(Mail::Connection(connection));
-        })
-    };
-    let listener = bound.map(accept).transpose();
+    let listener = bound.map(|bound| accept(bound, &handle)).transpose();
     let listener = listener.map_err(|source| StartError::Io { operation: "accept connections".into(), source })?;
     log_runtime(&handle.shared.runtime);
     let running = Running { listener, executors, storage_threads, _maintenance: maintenance, lock };
     Ok(Node { handle, address, running: Some(running) })
+}
+
+/// Passes the connections of a listener to a node's shards.
+pub fn accept(bound: BoundListener, node: &NodeHandle) -> std::io::Result<Listener> {
+    let deliver_to = Arc::clone(&node.mailboxes);
+    bound.accept(Arc::clone(&node.shared.admissions), move |connection| {
+        // If the mailbox is full, the connection is dropped, which closes it.
+        let _ = deliver_to[connection.executor()].send(Mail::Connection(connection));
+    })
 }
 
 /// Returns the address at which other members reach this node, after a check against the address

@@ -40,6 +40,8 @@ thread_local! {
 pub struct TcpStream {
     stream: Socket,
     peer: SocketAddr,
+    /// The port that accepted it, or 0.
+    pub(crate) local_port: u16,
     /// Bytes that were read ahead, and not returned by a read yet.
     ahead: Vec<u8>,
     /// A value that lives as long as the connection, such as its admission.
@@ -51,12 +53,13 @@ impl TcpStream {
     /// disconnected.
     pub fn from_std(socket: std::net::TcpStream) -> io::Result<TcpStream> {
         let peer = socket.peer_addr()?;
+        let local_port = socket.local_addr()?.port();
         socket.set_nodelay(true)?;
         let stream = match kind::current() {
             RuntimeKind::IoUring => Socket::IoUring(uring::Socket::from_std(socket)?),
             RuntimeKind::Epoll => Socket::Epoll(epoll::Socket::from_std(socket)?),
         };
-        Ok(TcpStream { stream, peer, ahead: Vec::new(), _attached: None })
+        Ok(TcpStream { stream, peer, local_port, ahead: Vec::new(), _attached: None })
     }
 
     /// Keeps `attached` until the connection is dropped.
@@ -105,7 +108,7 @@ pub async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpSt
         RuntimeKind::IoUring => Socket::IoUring(uring::connect(address, timeout).await?),
         RuntimeKind::Epoll => Socket::Epoll(epoll::connect(address, timeout).await?),
     };
-    Ok(TcpStream { stream, peer: address, ahead: Vec::new(), _attached: None })
+    Ok(TcpStream { stream, peer: address, local_port: 0, ahead: Vec::new(), _attached: None })
 }
 
 /// Sets the socket options of an outgoing connection.

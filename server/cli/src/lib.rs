@@ -61,5 +61,6 @@ pub use shell::shell;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::options::failover::FailoverArgs;
     pub use crate::options::start::max_script_time;
 }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 
-use crate::commands::integer;
 use crate::refusal::Refusal;
 
 /// The number of buckets that have a number, as the databases of Redis.
@@ -12,12 +11,15 @@ pub(crate) const DATABASES: u8 = 16;
 
 /// Returns the bucket that `SELECT` selects with this number or name.
 pub(crate) fn bucket_named(name: &Bytes) -> Result<BucketName, Refusal> {
-    match integer(name) {
-        Ok(number) => {
+    match str::from_utf8(name)
+        .ok()
+        .and_then(|text| text.parse::<i64>().ok().filter(|number| number.to_string() == text))
+    {
+        Some(number) => {
             let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
             Ok(bucket_of_number(number.ok_or(Refusal::new("ERR DB index is out of range"))?))
         }
-        Err(_) => Ok(BucketName::new(name.clone())?),
+        None => Ok(BucketName::new(name.clone())?),
     }
 }
 

@@ -9,10 +9,13 @@ use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::BucketName;
 use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
-use prost::{Enumeration, Message};
+use prost::Message;
 
+use crate::commands::cursors;
+use crate::hub::Space;
 use crate::interpreter::{interpret, script};
-use crate::{hub, waiters};
+use crate::questions::{Answer, Question, Topic};
+use crate::{failover, hub, waiters};
 
 /// Lets a node run the commands that its peers forward, and deliver their messages.
 pub fn extend(node: &NodeHandle) {
@@ -20,48 +23,6 @@ pub fn extend(node: &NodeHandle) {
 }
 
 pub(crate) struct Redis;
-
-/// A question to each node.
-#[derive(Message)]
-pub(crate) struct Question {
-    #[prost(enumeration = "Topic", tag = "1")]
-    topic: i32,
-    /// The caller's bucket.
-    #[prost(bytes = "bytes", tag = "2")]
-    bucket: Bytes,
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    strings: Vec<Bytes>,
-    /// The caller, unless it is an administrator.
-    #[prost(fixed64, optional, tag = "4")]
-    owner: Option<u64>,
-    #[prost(fixed64, repeated, tag = "5")]
-    waiters: Vec<u64>,
-}
-
-#[derive(Clone, Copy, Debug, Enumeration)]
-pub(crate) enum Topic {
-    /// Delivers pairs of channel and message. Counts the receivers of each.
-    Publish = 0,
-    /// Counts the subscribers of each channel.
-    Subscribers = 1,
-    /// Names the channels with subscribers, optionally those that match a pattern. Counts the nodes
-    /// on which that would take too long.
-    Channels = 2,
-    /// Names the patterns with subscribers.
-    Patterns = 3,
-    /// Stops slow scripts, and counts them.
-    Kill = 4,
-    /// Wakes blocked clients.
-    Wake = 5,
-}
-
-#[derive(Message)]
-pub(crate) struct Answer {
-    #[prost(uint32, repeated, tag = "1")]
-    pub counts: Vec<u32>,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    pub names: Vec<Bytes>,
-}
 
 impl Extension for Redis {
     fn run(&self, task: &Task, view: &mut Overlay) -> Outcome {
@@ -88,21 +49,27 @@ impl Question {
             return answer;
         };
         let strings = &self.strings;
+        let is_sharded = matches!(topic, Topic::ShardPublish | Topic::ShardSubscribers | Topic::ShardChannels);
+        let space = if is_sharded { Space::Sharded } else { Space::Plain };
         match topic {
-            Topic::Publish => {
-                answer.counts.extend(strings.as_chunks().0.iter().map(|pair| hub::deliver(&bucket, pair)))
+            Topic::Publish | Topic::ShardPublish => {
+                answer.counts.extend(strings.as_chunks().0.iter().map(|pair| hub::deliver(&bucket, space, pair)))
             }
-            Topic::Subscribers => {
-                answer.counts.extend(strings.iter().map(|channel| hub::subscribers(&bucket, channel)))
+            Topic::Subscribers | Topic::ShardSubscribers => {
+                answer.counts.extend(strings.iter().map(|channel| hub::subscribers(&bucket, space, channel)))
             }
-            Topic::Channels => {
-                let found = hub::channels(&bucket, strings.first());
+            Topic::Channels | Topic::ShardChannels => {
+                let found = hub::channels(&bucket, space, strings.first());
                 answer.counts.push(found.is_none().into());
                 answer.names = found.unwrap_or_default();
             }
             Topic::Patterns => answer.names = hub::patterns(&bucket),
             Topic::Wake => drop(waiters::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),
+            Topic::Beat => answer.beat = self.beat.clone().and_then(failover::answer),
+            Topic::Cursor => {
+                answer.names.extend(self.owner.and_then(|owner| cursors::last_key(owner, &bucket, self.cursor)))
+            }
         }
         answer
     }
@@ -116,8 +83,17 @@ pub(crate) async fn ask_all(
     strings: Vec<Bytes>,
 ) -> Result<Answer, Error> {
     let owner = (!call.is_administrator()).then(|| call.owner().number());
-    let question =
-        Question { topic: topic.into(), bucket: bucket.as_bytes().clone(), strings, owner, waiters: Vec::new() };
+    let bucket = bucket.as_bytes().clone();
+    ask(call, Question { topic: topic.into(), bucket, strings, owner, ..Question::default() }).await
+}
+
+/// Returns the key after which a cursor of any node continues.
+pub(crate) async fn ask_for_cursor(call: &Call, bucket: &BucketName, cursor: u64) -> Result<Option<Bytes>, Error> {
+    let (topic, bucket, owner) = (Topic::Cursor.into(), bucket.as_bytes().clone(), Some(call.owner().number()));
+    Ok(ask(call, Question { topic, bucket, owner, cursor, ..Question::default() }).await?.names.into_iter().next())
+}
+
+async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
     let mut all = question.answer();
     let Ok(node) = call.backend().node() else { return Ok(all) };
     for answer in node.ask_members(|| question.encode_to_vec().into()).await?.into_iter().flat_map(Answer::decode) {

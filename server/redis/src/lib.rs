@@ -6,10 +6,12 @@
 //! - [`connection`] serves a client, on the node that the client has reached;
 //! - [`extension`] is what a node calls for tasks, and for the questions of other members;
 //! - [`interpreter`] runs commands and scripts on the leader of their bucket;
+//! - [`failover`] names the node that clients should use, and [`questions`] has the messages between nodes;
+//! - [`notices`] reaches the connections of this process from other threads;
 //! - [`hub`] has the subscribers of this process, [`waiters`] its blocked clients, and [`lookups`] its
 //!   counts of hits and misses;
-//! - [`databases`] maps the numbers of databases to buckets;
 //! - [`commands`] is the table of commands, with the meaning of each;
+//! - [`databases`] maps the numbers of databases to buckets;
 //! - [`value`] encodes replies, [`refusal`] is the table of errors, and [`doubles`] formats numbers;
 //! - [`shared_cache`] keeps scripts and cursors for their owners.
 
@@ -21,9 +23,12 @@ mod connection;
 mod databases;
 mod doubles;
 mod extension;
+mod failover;
 mod hub;
 mod interpreter;
 mod lookups;
+mod notices;
+mod questions;
 mod refusal;
 mod shared_cache;
 mod value;
@@ -32,3 +37,9 @@ mod waiters;
 pub use connection::serve;
 pub use extension::extend;
 pub use refusal::code_of;
+
+/// For drey's own crates. It can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::failover::{ExtraPort, FailoverSettings, attend, hand_over};
+}

@@ -10,18 +10,7 @@ use drey_core::printable::printable;
 /// The maximum length of an unknown command in an error message, as in Redis.
 const REPEATED_CHARS_MAX: usize = 128;
 
-const MODULES: &str = "modules";
-/// What Redis has and drey lacks, with the beginnings of its commands.
-const MISSING_FAMILIES: [(&str, &str); 4] = [
-    ("geospatial indexes", "GEO"),
-    ("HyperLogLog", "PF"),
-    ("functions: use EVAL", "FUNCTION FCALL"),
-    (MODULES, "MODULE JSON. FT. TS. BF. CF. CMS. TOPK. TDIGEST. GRAPH."),
-];
-
-/// The other commands that a script can call in Redis 7.2, and that drey lacks.
-const MISSING_COMMANDS: &str = "CLUSTER DUMP LASTSAVE LCS LOLWUT MEMORY MIGRATE MOVE OBJECT READONLY READWRITE \
-                                RESTORE SLOWLOG SPUBLISH SWAPDB WAIT WAITAOF";
+const NO_LEADER: &str = "CLUSTERDOWN";
 
 /// An error as clients see it: a code in capital letters, then a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +59,15 @@ impl Refusal {
         Refusal { text: text.into(), is_limit: false }
     }
 
+    /// Returns the error for a client that a Sentinel has sent. `READONLY` makes it ask again. At
+    /// `CLUSTERDOWN`, it would stay, and Celery's worker would exit.
+    pub(crate) fn for_sentinel_clients(&self) -> Refusal {
+        match self.text.strip_prefix(NO_LEADER) {
+            Some(why) => Refusal { text: format!("READONLY{why}").into(), ..*self },
+            None => self.clone(),
+        }
+    }
+
     /// Returns the length of the text.
     pub(crate) fn bytes(&self) -> usize {
         self.text.len()
@@ -80,13 +78,6 @@ impl Refusal {
     }
 
     pub(crate) fn unknown_command(name: &[u8], arguments: &[bytes::Bytes]) -> Refusal {
-        let starts_with =
-            |start: &str| name.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()));
-        if let Some((family, _)) = MISSING_FAMILIES.iter().find(|(_, starts)| starts.split(' ').any(starts_with)) {
-            let message = format!("unknown command '{}': drey does not support {family}", repeat(name));
-            // Scripts probe for modules, which Redis may lack as well.
-            return if *family == MODULES { Refusal::error(message) } else { Refusal::limit(message) };
-        }
         let mut beginning = String::new();
         for argument in arguments {
             if beginning.len() >= REPEATED_CHARS_MAX {
@@ -94,9 +85,12 @@ impl Refusal {
             }
             beginning += &format!("'{}' ", repeat(argument));
         }
-        let message = format!("unknown command '{}', with args beginning with: {beginning}", repeat(name));
-        let is_missing = MISSING_COMMANDS.split(' ').any(|missing| name.eq_ignore_ascii_case(missing.as_bytes()));
-        if is_missing { Refusal::limit(message) } else { Refusal::error(message) }
+        Refusal::error(format_args!("unknown command '{}', with args beginning with: {beginning}", repeat(name)))
+    }
+
+    /// Creates the error for something that Redis can do. `advice` says what drey has instead.
+    pub(crate) fn unsupported(what: impl fmt::Display, advice: &str) -> Refusal {
+        Refusal::limit(format_args!("drey does not support {what}: {advice}"))
     }
 
     /// Redis either has the subcommand, or discards its transaction.
@@ -128,7 +122,7 @@ impl From<Error> for Refusal {
         let code = match error.plain() {
             Error::BucketNotFound(_) => "NOBUCKET",
             Error::BucketExists(_) => "BUCKETEXISTS",
-            Error::NoLeader | Error::NotReady(_) => "CLUSTERDOWN",
+            Error::NoLeader | Error::NotReady(_) => NO_LEADER,
             Error::OutcomeUnknown => "UNKNOWN",
             Error::Overloaded(_) => "BUSY",
             Error::QuotaExceeded(_) => "OOM",

@@ -6,12 +6,10 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
 
-use drey_core::operation::Owner;
-
-/// Items by their owner and their name.
+/// Items by the [number](drey_core::operation::Owner::number) of their owner, and by their name.
 #[derive(Debug)]
 pub(crate) struct SharedCache<K, V> {
-    shares: BTreeMap<Owner, Share<K, V>>,
+    shares: BTreeMap<u64, Share<K, V>>,
     items_max: usize,
     bytes_max: usize,
     items: usize,
@@ -32,12 +30,12 @@ impl<K: Clone + Eq + Hash, V> SharedCache<K, V> {
         SharedCache { shares: BTreeMap::new(), items_max, bytes_max, items: 0, bytes: 0 }
     }
 
-    pub(crate) fn get(&self, owner: Owner, name: &K) -> Option<&V> {
+    pub(crate) fn get(&self, owner: u64, name: &K) -> Option<&V> {
         self.shares.get(&owner)?.by_name.get(name)
     }
 
     /// Adds an item of this size, unless the owner has one with this name.
-    pub(crate) fn insert_with(&mut self, owner: Owner, name: &K, bytes: usize, item: impl FnOnce() -> V) {
+    pub(crate) fn insert_with(&mut self, owner: u64, name: &K, bytes: usize, item: impl FnOnce() -> V) {
         let empty = || Share { by_name: HashMap::new(), order: VecDeque::new(), bytes: 0 };
         let share = self.shares.entry(owner).or_insert_with(empty);
         if share.by_name.contains_key(name) {
@@ -57,7 +55,7 @@ impl<K: Clone + Eq + Hash, V> SharedCache<K, V> {
     }
 
     /// Forgets all items of an owner.
-    pub(crate) fn forget(&mut self, owner: Owner) {
+    pub(crate) fn forget(&mut self, owner: u64) {
         if let Some(share) = self.shares.remove(&owner) {
             self.items -= share.order.len();
             self.bytes -= share.bytes;
@@ -89,22 +87,20 @@ impl<K: Clone + Eq + Hash, V> SharedCache<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use drey_core::system::Identity;
-
     use super::*;
 
     #[test]
     fn an_owner_neither_finds_nor_pushes_out_the_items_of_another() {
-        let (name, grants) = ("app".to_owned(), Vec::new());
-        let app = Owner::of(&Identity { name, token: None, is_admin: false, grants, created_ms: 0, expires_ms: None });
+        const OTHER: u64 = 2;
+        let app = 3;
         let mut cache = SharedCache::new(10, 100);
         cache.insert_with(app, &0, 10, || "of app");
-        assert_eq!(cache.get(Owner::ANONYMOUS, &0), None);
-        (0..20).for_each(|name| cache.insert_with(Owner::ANONYMOUS, &name, 1, || "small"));
-        assert_eq!((cache.get(Owner::ANONYMOUS, &10), cache.get(Owner::ANONYMOUS, &11)), (None, Some(&"small")));
-        (20..30).for_each(|name| cache.insert_with(Owner::ANONYMOUS, &name, 60, || "large"));
+        assert_eq!(cache.get(OTHER, &0), None);
+        (0..20).for_each(|name| cache.insert_with(OTHER, &name, 1, || "small"));
+        assert_eq!((cache.get(OTHER, &10), cache.get(OTHER, &11)), (None, Some(&"small")));
+        (20..30).for_each(|name| cache.insert_with(OTHER, &name, 60, || "large"));
         assert_eq!((cache.items, cache.bytes), (2, 70));
-        cache.forget(Owner::ANONYMOUS);
+        cache.forget(OTHER);
         assert_eq!((cache.get(app, &0), cache.items, cache.bytes), (Some(&"of app"), 1, 10));
     }
 }

@@ -58,8 +58,15 @@ pub(crate) enum Value {
     Set(Vec<Value>),
     /// A reply that an executor has encoded.
     Encoded(Bytes),
-    /// The same, with the pairs of channel and message that its script has published.
-    Publishing(Box<(Bytes, Vec<Bytes>)>),
+    /// The same, with the messages that its script has published.
+    Publishing(Box<(Bytes, Published)>),
+}
+
+/// Pairs of channel and message.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Published {
+    pub plain: Vec<Bytes>,
+    pub sharded: Vec<Bytes>,
 }
 
 impl Value {
@@ -75,8 +82,17 @@ impl Value {
     }
 
     /// Returns the reply of an executor.
-    pub(crate) fn encoded(reply: Bytes, published: Vec<Bytes>) -> Value {
-        if published.is_empty() { Value::Encoded(reply) } else { Value::Publishing(Box::new((reply, published))) }
+    pub(crate) fn encoded(reply: Bytes, published: Published) -> Value {
+        if published == Published::default() {
+            Value::Encoded(reply)
+        } else {
+            Value::Publishing(Box::new((reply, published)))
+        }
+    }
+
+    /// Returns a map with names that are texts.
+    pub(crate) fn fields(fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+        Value::Map(fields.into_iter().map(|(name, value)| (Value::text(name), value)).collect())
     }
 
     /// Returns text as bytes.

@@ -25,6 +25,9 @@ pub struct Caller(Rc<CallerState>);
 #[derive(Debug)]
 struct CallerState {
     address: SocketAddr,
+    local_port: Cell<u16>,
+    /// Whether its connection may stay open without a login.
+    is_guest: Cell<bool>,
     /// `None` if the connection is not encrypted.
     proof: Option<Proof>,
     token: Cell<Option<TokenHash>>,
@@ -95,7 +98,21 @@ const NEEDS_ADMINISTRATOR: &str = "this needs the token of an administrator";
 impl Caller {
     /// Returns the caller at the other end of a connection.
     pub fn of(stream: &Stream) -> Caller {
-        Caller::new(stream.peer(), stream.proof().cloned())
+        let caller = Caller::new(stream.peer(), stream.proof().cloned());
+        caller.0.local_port.set(stream.local_port());
+        caller
+    }
+
+    /// Returns the port that the caller has connected to, or 0.
+    #[doc(hidden)]
+    pub fn local_port(&self) -> u16 {
+        self.0.local_port.get()
+    }
+
+    /// Decides whether the caller's connection may stay open without a login.
+    #[doc(hidden)]
+    pub fn set_guest(&self, is_guest: bool) {
+        self.0.is_guest.set(is_guest);
     }
 
     /// Creates a caller with this address.
@@ -110,6 +127,8 @@ impl Caller {
     ) -> Caller {
         Caller(Rc::new(CallerState {
             address,
+            local_port: Cell::new(0),
+            is_guest: Cell::new(false),
             proof,
             token: Cell::new(None),
             header,
@@ -166,6 +185,7 @@ impl Caller {
         let would_serve = |caller: &Caller| !matches!(caller.rights(rules), Rights::None(_));
         let last_request = self.0.last_request.borrow();
         self.0.was_served.take()
+            || self.0.is_guest.get()
             || would_serve(self)
             || last_request.as_ref().is_some_and(|(_, caller)| would_serve(caller))
     }

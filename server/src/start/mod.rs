@@ -3,6 +3,7 @@
 mod admin;
 mod parent;
 mod recover;
+mod redis;
 mod reload;
 mod remedy;
 mod stopper;
@@ -139,6 +140,13 @@ struct NodeFailure {
     may_be_disk_full: bool,
 }
 
+impl NodeFailure {
+    /// Returns a failure that neither the files nor the disk have caused.
+    fn other(why: String, remedy: (Exit, String)) -> NodeFailure {
+        NodeFailure { why, remedy, is_damage: false, is_store_damage: false, may_be_disk_full: false }
+    }
+}
+
 /// Runs a node until it stops. Completes a pending repair first.
 fn run_node(
     config: Config,
@@ -149,7 +157,8 @@ fn run_node(
 ) -> Result<End, NodeFailure> {
     let scheme = if config.certificates.certificate.is_some() { "https" } else { "http" };
     let node = start_node(config, args)?;
-    drey_redis::extend(&node.handle());
+    let _listeners =
+        redis::start(&node, args).map_err(|why| NodeFailure::other(why, (Exit::Refused, String::new())))?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
     if let Some(token) = admin_token {
@@ -180,20 +189,13 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
         is_store_damage: error.is_store_damage(),
         may_be_disk_full: error.may_be_disk_full(),
     };
-    let other = |why: String, remedy| NodeFailure {
-        why,
-        remedy,
-        is_damage: false,
-        is_store_damage: false,
-        may_be_disk_full: false,
-    };
     let from_join_error = |error: &JoinError| match error {
         JoinError::Start(error) => from_start_error(error),
-        error => other(error.to_string(), remedy::for_join_error(error, args)),
+        error => NodeFailure::other(error.to_string(), remedy::for_join_error(error, args)),
     };
     let from_repair_error = |error: RepairError| match error {
         RepairError::Join(error) => from_join_error(&error),
-        error => other(error.to_string(), remedy::for_repair_error(args)),
+        error => NodeFailure::other(error.to_string(), remedy::for_repair_error(args)),
     };
     directories::prepare(&config).map_err(|error| from_start_error(&error.into()))?;
     let repair = Repair::pending(&config.data_dir).map_err(|error| from_start_error(&error.into()))?;

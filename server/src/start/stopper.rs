@@ -51,8 +51,8 @@ impl Stopper {
     fn request_stop(&self) -> bool {
         let (state, changed) = &*self.0;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(node) = &state.node {
-            node.begin_stop();
+        if let Some(node) = state.node.clone().filter(|_| !state.stop_requested) {
+            hand_over_and_stop(node);
         }
         changed.notify_all();
         let is_handled = state.node.is_some() || state.is_waiting;
@@ -83,6 +83,18 @@ impl Stopper {
         }
         state.is_waiting = false;
         !state.stop_requested
+    }
+}
+
+/// Does not wait, so that a second signal can end the process meanwhile.
+fn hand_over_and_stop(node: NodeHandle) {
+    let stopping = node.clone();
+    let stop = move || {
+        drey_redis::internal::hand_over(&stopping);
+        stopping.begin_stop();
+    };
+    if std::thread::Builder::new().name("drey-hand-over".into()).spawn(stop).is_err() {
+        node.begin_stop();
     }
 }
 

@@ -144,7 +144,8 @@ async fn redis_clients_share_nothing_with_other_identities() {
     assert_eq!(app.request("MSET a 1 b 2"), "+OK");
     let page = app.request("SCAN 0 COUNT 1");
     let next = format!("SCAN {}", page.strip_suffix(" a").unwrap());
-    assert!(other_app.request(&next).starts_with("-ERR the cursor is unknown"));
+    // For another identity the cursor means nothing, so its scan begins again.
+    assert_eq!(other_app.request(&next), "0 a b");
     assert_eq!(same_app.request(&next), "0 b");
 }
 

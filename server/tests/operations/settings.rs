@@ -29,8 +29,9 @@ fn outcome(options: &[String]) -> String {
     let Command::Start(args) = command else { panic!("it is drey start") };
     let memory = args.memory();
     let script_time = drey_cli::internal::max_script_time(&args);
+    let failover = drey_cli::internal::FailoverArgs::of(&args);
     format!(
-        "{common:?} {memory:?} {script_time:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {failover:?} {:?}",
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }

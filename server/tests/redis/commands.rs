@@ -152,8 +152,11 @@ fn a_scan_finds_every_key_even_on_several_connections() {
     }
     assert_eq!(found, keys);
     client.check("KEYS user:?42", "*5 $8 user:042 $8 user:142 $8 user:242 $8 user:342 $8 user:442");
-    client.send("SCAN 12345");
-    assert!(client.line().starts_with("-ERR the cursor is unknown"));
+    // A cursor that no node knows begins again.
+    client.check(
+        "SCAN 12345 MATCH user:00* COUNT 99",
+        &(0..10).fold("*2 $1 0 *10".to_owned(), |all, n| format!("{all} $8 user:00{n}")),
+    );
     client.check("FLUSHDB", "+OK");
     client.check("SCAN 0", "*2 $1 0 *0");
 }

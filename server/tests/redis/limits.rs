@@ -43,7 +43,7 @@ fn only_the_errors_of_redis_leave_a_part_of_a_transaction() {
         (&["RPUSH", "a", &huge], true, false),
         (&["SUNIONSTORE", "a", "large"], true, false),
         (&["COPY", "large", "a", "DB", "1"], true, false),
-        (&["PFADD", "a", "b"], true, false),
+        (&["OBJECT", "FREQ", "a"], true, false),
         (&["DBSIZE"], true, false),
         (&["EVAL", "return redis.call('SET', '', 'b')", "0"], false, false),
     ];
@@ -75,7 +75,8 @@ fn a_script_cannot_catch_a_limit() {
         ("cjson.decode(string.rep('[', 200) .. string.rep(']', 200))", "recursion limit"),
         ("string.match(string.rep('a', 1e5), '[' .. string.rep('b', 1e5) .. ']')", "pattern is too long"),
         ("cjson.encode_max_depth(5)", "does not support"),
-        ("struct.pack('b', 1)", "'struct'"),
+        ("os.clock()", "'os'"),
+        ("struct.pack('c0c0', string.rep('x', 5e6), string.rep('y', 5e6))", "too large"),
         ("return arg.n", "'arg'"),
         ("math.random(1, 9999999999)", "32 bits"),
         ("string.match(('a'):rep(300), ('a?'):rep(300))", "too complex"),

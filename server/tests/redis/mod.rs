@@ -3,10 +3,13 @@
 mod cluster;
 mod collections;
 mod commands;
+mod failover;
 mod hostile;
 mod limits;
 mod lookalikes;
 mod notifications;
+mod others;
 mod scripts;
 mod server;
 mod sessions;
+mod tracking;

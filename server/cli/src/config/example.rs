@@ -122,6 +122,7 @@ fn example(setting: &Setting<'_>) -> String {
         "FILE" => vec![file.as_str()],
         "ORIGIN" => vec!["https://example.com"],
         "N" => vec!["4"],
+        "PORT" => vec![if setting.key().starts_with("sentinel") { "26379" } else { "7000" }],
         "BYTES" => vec!["2GiB"],
         other => vec![other],
     };

@@ -1,13 +1,13 @@
 //! The cursors of `SCAN`. A cursor is a number, but a scan continues after the last key that it
 //! returned. So the process remembers these keys. They are shared by all connections of an owner,
-//! because clients can take the next step on any of them.
+//! because clients can take the next step on any of them. Another node asks for the key. If no node knows a
+//! cursor, the scan begins again: it may repeat keys, as in Redis, but never skips one.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
-use drey_core::operation::Owner;
 use drey_io::internal::MemoryPlan;
 
 use crate::shared_cache::SharedCache;
@@ -22,12 +22,12 @@ const KEY_BYTES_MAX: usize = 8 << 20;
 const CURSOR_MAX: u64 = (1 << 53) - 1;
 
 /// Returns the cursor for a position in a scan. The same position always has the same cursor.
-pub(crate) fn remember(owner: Owner, bucket: &BucketName, last_key: &[u8]) -> u64 {
+pub(crate) fn remember(owner: u64, bucket: &BucketName, last_key: &[u8]) -> u64 {
     CURSORS.lock().unwrap_or_else(PoisonError::into_inner).remember(owner, bucket, last_key)
 }
 
 /// Returns the last key before a cursor, if it is still known.
-pub(crate) fn last_key(owner: Owner, bucket: &BucketName, cursor: u64) -> Option<Bytes> {
+pub(crate) fn last_key(owner: u64, bucket: &BucketName, cursor: u64) -> Option<Bytes> {
     CURSORS.lock().unwrap_or_else(PoisonError::into_inner).last_key(owner, bucket, cursor)
 }
 
@@ -45,7 +45,7 @@ impl Cursors {
         Cursors { hasher: RandomState::new(), positions: SharedCache::new(CURSORS_MAX, bytes_max) }
     }
 
-    fn remember(&mut self, owner: Owner, bucket: &BucketName, last_key: &[u8]) -> u64 {
+    fn remember(&mut self, owner: u64, bucket: &BucketName, last_key: &[u8]) -> u64 {
         let hash = self.hasher.hash_one((bucket, last_key));
         let mut cursor = hash % CURSOR_MAX + 1;
         while self.positions.get(owner, &cursor).is_some_and(|known| known.0 != *bucket || known.1 != last_key) {
@@ -56,7 +56,7 @@ impl Cursors {
         cursor
     }
 
-    fn last_key(&self, owner: Owner, bucket: &BucketName, cursor: u64) -> Option<Bytes> {
+    fn last_key(&self, owner: u64, bucket: &BucketName, cursor: u64) -> Option<Bytes> {
         self.positions.get(owner, &cursor).filter(|(known, _)| known == bucket).map(|(_, key)| key.clone())
     }
 }
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_oldest_cursors_are_forgotten() {
-        let (mut cursors, owner, bucket) = (Cursors::new(), Owner::ANONYMOUS, BucketName::DEFAULT);
+        let (mut cursors, owner, bucket) = (Cursors::new(), 2, BucketName::DEFAULT);
         let first = cursors.remember(owner, &bucket, b"first");
         assert_eq!(cursors.remember(owner, &bucket, b"first"), first);
         assert_eq!(cursors.last_key(owner, &bucket, first).unwrap(), "first");

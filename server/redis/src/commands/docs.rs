@@ -1,7 +1,7 @@
 //! `COMMAND`: the descriptions of all commands for clients. The table describes arguments in the
 //! notation of Redis's own help, and the structured form is derived from it.
 
-use super::{Action, Command, Keys};
+use super::{Action, Command};
 use crate::value::Value;
 
 /// Returns how many arguments a syntax requires, and whether it accepts more.
@@ -26,18 +26,22 @@ pub(super) const fn count_arguments(syntax: &[u8]) -> (usize, bool) {
 impl Command {
     /// Returns the number of arguments as Redis counts them: with the name, and negative for a
     /// minimum.
-    fn arity(&self) -> i64 {
+    pub(super) fn arity(&self) -> i64 {
         let required = self.required as i64 + 1;
         if self.takes_more { -required } else { required }
     }
 
-    fn group(&self) -> &'static str {
+    pub(super) fn group(&self) -> &'static str {
         match self.name {
             "PING" | "ECHO" | "HELLO" | "AUTH" | "SELECT" | "RESET" | "QUIT" | "CLIENT" => "connection",
             "MULTI" | "EXEC" | "DISCARD" | "WATCH" | "UNWATCH" => "transactions",
             "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "SCRIPT" => "scripting",
             "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "PUBLISH" | "PUBSUB" => "pubsub",
-            "SCAN" | "KEYS" | "RANDOMKEY" => "generic",
+            "SSUBSCRIBE" | "SUNSUBSCRIBE" | "SPUBLISH" => "pubsub",
+            "SCAN" | "KEYS" | "RANDOMKEY" | "MOVE" => "generic",
+            "CLUSTER" | "READONLY" | "READWRITE" | "ASKING" => "cluster",
+            "SENTINEL" => "sentinel",
+            "PFADD" | "PFCOUNT" | "PFMERGE" => "hyperloglog",
             _ if matches!(self.action, Action::Session) => "server",
             _ if super::strings::COMMANDS.iter().chain(super::numbers::COMMANDS).any(|it| it.name == self.name) => {
                 "string"
@@ -47,38 +51,6 @@ impl Command {
                 .find(|(_, commands)| commands.iter().any(|it| it.name == self.name))
                 .map_or("generic", |(group, _)| group),
         }
-    }
-
-    /// Returns the reply to `COMMAND INFO`.
-    pub(crate) fn info(&self) -> Value {
-        let (flags, category): (&[_], _) = match &self.action {
-            Action::Plan(_) | Action::Update(_) => (&["write", "denyoom"], "@write"),
-            Action::Script => (&["noscript", "movablekeys"], "@scripting"),
-            Action::Read(_) | Action::Query(_) => (&["readonly"], "@read"),
-            Action::Session => (&["loading", "stale"], "@connection"),
-        };
-        let (first, last, step) = match self.keys {
-            Keys::None | Keys::Counted(_) | Keys::Streams => (0, 0, 0),
-            Keys::FirstAndCounted => (1, 1, 1),
-            Keys::Second => (2, 2, 1),
-            Keys::AllButFirst => (2, -1, 1),
-            Keys::AllButLast => (1, -2, 1),
-            Keys::First(count) => (1, count as i64, 1),
-            Keys::All => (1, -1, 1),
-            Keys::Alternate => (1, -1, 2),
-        };
-        Value::Array(vec![
-            Value::text(self.name.to_lowercase()),
-            Value::Integer(self.arity()),
-            Value::Array(flags.iter().copied().map(Value::Simple).collect()),
-            Value::Integer(first),
-            Value::Integer(last),
-            Value::Integer(step),
-            Value::Array(vec![Value::Simple(category)]),
-            Value::Array(Vec::new()),
-            Value::Array(Vec::new()),
-            Value::Array(Vec::new()),
-        ])
     }
 
     /// Returns the reply to `COMMAND DOCS`.

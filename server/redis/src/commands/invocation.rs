@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Command;
+use super::{Command, refuse_unknown};
 use crate::refusal::Refusal;
 
 /// A command on keys, with its arguments.
@@ -22,7 +22,7 @@ impl Invocation<'_> {
 /// Parses a request. The command must exist, and must have a valid number of arguments.
 pub(crate) fn invocation<'a>(request: &'a [Bytes]) -> Result<Invocation<'a>, Refusal> {
     let Some((name, arguments)) = request.split_first() else { return Err(Refusal::SYNTAX) };
-    let command = Command::find(name).ok_or_else(|| Refusal::unknown_command(name, arguments))?;
+    let command = Command::find(name).ok_or_else(|| refuse_unknown(name, arguments))?;
     command.check_arity(arguments)?;
     Ok(Invocation { command, arguments })
 }

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use drey_core::internal::Entry;
+use drey_core::name::BucketName;
 use drey_core::operation::BatchOp;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
 use super::options::is;
 use super::{Action, Command, Direct, Keys, Outcome, Stop, collections, key};
+use crate::databases::bucket_named;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -67,7 +69,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "COPY",
         "source destination [DB destination-db] [REPLACE]",
         "6.2.0",
-        "Copies a value to another key of the same bucket.",
+        "Copies a value to another key. A string can go to another bucket.",
         Keys::First(2),
         Action::Update(copy),
     ),
@@ -110,17 +112,32 @@ fn renamenx(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     Ok(Value::Integer(1))
 }
 
+/// The options of `COPY`.
+#[derive(Default)]
+pub(crate) struct CopyOptions {
+    pub bucket: Option<BucketName>,
+    pub replaces: bool,
+}
+
+impl CopyOptions {
+    pub(crate) fn parse(arguments: &[Bytes]) -> Result<CopyOptions, Refusal> {
+        let (mut options, mut words) = (CopyOptions::default(), arguments[2..].iter());
+        while let Some(word) = words.next() {
+            match word {
+                _ if is(word, "REPLACE") => options.replaces = true,
+                _ if is(word, "DB") => options.bucket = Some(bucket_named(words.next().ok_or(Refusal::SYNTAX)?)?),
+                _ => return Err(Refusal::SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
 fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
-    let mut replaces = false;
-    for option in &arguments[2..] {
-        if is(option, "DB") {
-            return Err(Refusal::limit("COPY works within one bucket: leave DB out").into());
-        }
-        replaces = is(option, "REPLACE");
-        if !replaces {
-            return Err(Refusal::SYNTAX.into());
-        }
+    let CopyOptions { bucket, replaces } = CopyOptions::parse(arguments)?;
+    if bucket.is_some_and(|bucket| view.caller().is_none_or(|(_, own)| *own != bucket)) {
+        return Err(Refusal::limit("a transaction or a script is about one bucket: send COPY with DB alone").into());
     }
     if from == to {
         return Err(Refusal::new("ERR source and destination objects are the same").into());

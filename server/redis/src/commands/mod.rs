@@ -2,29 +2,35 @@
 //!
 //! - [`strings`], [`numbers`], [`keys`] and [`expiry`] have the commands on keys: functions of the
 //!   entries of these keys, which never wait;
-//! - [`collections`] has those on hashes, lists, sets, sorted sets, streams and bits;
+//! - [`hyperloglog`], [`subsequence`] and [`inspection`] have further ones;
+//! - [`collections`] has those on hashes, lists, sets, sorted sets, positions, streams and bits;
 //! - [`on_view`] runs planned commands in scripts;
 //! - [`options`] parses their common options, and [`room`] measures their replies;
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
 //!   the session of a connection runs;
 //! - [`scan`] has the options and patterns of `SCAN` and its relatives, and [`cursors`] their positions;
 //! - [`mod@invocation`] finds the command of a request, and [`wait`] says what a blocked one waits for;
-//! - [`docs`] and [`describe`] describe all commands for clients.
+//! - [`docs`], [`properties`] and [`describe`] describe all commands, and [`unsupported`] the refused ones.
 
 pub(crate) mod collections;
 pub(crate) mod cursors;
 pub(crate) mod describe;
 pub(crate) mod docs;
 mod expiry;
+mod hyperloglog;
+mod inspection;
 mod invocation;
 mod keys;
 mod numbers;
 mod on_view;
 mod options;
+mod properties;
 pub(crate) mod room;
 pub(crate) mod scan;
 mod server;
 mod strings;
+mod subsequence;
+mod unsupported;
 mod wait;
 
 use std::sync::LazyLock;
@@ -44,9 +50,10 @@ use rustc_hash::FxHashMap;
 use crate::refusal::Refusal;
 use crate::value::Value;
 pub(crate) use invocation::{Invocation, invocation};
-pub(crate) use keys::type_of;
+pub(crate) use keys::{CopyOptions, type_of};
 pub(crate) use options::{integer, is};
 pub(crate) use server::time;
+pub(crate) use unsupported::refuse_unknown;
 pub(crate) use wait::Wait;
 
 /// The version of Redis with the same commands. Clients use it to decide which commands they send.
@@ -89,6 +96,8 @@ pub(crate) enum Keys {
     Counted(usize),
     /// A destination, and then counted ones.
     FirstAndCounted,
+    /// The first one, and that after the last `STORE` or `STOREDIST` from this position on.
+    FirstAndStored(usize),
     Second,
     AllButFirst,
     AllButLast,
@@ -247,6 +256,7 @@ impl Command {
     /// Returns all commands.
     pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         let on_keys = [strings::COMMANDS, numbers::COMMANDS, keys::COMMANDS, expiry::COMMANDS].into_iter();
+        let on_keys = on_keys.chain([hyperloglog::COMMANDS, inspection::COMMANDS]);
         on_keys.chain(collections::GROUPS.iter().map(|(_, commands)| *commands)).chain([server::COMMANDS]).flatten()
     }
 
@@ -282,14 +292,21 @@ impl Command {
 
     /// Returns whether the command may wait for elements.
     pub(crate) fn may_block(&self, arguments: &[Bytes]) -> bool {
-        match self.name {
-            "BLPOP" | "BRPOP" | "BLMOVE" | "BRPOPLPUSH" | "BLMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP" => true,
-            _ => self.keys == Keys::Streams && arguments.iter().any(|argument| is(argument, "BLOCK")),
-        }
+        self.can_block() && (self.keys != Keys::Streams || arguments.iter().any(|argument| is(argument, "BLOCK")))
+    }
+
+    fn can_block(&self) -> bool {
+        matches!(self.name, "BLPOP" | "BRPOP" | "BLMOVE" | "BRPOPLPUSH" | "BLMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP")
+            || self.keys == Keys::Streams
     }
 
     /// Checks the number of arguments, without the name.
     pub(crate) fn check_arity(&self, arguments: &[Bytes]) -> Result<(), Refusal> {
+        if unsupported::has_unsupported_subcommands(self.name)
+            && let Some(refusal) = unsupported::find(self.name.as_bytes(), arguments)
+        {
+            return Err(refusal);
+        }
         let has_enough = match self.takes_more {
             true => arguments.len() >= self.required,
             false => arguments.len() == self.required,
@@ -308,6 +325,10 @@ impl Command {
             Keys::Alternate => (0, arguments.len(), 2),
             Keys::Counted(at) => counted(at),
             Keys::FirstAndCounted => counted(1),
+            Keys::FirstAndStored(from) => {
+                let stores = |pair: &[Bytes]| is(&pair[0], "STORE") || is(&pair[0], "STOREDIST");
+                arguments[from..].windows(2).rposition(stores).map_or((0, 0, 1), |at| (from + at + 1, 1, 1))
+            }
             Keys::Second => (1, 1, 1),
             Keys::AllButFirst => (1, arguments.len(), 1),
             Keys::AllButLast => (0, arguments.len() - 1, 1),
@@ -317,8 +338,8 @@ impl Command {
                 (first, (arguments.len() - first) / 2, 1)
             }
         };
-        let destination = arguments.first().filter(|_| self.keys == Keys::FirstAndCounted);
-        destination.into_iter().chain(arguments.iter().skip(first).take(count).step_by(step))
+        let leading = usize::from(matches!(self.keys, Keys::FirstAndCounted | Keys::FirstAndStored(_)));
+        arguments[..leading].iter().chain(arguments.iter().skip(first).take(count).step_by(step))
     }
 
     /// Runs the command on a view of the bucket.
@@ -349,7 +370,7 @@ impl Command {
 }
 
 /// The maximum length of a command's name.
-const NAME_BYTES_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 24;
 
 /// Returns the number of keys for a script, which is the second argument.
 pub(crate) fn count_of_keys(arguments: &[Bytes]) -> Result<usize, Refusal> {

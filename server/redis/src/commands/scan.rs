@@ -5,12 +5,11 @@ use drey_core::Error;
 use drey_core::executor::internal::TaskView;
 use drey_core::internal::Entry;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
-use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::Owner;
+use drey_core::name::KeyRange;
 use drey_service::pattern::{Matcher, Pattern};
 use drey_service::{Overlay, TimeSlice};
 
-use super::{cursors, integer, is, type_of};
+use super::{integer, is, type_of};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -19,9 +18,6 @@ pub(crate) const SCAN_COUNT_DEFAULT: u64 = 10;
 
 /// The maximum length of a pattern. Each byte of the longest key can have a set or an escape.
 const PATTERN_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
-
-const UNKNOWN_CURSOR: &str =
-    "the cursor is unknown: it belongs to another node, bucket or token, or is too old. Begin again with 0";
 
 /// The keys to return.
 pub(crate) struct Filter {
@@ -110,11 +106,11 @@ impl Filter {
 /// A step of `SCAN`.
 pub(crate) struct Step {
     pub filter: Filter,
-    pub range: KeyRange,
+    pub cursor: u64,
     pub limit: u64,
 }
 
-pub(crate) fn parse_step(owner: Owner, bucket: &BucketName, arguments: &[Bytes]) -> Result<Step, Refusal> {
+pub(crate) fn parse_step(arguments: &[Bytes]) -> Result<Step, Refusal> {
     let (cursor, mut pattern, mut kind) = (parse_cursor(&arguments[0])?, None, None);
     let mut count = SCAN_COUNT_DEFAULT;
     let (options, []) = arguments[1..].as_chunks() else { return Err(Refusal::SYNTAX) };
@@ -129,12 +125,7 @@ pub(crate) fn parse_step(owner: Owner, bucket: &BucketName, arguments: &[Bytes])
             return Err(Refusal::SYNTAX);
         }
     }
-    let filter = Filter::new(pattern, kind)?;
-    let last_key = match cursor {
-        0 => None,
-        cursor => Some(cursors::last_key(owner, bucket, cursor).ok_or_else(|| Refusal::limit(UNKNOWN_CURSOR))?),
-    };
-    Ok(Step { range: filter.range(last_key)?, filter, limit: count.min(SCAN_PAGE_ENTRIES_MAX as u64) })
+    Ok(Step { filter: Filter::new(pattern, kind)?, cursor, limit: count.min(SCAN_PAGE_ENTRIES_MAX as u64) })
 }
 
 pub(crate) fn scanned(cursor: u64, keys: Vec<Value>) -> Value {

@@ -137,6 +137,14 @@ pub(super) static COMMANDS: &[Command] = &[
         Keys::First(1),
         Action::Update(setrange),
     ),
+    Command::new(
+        "LCS",
+        "key other [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]",
+        "7.0.0",
+        "Returns the longest common subsequence of two strings.",
+        Keys::First(2),
+        Action::Query(super::subsequence::run),
+    ),
 ];
 
 fn bytes_of(found: &Option<Entry>) -> Bytes {

@@ -7,6 +7,7 @@
 //! holds memory like a subscription.
 
 use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use super::output::Connection;
 use super::task::{self, Attempt};
 use crate::commands::{Invocation, Wait};
 use crate::databases::is_unwritten;
+use crate::refusal::Refusal;
 use crate::value::Value;
 use crate::waiters;
 
@@ -48,10 +50,23 @@ enum Event {
     Disconnected,
     /// The client has sent more behind the command than the node can keep.
     Overflowed(Error),
+    Interrupted(Interruption),
+}
+
+/// Why a wait ends, apart from the client and its keys.
+pub(crate) enum Interruption {
+    Close,
+    Unblock { fails: bool },
 }
 
 /// Runs the only command of a batch, and sends its reply. Returns whether the connection stays open.
-pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) -> bool {
+pub(crate) async fn run(
+    call: &Call,
+    batch: Batch<'_>,
+    connection: &Connection,
+    interrupted: impl Future<Output = Interruption>,
+) -> bool {
+    let mut interrupted = pin!(async { Event::Interrupted(interrupted.await) });
     let (began, since_us) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64);
     let waiter = Waiter { since_us, number: RandomState::new().hash_one(since_us) };
     let mut blocked =
@@ -84,14 +99,19 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, connection: &Connection) 
             let _ = woken.await;
             Event::Ready
         };
-        match disconnected.or(blocked.time_out(began)).or(woken).or(blocked.poll()).await {
+        match disconnected.or(interrupted.as_mut()).or(blocked.time_out(began)).or(woken).or(blocked.poll()).await {
             Event::Ready => {}
-            Event::Disconnected => return false,
+            Event::Disconnected | Event::Interrupted(Interruption::Close) => return false,
+            Event::Interrupted(Interruption::Unblock { fails: true }) => {
+                let unblocked = Refusal::new("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+                connection.reply(call, batch.protocol, [&Value::Error(unblocked)]);
+                return true;
+            }
             Event::Overflowed(error) => {
                 connection.reply(call, batch.protocol, [&Value::Error(error.into())]);
                 return false;
             }
-            Event::TimedOut => {
+            Event::TimedOut | Event::Interrupted(Interruption::Unblock { fails: false }) => {
                 connection.reply(call, batch.protocol, [&Value::NullArray]);
                 return true;
             }

@@ -10,11 +10,12 @@ use drey_service::{Call, TimeSlice, buckets, status};
 use super::clients::{self, Counts};
 use crate::commands::{REDIS_VERSION, is};
 use crate::databases::database_of;
+use crate::failover::Mode;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
 /// `INFO`, with all sections or the named ones.
-pub(crate) async fn info(call: &Call, sections: &[bytes::Bytes]) -> Result<Value, Refusal> {
+pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> Result<Value, Refusal> {
     let wants = |name: &str| {
         let all = ["all", "everything", "default"];
         sections.is_empty()
@@ -24,7 +25,7 @@ pub(crate) async fn info(call: &Call, sections: &[bytes::Bytes]) -> Result<Value
     // Only the numbers of keys need a quorum.
     let keyspace = if wants("keyspace") { buckets::list(call, "d").await.unwrap_or_default() } else { Vec::new() };
     let mut text = String::new();
-    for (name, fields) in describe(&node, clients::counts(), &keyspace) {
+    for (name, fields) in describe(&node, mode, clients::counts(), &keyspace) {
         if wants(name) {
             // Writing to a string does not fail.
             let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });
@@ -38,7 +39,7 @@ pub(crate) async fn info(call: &Call, sections: &[bytes::Bytes]) -> Result<Value
 
 type Section = (&'static str, Vec<(String, String)>);
 
-fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<Section> {
+fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: &[BucketInfo]) -> Vec<Section> {
     let section = |name, fields: &[(&str, &dyn std::fmt::Display)]| {
         (name, fields.iter().map(|(field, value)| ((*field).to_owned(), value.to_string())).collect())
     };
@@ -58,7 +59,7 @@ fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<S
             "Server",
             &[
                 ("redis_version", &REDIS_VERSION),
-                ("redis_mode", &"standalone"),
+                ("redis_mode", &mode.name()),
                 ("drey_version", &node.version_of(node.node)),
                 ("drey_node", &node.name),
                 ("drey_cluster", &node.cluster),
@@ -104,13 +105,15 @@ fn describe(node: &NodeStatus, counts: Counts, keyspace: &[BucketInfo]) -> Vec<S
         ),
         section("Replication", &[("role", &"master"), ("connected_slaves", &0)]),
         section("CPU", &[("used_cpu_sys", &system), ("used_cpu_user", &user)]),
-        section("Cluster", &[("cluster_enabled", &0)]),
+        section("Cluster", &[("cluster_enabled", &u8::from(mode == Mode::Cluster))]),
         ("Keyspace", keys.collect()),
     ]
 }
 
 /// The setting of Redis that enables notifications. In drey they are always enabled.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
+
+const CLUSTER: &str = "cluster-enabled";
 
 /// The events that this setting can name in Redis.
 const NOTIFICATION_FLAGS: &[u8] = b"AKEg$lshzxetdmnoc";
@@ -119,7 +122,8 @@ const NOTIFICATION_FLAGS: &[u8] = b"AKEg$lshzxetdmnoc";
 const SETTINGS: &[(&str, &str)] = &[
     ("appendfsync", "always"),
     ("appendonly", "yes"),
-    ("cluster-enabled", "no"),
+    (CLUSTER, "no"),
+    ("cluster-require-full-coverage", "yes"),
     ("databases", "16"),
     ("loglevel", "notice"),
     ("maxmemory", "0"),
@@ -137,7 +141,7 @@ const SETTINGS: &[(&str, &str)] = &[
 const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// `CONFIG GET`.
-pub(crate) async fn settings(patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
+pub(crate) async fn settings(mode: Mode, patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
     if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
         return Err(Refusal::limit(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
     }
@@ -151,7 +155,8 @@ pub(crate) async fn settings(patterns: &[bytes::Bytes]) -> Result<Value, Refusal
         slice.yield_if_used().await;
     }
     let wanted = SETTINGS.iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
-    Ok(Value::Map(wanted.map(|((name, value), _)| (Value::text(*name), Value::text(*value))).collect()))
+    let value_of = |name, value| if name == CLUSTER && mode == Mode::Cluster { "yes" } else { value };
+    Ok(Value::fields(wanted.map(|(&(name, value), _)| (name, Value::text(value_of(name, value))))))
 }
 
 /// `CONFIG SET`. Many clients enable notifications when they start, so this succeeds. It changes

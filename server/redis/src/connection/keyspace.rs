@@ -15,12 +15,18 @@ use futures_lite::StreamExt;
 use crate::commands::cursors;
 use crate::commands::scan::{Filter, Step, parse_step, scanned};
 use crate::databases::is_unwritten;
+use crate::extension::ask_for_cursor;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
 /// `SCAN`.
 pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
-    let Step { filter, range, limit } = parse_step(call.owner(), bucket, arguments)?;
+    let Step { filter, cursor, limit } = parse_step(arguments)?;
+    let last_key = match cursors::last_key(call.owner().number(), bucket, cursor) {
+        None if cursor != 0 => ask_for_cursor(call, bucket, cursor).await?,
+        known => known,
+    };
+    let range = filter.range(last_key)?;
     let options = Scan { range, limit, keys_only: true, ..Scan::default() };
     let mut pages = match scan(call, bucket.clone(), options).await {
         Ok(pages) => pages,
@@ -34,7 +40,7 @@ pub(crate) async fn scan_step(call: &Call, bucket: &BucketName, arguments: &[Byt
         };
         let Some(last) = page.entries.last() else { continue };
         let is_end = page.next.is_none() && !page.more;
-        let cursor = if is_end { 0 } else { cursors::remember(call.owner(), bucket, &last.key) };
+        let cursor = if is_end { 0 } else { cursors::remember(call.owner().number(), bucket, &last.key) };
         return Ok(scanned(cursor, filter.select(page.entries).await));
     }
     Ok(scanned(0, Vec::new()))

@@ -5,9 +5,11 @@
 //!
 //! - [`request`] parses requests, and [`output`] has the replies that wait to be sent;
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
-//! - [`batch`] runs commands on keys, and [`keyspace`] those on whole buckets;
+//! - [`batch`] runs commands on keys, [`keyspace`] those on whole buckets, and [`moves`] those on two;
 //! - [`task`] brings commands to their bucket's executor, and [`blocking`] lets them wait for elements;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
+//! - [`tracking`] invalidates the copies that a client keeps of keys;
+//! - [`topology`] tells clients which node to use;
 //! - [`clients`] and [`info`] have the information for Redis tools.
 
 mod batch;
@@ -15,11 +17,14 @@ mod blocking;
 mod clients;
 mod info;
 mod keyspace;
+mod moves;
 mod output;
 mod request;
 mod session;
 mod subscriptions;
 mod task;
+mod topology;
+mod tracking;
 mod transaction;
 
 use std::cell::Cell;
@@ -37,6 +42,7 @@ use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice}
 use futures_lite::future::{self, BoxedLocal};
 
 use crate::extension::extend;
+use crate::failover::Mode;
 use crate::refusal::Refusal;
 use crate::value::Value;
 use output::Connection;
@@ -142,7 +148,18 @@ impl ParsedRequests {
 /// Runs the requests of the client, until it disconnects or must be disconnected. Each poll of the
 /// connection sets `has_waited`.
 async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<bool>) -> io::Result<()> {
-    let mut session = Session::new(call);
+    let (session, aborted) = Session::new(call);
+    connection.is_for_sentinel_clients.set(session.mode == Mode::Standalone);
+    // What the node could refuse, it has refused by then. The outcome of the other commands is unknown.
+    future::or(read_and_run(call, connection, session, has_waited), async { aborted.await.or(Ok(())) }).await
+}
+
+async fn read_and_run(
+    call: &Call,
+    connection: &Connection,
+    mut session: Session,
+    has_waited: &Cell<bool>,
+) -> io::Result<()> {
     let mut parser = Parser::new(call.client().limits().call_request_bytes.max() as usize);
     let mut memory = RequestMemory::default();
     let mut pending = ParsedRequests::default();

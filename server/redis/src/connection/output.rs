@@ -17,6 +17,7 @@ use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
+use crate::failover;
 use crate::value::{Protocol, Value};
 
 /// Small replies are collected up to this size before they are queued together.
@@ -42,6 +43,10 @@ pub(crate) struct Connection {
     queue_bytes_max: usize,
     /// Whether somebody waits until everything was sent.
     awaits_sent: Cell<bool>,
+    /// Whether the client wants no replies now.
+    pub is_muted: Cell<bool>,
+    /// Whether it came to the port that a Sentinel names.
+    pub is_for_sentinel_clients: Cell<bool>,
 }
 
 impl Connection {
@@ -55,6 +60,8 @@ impl Connection {
             queue_bytes: Cell::new(0),
             queue_bytes_max,
             awaits_sent: Cell::new(false),
+            is_muted: Cell::new(false),
+            is_for_sentinel_clients: Cell::new(false),
         }
     }
 
@@ -120,8 +127,20 @@ impl Connection {
         poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, space)).await
     }
 
-    /// Adds the replies of a call. Large ones are queued together, with the memory that it has reserved.
+    /// Adds the replies of a call, if the client wants them.
     pub(crate) fn reply<'a>(
+        &self,
+        call: &Call,
+        protocol: Protocol,
+        values: impl IntoIterator<Item = &'a Value, IntoIter: Clone>,
+    ) {
+        if !self.is_muted.get() {
+            self.push(call, protocol, values);
+        }
+    }
+
+    /// Adds replies or messages. Large ones are queued together, with the memory that the call has reserved.
+    pub(crate) fn push<'a>(
         &self,
         call: &Call,
         protocol: Protocol,
@@ -130,7 +149,14 @@ impl Connection {
         let (values, mut collected) = (values.into_iter(), self.collected.borrow_mut());
         // A buffer that grew by itself could take twice the memory.
         collected.reserve(values.clone().map(|value| value.size(2 * Value::FRAME_BYTES)).sum());
-        values.for_each(|value| value.encode(protocol, &mut collected));
+        for value in values {
+            match value {
+                Value::Error(refusal) if self.is_for_sentinel_clients.get() && failover::is_wanted() => {
+                    Value::Error(refusal.for_sentinel_clients()).encode(protocol, &mut collected);
+                }
+                value => value.encode(protocol, &mut collected),
+            }
+        }
         let is_large = collected.len() > COLLECTED_BYTES_MAX;
         drop(collected);
         if is_large {

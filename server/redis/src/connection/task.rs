@@ -16,7 +16,7 @@ use crate::extension::Redis;
 use crate::interpreter::program::{Line, Program, Reply, Report, Watch};
 use crate::interpreter::{extra_time, script};
 use crate::refusal::Refusal;
-use crate::value::{Protocol, Value};
+use crate::value::{Protocol, Published, Value};
 
 /// The result of a blocking command's task.
 pub(crate) enum Attempt {
@@ -48,9 +48,10 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     if !(fewest..=program.lines.len()).contains(&report.replies.len()) {
         return Err(unreadable());
     }
-    Ok(Some(
-        report.replies.into_iter().map(|Reply { encoded, published }| Value::encoded(encoded, published)).collect(),
-    ))
+    let value = |Reply { encoded, published, published_to_shards }| {
+        Value::encoded(encoded, Published { plain: published, sharded: published_to_shards })
+    };
+    Ok(Some(report.replies.into_iter().map(value).collect()))
 }
 
 /// Runs a blocking command once.

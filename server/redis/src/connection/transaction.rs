@@ -11,7 +11,7 @@ use drey_service::budgets::{Held, Resource};
 
 use super::request::ARGUMENT_BYTES;
 use super::subscriptions;
-use crate::commands::{Command, Invocation};
+use crate::commands::{Command, Invocation, is};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -58,9 +58,11 @@ impl Transaction {
     }
 
     fn try_queue(&mut self, client: &Client, Invocation { command, arguments }: Invocation<'_>) -> Result<(), Refusal> {
-        const NOT_ALLOWED: [&str; 9] =
-            ["SELECT", "SCAN", "KEYS", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "HELLO", "SCRIPT"];
-        if NOT_ALLOWED.contains(&command.name) || subscriptions::is_about(command) {
+        const NOT_ALLOWED: [&str; 10] =
+            ["SELECT", "SCAN", "KEYS", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "HELLO", "SCRIPT", "MOVE"];
+        let has_effects_at_once =
+            command.name == "CLIENT" && ["KILL", "UNBLOCK", "REPLY"].iter().any(|name| is(&arguments[0], name));
+        if NOT_ALLOWED.contains(&command.name) || has_effects_at_once || subscriptions::is_about(command) {
             let name = command.name;
             return Err(Refusal::error(format_args!(
                 "{name} is not possible inside MULTI, which is about keys of one bucket"

@@ -27,10 +27,13 @@ use crate::refusal::Refusal;
 use patterns::Patterns;
 pub(crate) use queue::Delivery;
 use queue::{Message, Queue};
-pub(crate) use subscription::Subscription;
+pub(crate) use subscription::{Space, Subscription};
 
 /// The maximum length of a channel that gets messages.
 pub(crate) const CHANNEL_BYTES_MAX: usize = 4 << 10;
+
+/// The channels on which the nodes announce that clients must use another one.
+pub(crate) const SENTINEL_CHANNELS: [&str; 2] = ["+switch-master", "+sdown"];
 
 /// The most work that the patterns of one identity may cause for a message, and for a changed key. It
 /// runs on the threads of the shards. A step of [`CompiledPattern::steps`] takes about a nanosecond.
@@ -52,7 +55,8 @@ struct Audience {
     grants: Vec<Grant>,
     /// Counts the messages that wait for them.
     message_memory: Held,
-    channels: BTreeMap<Bytes, (Subscription, Listeners)>,
+    /// By their [`Space`].
+    channels: [BTreeMap<Bytes, (Subscription, Listeners)>; 2],
     patterns: Patterns,
     /// The work that a changed key causes for their connections together.
     change_steps: usize,
@@ -123,7 +127,7 @@ impl Subscriber {
             None => Audience {
                 grants,
                 message_memory,
-                channels: BTreeMap::new(),
+                channels: Default::default(),
                 patterns: Patterns::default(),
                 change_steps: 0,
             },
@@ -151,6 +155,10 @@ impl Subscriber {
         }
     }
 
+    pub(crate) fn has(&self, name: &Subscription) -> bool {
+        self.entries.contains_key(name)
+    }
+
     pub(crate) fn queue(&self) -> &Queue {
         &self.listener.queue
     }
@@ -171,7 +179,7 @@ impl Drop for Subscriber {
 
 impl Audience {
     fn is_empty(&self) -> bool {
-        self.channels.is_empty() && self.patterns.is_empty() && self.change_steps == 0
+        self.channels.iter().all(BTreeMap::is_empty) && self.patterns.is_empty() && self.change_steps == 0
     }
 
     fn insert(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
@@ -181,7 +189,11 @@ impl Audience {
             Some(pattern) => self.patterns.insert(name, pattern, listener.clone()),
             None => {
                 let unknown = || (name.clone(), Listeners::default());
-                self.channels.entry(name.name().clone()).or_insert_with(unknown).1.insert(listener.clone());
+                self.channels[name.space() as usize]
+                    .entry(name.name().clone())
+                    .or_insert_with(unknown)
+                    .1
+                    .insert(listener.clone());
             }
         }
     }
@@ -192,18 +204,24 @@ impl Audience {
             _ if !entry.gets_messages => {}
             Some(_) => self.patterns.remove(name, listener),
             None => {
-                let Some((_, listeners)) = self.channels.get_mut(name.name()) else { return };
+                let channels = &mut self.channels[name.space() as usize];
+                let Some((_, listeners)) = channels.get_mut(name.name()) else { return };
                 listeners.remove(listener);
                 if listeners.is_empty() {
-                    self.channels.remove(name.name());
+                    channels.remove(name.name());
                 }
             }
         }
     }
 
-    fn receivers<'a>(&'a self, channel: &'a Bytes) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
-        let exact = self.channels.get(channel).map(|(name, listeners)| (name, listeners));
-        let all = exact.into_iter().chain(self.patterns.matching(channel));
+    fn receivers<'a>(
+        &'a self,
+        space: Space,
+        channel: &'a Bytes,
+    ) -> impl Iterator<Item = (&'a Subscription, &'a Queue)> {
+        let exact = self.channels[space as usize].get(channel).map(|(name, listeners)| (name, listeners));
+        let matching = (space == Space::Plain).then(|| self.patterns.matching(channel));
+        let all = exact.into_iter().chain(matching.into_iter().flatten());
         all.flat_map(|(name, listeners)| listeners.0.values().map(move |queue| (name, &**queue)))
     }
 }
@@ -221,12 +239,20 @@ pub(crate) fn check_channel(channel: &[u8]) -> Result<(), Refusal> {
     }
 }
 
+/// Fails if clients cannot publish on a channel. A message on a Sentinel's would send others anywhere.
+pub(crate) fn check_published(channel: &[u8]) -> Result<(), Refusal> {
+    match SENTINEL_CHANNELS.iter().find(|own| own.as_bytes() == channel) {
+        Some(own) => Err(Refusal::limit(format_args!("only the nodes publish on {own}"))),
+        None => check_channel(channel),
+    }
+}
+
 /// Queues a message for its receivers on this node. Returns their number.
-pub(crate) fn deliver(bucket: &BucketName, pair: &[Bytes; 2]) -> u32 {
+pub(crate) fn deliver(bucket: &BucketName, space: Space, pair: &[Bytes; 2]) -> u32 {
     let mut count = 0;
     for audience in reading(&hub(), bucket) {
         let mut message = None;
-        for (subscription, queue) in audience.receivers(&pair[0]) {
+        for (subscription, queue) in audience.receivers(space, &pair[0]) {
             let message = message.get_or_insert_with(|| Message::new(bucket, pair, &audience.message_memory));
             queue.push(subscription, message.as_ref());
             count += 1;
@@ -236,24 +262,25 @@ pub(crate) fn deliver(bucket: &BucketName, pair: &[Bytes; 2]) -> u32 {
 }
 
 /// Returns the number that [`deliver`] would return.
-pub(crate) fn receivers(bucket: &BucketName, channel: &Bytes) -> usize {
-    reading(&hub(), bucket).map(|audience| audience.receivers(channel).count()).sum()
+pub(crate) fn receivers(bucket: &BucketName, space: Space, channel: &Bytes) -> usize {
+    reading(&hub(), bucket).map(|audience| audience.receivers(space, channel).count()).sum()
 }
 
 /// Returns the number of a channel's subscribers, without patterns.
-pub(crate) fn subscribers(bucket: &BucketName, channel: &Bytes) -> u32 {
+pub(crate) fn subscribers(bucket: &BucketName, space: Space, channel: &Bytes) -> u32 {
     let hub = hub();
-    let known = reading(&hub, bucket).filter_map(|audience| audience.channels.get(channel));
+    let known = reading(&hub, bucket).filter_map(|audience| audience.channels[space as usize].get(channel));
     known.map(|(_, listeners)| listeners.0.len() as u32).sum()
 }
 
 /// Returns the channels with subscribers, or `None` if the search would take too long.
-pub(crate) fn channels(bucket: &BucketName, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
+pub(crate) fn channels(bucket: &BucketName, space: Space, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
     let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
     let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
     let (hub, mut steps) = (hub(), 0);
     let candidates = reading(&hub, bucket).flat_map(|audience| {
-        audience.channels.range(prefix.clone()..).map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
+        let from_prefix = audience.channels[space as usize].range(prefix.clone()..);
+        from_prefix.map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
     });
     let affordable = candidates.take_while(|name| {
         steps += CHANNEL_STEPS + compiled.steps(name.len());

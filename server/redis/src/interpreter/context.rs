@@ -15,7 +15,7 @@ use super::time_limit;
 use crate::commands::{Command, Stop, key};
 use crate::lookups;
 use crate::refusal::Refusal;
-use crate::value::Value;
+use crate::value::{Published, Value};
 
 /// The client of a program, and what its commands do apart from their view.
 #[derive(Debug)]
@@ -23,8 +23,7 @@ pub(crate) struct Context {
     pub owner: Owner,
     pub bucket: BucketName,
     pub script_time_limit: Duration,
-    /// Pairs of channel and message.
-    pub published: Vec<Bytes>,
+    pub published: Published,
     /// Whether the first write of the current transaction, script or command has taken something.
     pub(super) begins_by_taking: Option<bool>,
     pub(super) read_denial: Option<String>,
@@ -38,7 +37,7 @@ impl Default for Context {
             owner: Owner::ANONYMOUS,
             bucket: BucketName::DEFAULT,
             script_time_limit: SCRIPT_TIME_DEFAULT,
-            published: Vec::new(),
+            published: Published::default(),
             begins_by_taking: None,
             read_denial: None,
             write_denial: None,

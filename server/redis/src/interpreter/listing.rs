@@ -11,12 +11,13 @@ use crate::value::Value;
 /// `SCAN` in a script.
 pub(super) fn scan_in_view(context: &mut Context, view: &mut Overlay, arguments: &[Bytes]) -> Result<Value, Stop> {
     context.begin_listing(view)?;
-    let Step { filter, range, limit } = parse_step(context.owner, &context.bucket, arguments)?;
+    let Step { filter, cursor, limit } = parse_step(arguments)?;
+    let range = filter.range(cursors::last_key(context.owner.number(), &context.bucket, cursor))?;
     let mut entries = view.entries(&range, limit as usize + 1, true)?;
     let has_more = entries.len() as u64 > limit;
     entries.truncate(limit as usize);
     let last = entries.last().filter(|_| has_more);
-    let cursor = last.map_or(0, |last| cursors::remember(context.owner, &context.bucket, &last.key));
+    let cursor = last.map_or(0, |last| cursors::remember(context.owner.number(), &context.bucket, &last.key));
     Ok(scanned(cursor, filter.select_at_once(entries, view)?))
 }
 

@@ -32,7 +32,7 @@ use prost::Message;
 
 use crate::commands::{Action, Command, Stop, Wait, key};
 use crate::refusal::Refusal;
-use crate::value::{Protocol, Value};
+use crate::value::{Protocol, Published, Value};
 use context::Context;
 use program::{Line, Program, Reply, Report, Watch};
 use script::Sources;
@@ -149,10 +149,10 @@ fn run(
             // The round knows why, and fails the task.
             Err(Stop::Unread | Stop::Store(_)) => break,
         };
-        let published = mem::take(&mut context.published);
+        let Published { plain, sharded } = mem::take(&mut context.published);
         let uses_collections = view.uses_collections();
         let bytes = if uses_collections { reply.size(Value::FRAME_BYTES) } else { reply.bytes() };
-        reply_bytes += (bytes + published.iter().map(Bytes::len).sum::<usize>()) as u64;
+        reply_bytes += (bytes + plain.iter().chain(&sharded).map(Bytes::len).sum::<usize>()) as u64;
         if reply_bytes > program.reply_bytes_max {
             view.set_pending(Writes::default());
             return Ok(Ending::Done(Report { excess_reply_bytes: reply_bytes, uses_collections, ..Report::default() }));
@@ -161,7 +161,7 @@ fn run(
             return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
         }
         reply.encode(protocol, &mut encoded);
-        replies.push(Reply { encoded: encoded.split().freeze(), published });
+        replies.push(Reply { encoded: encoded.split().freeze(), published: plain, published_to_shards: sharded });
     }
     if is_worker && context.begins_by_taking.unwrap_or(true) {
         view.mark_as_worker();
@@ -190,7 +190,7 @@ fn run_line(
     };
     if matches!(reply, Err(Stop::Refused(_))) {
         view.roll_back();
-        context.published.clear();
+        context.published = Published::default();
     }
     reply
 }
@@ -198,7 +198,7 @@ fn run_line(
 fn refuse_transaction(program: &Program, limit: &Refusal, view: &mut Overlay) -> Ending {
     view.set_pending(Writes::default());
     let reply =
-        |_| Reply { encoded: Bytes::from_static(b"-ERR the transaction has no effects\r\n"), published: Vec::new() };
+        |_| Reply { encoded: Bytes::from_static(b"-ERR the transaction has no effects\r\n"), ..Reply::default() };
     let replies = program.lines.iter().map(reply).collect();
     Ending::AtLimit(Report { replies, limit: Some(limit.to_string()), ..Report::default() })
 }

@@ -103,4 +103,7 @@ pub(crate) struct Reply {
     /// The pairs of channel and message that a script has published.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub published: Vec<Bytes>,
+    /// The same, for sharded channels.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub published_to_shards: Vec<Bytes>,
 }

@@ -7,8 +7,11 @@ import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
 
 const CONCURRENCY = 50;
 const [role, address, count] = process.argv.slice(2);
-const [host, port] = address.split(":");
-const connection = { host, port: Number(port) };
+const parse = (text) => ({ host: text.split(":")[0], port: Number(text.split(":")[1]) });
+const { SENTINELS, PASSWORD } = process.env;
+const connection = SENTINELS
+  ? { sentinels: SENTINELS.split(",").map(parse), name: "mymaster", password: PASSWORD }
+  : parse(address);
 const report = (error) => console.error(error.message);
 const queue = new Queue("jobs", { connection }).on("error", report);
 

@@ -16,6 +16,10 @@ if "FAILOVER" in os.environ:
     app.conf.update(task_acks_late=True, task_ignore_result=True, broker_transport_options={
         "visibility_timeout": 10, "unacked_mutex_expire": 10, "unacked_restore_throttle": 1,
     })
+if "SENTINELS" in os.environ:
+    urls = (f"sentinel://:{os.environ['PASSWORD']}@{address}" for address in os.environ["SENTINELS"].split(","))
+    app.conf.update(broker_url=";".join(urls), result_backend=None)
+    app.conf.broker_transport_options["master_name"] = "mymaster"
 job = app.task(perform, autoretry_for=[ValueError], max_retries=1, default_retry_delay=1)
 
 

@@ -16,10 +16,29 @@ class Job
   end
 end
 
+if ENV["SENTINELS"]
+  sentinels = ENV["SENTINELS"].split(",").map { |address| %i[host port].zip(address.split(":")).to_h }
+  settings = { url: "redis://mymaster", sentinels: sentinels, password: ENV["PASSWORD"] }
+  Sidekiq.configure_server { |config| config.redis = settings }
+  Sidekiq.configure_client { |config| config.redis = settings }
+end
+
 return if Sidekiq.server?
 
 ENV["REDIS_URL"] = "redis://#{ARGV[1]}"
 exec "sidekiq", "--require", __FILE__, "--concurrency", "2" if ARGV[0] == "work"
+
+if ARGV[0] == "produce"
+  $stdout.sync = true
+  $stdin.each_line(chomp: true) do |name|
+    Job.perform_async(name)
+    puts name
+  rescue Redis::BaseError => error
+    warn error
+    sleep 0.1
+  end
+  exit
+end
 
 Job.perform_in(2, "delayed")
 %w[retried failing].each { |name| Job.perform_async(name) }

@@ -37,9 +37,8 @@ pub(super) fn scan(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answe
             _ => return Err(Refusal::SYNTAX.into()),
         }
     }
-    // A new leader does not know the cursor, and begins again. Redis also may repeat elements.
     let (owner, bucket) = view.caller().ok_or(Stop::Unread)?;
-    let from = cursors::last_key(owner, bucket, cursor).unwrap_or_default();
+    let from = cursors::last_key(owner.number(), bucket, cursor).unwrap_or_default();
     let (cells, next) = found.scan(&from, if found.len() <= SMALL_MAX { SMALL_MAX } else { count }, STEP_BYTES_MAX)?;
     if let Some(pattern) = &pattern {
         view.spend(cells.iter().map(|cell| matching_steps(pattern.as_bytes().len(), cell.key.len())).sum())?;
@@ -51,7 +50,7 @@ pub(super) fn scan(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answe
         values.push(cell.key);
         values.extend(with_values.then(|| score.map_or(cell.value, |score| redis_text(score).into())));
     }
-    Ok(scanned(next.map_or(0, |next| cursors::remember(owner, bucket, &next)), strings(values)))
+    Ok(scanned(next.map_or(0, |next| cursors::remember(owner.number(), bucket, &next)), strings(values)))
 }
 
 /// Returns different ranks, or any ranks for a negative count.

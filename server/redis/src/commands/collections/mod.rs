@@ -10,6 +10,7 @@ mod bitmaps;
 mod browse;
 mod consumer_groups;
 mod deliveries;
+mod geo;
 mod hashes;
 mod lists;
 mod pops;
@@ -42,6 +43,7 @@ pub(super) static GROUPS: &[(&str, &[Command])] = &[
     ("set", sets::COMMANDS),
     ("sorted-set", sorted_sets::COMMANDS),
     ("sorted-set", sorted_ranges::COMMANDS),
+    ("geo", geo::COMMANDS),
     ("stream", streams::COMMANDS),
     ("bitmap", bitmaps::COMMANDS),
     ("generic", sort::COMMANDS),

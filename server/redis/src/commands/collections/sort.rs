@@ -13,7 +13,7 @@ use drey_service::collections::{Kind, check_count};
 use super::arguments::float;
 use super::pops::End;
 use super::{Answer, Open, create, open_any, query, update};
-use crate::commands::{Command, Stop, integer};
+use crate::commands::{Command, Keys, Stop, integer};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -26,7 +26,8 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Returns or stores the sorted elements of a list, set or sorted set.",
         |arguments, view| sort(arguments, view, true),
-    ),
+    )
+    .with_keys(Keys::FirstAndStored(1)),
     query(
         "SORT_RO",
         "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]",

@@ -21,7 +21,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
         "1.2.0",
         "Adds members, or changes their scores.",
-        |arguments, view| add(arguments, view, Flags::default()),
+        zadd,
     ),
     update("ZINCRBY", "key increment member", "1.2.0", "Adds to the score of a member.", |arguments, view| {
         add(arguments, view, Flags { increments: true, ..Flags::default() })
@@ -196,6 +196,10 @@ impl Flags {
             score => Ok(Some(score)),
         }
     }
+}
+
+pub(super) fn zadd(arguments: &[Bytes], view: &mut Overlay) -> Answer {
+    add(arguments, view, Flags::default())
 }
 
 fn add(arguments: &[Bytes], view: &mut Overlay, mut flags: Flags) -> Answer {

@@ -1,4 +1,4 @@
-//! The syntax of the subcommands of `XGROUP` and `XINFO`.
+//! The syntax of the subcommands of `XGROUP`, `XINFO`, `OBJECT` and `MEMORY`.
 
 use bytes::Bytes;
 
@@ -18,6 +18,8 @@ fn usage(command: &str) -> &'static [&'static str] {
             "HELP",
         ],
         "XINFO" => &["STREAM key [FULL [COUNT count]]", "GROUPS key", "CONSUMERS key group", "HELP"],
+        "OBJECT" => &["ENCODING key", "REFCOUNT key", "HELP"],
+        "MEMORY" => &["USAGE key [SAMPLES count]", "HELP"],
         _ => &[],
     }
 }
@@ -33,7 +35,7 @@ pub(crate) fn check(command: &str, arguments: &[Bytes]) -> Result<(), Refusal> {
     if fits { Ok(()) } else { Err(Refusal::arity(&format!("{command}|{}", repeat(name)))) }
 }
 
-pub(super) fn help(command: &str) -> Value {
+pub(crate) fn help(command: &str) -> Value {
     Value::Array(usage(command).iter().copied().map(Value::Simple).collect())
 }
 

@@ -11,6 +11,7 @@ use super::Session;
 use crate::commands::{Action, Invocation, is, key};
 use crate::connection::batch::{self, Batch};
 use crate::connection::subscriptions::publish;
+use crate::connection::tracking::Options;
 use crate::connection::transaction::{Transaction, Watched};
 use crate::databases::is_unwritten;
 use crate::hub;
@@ -44,13 +45,19 @@ impl Session {
         let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
         let (on_keys, others): (Vec<_>, Vec<_>) = invocations.iter().copied().partition(is_on_keys);
         let mut early_replies = self.run_before_commit(call, &others).await?.into_iter();
+        if let Some(tracking) = &mut self.tracking {
+            tracking.before(call, &self.bucket, &on_keys, true).await;
+        }
         let batch =
             Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
         let Some(done) = batch::run_atomically(call, batch).await? else { return Ok(Value::NullArray) };
+        if let Some(tracking) = &mut self.tracking {
+            tracking.after(&self.bucket, &on_keys);
+        }
         let mut done = done.into_iter();
         let mut replies = Vec::with_capacity(invocations.len());
         let mut slice = TimeSlice::begin();
-        for invocation in invocations {
+        for &invocation in &invocations {
             let known = if is_on_keys(&invocation) { done.next() } else { early_replies.next().flatten() };
             let reply = match known {
                 Some(reply) => reply,
@@ -59,6 +66,14 @@ impl Session {
             publish::publish_of_script(call, &self.bucket, &reply).await;
             replies.push(reply);
             slice.yield_if_used().await;
+        }
+        // The reads have preceded the new options.
+        let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
+        if let Some(tracking) = &mut self.tracking
+            && !on_keys.is_empty()
+            && others.iter().any(tracks)
+        {
+            tracking.lose_all();
         }
         Ok(Value::Array(replies))
     }
@@ -72,13 +87,24 @@ impl Session {
     ) -> Result<Vec<Option<Value>>, Error> {
         let mut replies = Vec::with_capacity(invocations.len());
         let mut bytes = 0;
+        let mut tracking = self.tracking.as_ref().map(|tracking| tracking.options.clone());
         let mut slice = TimeSlice::begin();
         for &invocation in invocations {
             let Invocation { command, arguments } = invocation;
             let tried = match command.name {
-                "PUBLISH" => hub::check_channel(&arguments[0]).map(|()| Value::Null),
+                "PUBLISH" | "SPUBLISH" => hub::check_published(&arguments[0]).map(|()| Value::Null),
                 "AUTH" => Ok(Value::OK),
-                "CLIENT" if is(&arguments[0], "SETNAME") || is(&arguments[0], "SETINFO") => Ok(Value::OK),
+                "CLIENT" if ["SETNAME", "SETINFO"].iter().any(|name| is(&arguments[0], name)) => Ok(Value::OK),
+                "CLIENT" if is(&arguments[0], "TRACKING") => {
+                    Options::parse(&arguments[1..], tracking.as_ref()).map(|options| {
+                        tracking = options;
+                        Value::OK
+                    })
+                }
+                // `CACHING YES` must precede the reads. `NO` must not hide those before it, so it comes too late for all.
+                "CLIENT" if is(&arguments[0], "CACHING") && arguments[1..].iter().any(|word| is(word, "NO")) => {
+                    Ok(Value::OK)
+                }
                 _ => self.run_command(call, invocation).await,
             };
             let reply = match tried {
@@ -88,7 +114,7 @@ impl Session {
             bytes += reply.bytes();
             call.check_reply_size(bytes)?;
             // The replies to `CLIENT` depend on the commands before it.
-            let must_run = matches!(command.name, "PUBLISH" | "AUTH" | "CLIENT");
+            let must_run = matches!(command.name, "PUBLISH" | "SPUBLISH" | "AUTH" | "CLIENT");
             replies.push((!must_run).then_some(reply));
             slice.yield_if_used().await;
         }

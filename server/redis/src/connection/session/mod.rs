@@ -1,35 +1,51 @@
 //! The session of a client: the state of its connection, and the commands that use or change this
-//! state. [`exec`] has `WATCH` and `EXEC`.
+//! state.
+//!
+//! - [`login`] decides what the client may send, and [`idle`] what it gets between its requests;
+//! - [`exec`] has `WATCH` and `EXEC`, and [`client`] has `CLIENT`.
 
+mod client;
 mod exec;
-
-use std::io;
+mod idle;
+mod login;
 
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
+use drey_io::mailbox::Reply;
+use drey_io::runtime;
 use drey_service::Call;
 use drey_service::internal::kv;
-use futures_lite::future;
 
-use crate::commands::describe::describe;
-use crate::commands::{Action, Invocation, REDIS_VERSION, integer, invocation, is, time};
+use crate::commands::describe::{acl, describe};
+use crate::commands::{Action, Invocation, REDIS_VERSION, invocation, is, time};
 use crate::connection::batch::{self, Batch};
-use crate::connection::clients::{Registration, checked_name};
+use crate::connection::clients::Registration;
 use crate::connection::output::Connection;
 use crate::connection::subscriptions::{self, Subscriptions, publish};
+use crate::connection::topology::{self, cluster, sentinel};
+use crate::connection::tracking::Tracking;
 use crate::connection::transaction::{Transaction, Watched};
-use crate::connection::{blocking, info, keyspace};
+use crate::connection::{info, keyspace, moves};
 use crate::databases::{DATABASES, bucket_named, bucket_of_number, is_numbered};
-use crate::extension::{Topic, ask_all};
+use crate::extension::ask_all;
+use crate::failover::{self, Mode};
+use crate::hub::Space;
 use crate::interpreter::script;
-use crate::refusal::{Refusal, repeat};
+use crate::notices::Notices;
+use crate::questions::Topic;
+use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
+use client::Replies;
+use login::{Guest, authenticate};
 
-/// The commands that clients can use before they are authenticated.
-const BEFORE_LOGIN: [&str; 4] = ["AUTH", "HELLO", "QUIT", "RESET"];
+/// The commands that a node without a majority answers, so that an operator can look at it.
+const WITHOUT_MAJORITY: [&str; 5] = ["AUTH", "HELLO", "CLIENT", "INFO", "QUIT"];
+/// The commands on the port for Sentinel, apart from those about subscriptions.
+const OF_SENTINEL: [&str; 11] =
+    ["SENTINEL", "AUTH", "HELLO", "CLIENT", "COMMAND", "INFO", "PING", "ECHO", "ROLE", "QUIT", "RESET"];
 /// The commands without which later ones would have other effects.
 const RELIED_ON: [&str; 3] = ["MULTI", "SELECT", "WATCH"];
 
@@ -43,32 +59,79 @@ pub(crate) struct Session {
     watched: Watched,
     /// Some if the client has subscribed to notifications.
     subscriptions: Option<Box<Subscriptions>>,
+    tracking: Option<Box<Tracking>>,
     registration: Registration,
+    notices: Notices,
+    pub mode: Mode,
+    guest: Option<Guest>,
+    /// The service that the client has last asked a Sentinel for. Other clients cannot make the node forget it.
+    service: Option<String>,
+    replies: Replies,
 }
 
 impl Session {
-    pub(crate) fn new(call: &Call) -> Session {
-        Session {
+    /// Also returns a future that completes if the session must end even during a command.
+    pub(crate) fn new(call: &Call) -> (Session, Reply<()>) {
+        let registration = Registration::new(call);
+        let (notices, aborted) = Notices::new(registration.id);
+        let session = Session {
             protocol: Protocol::default(),
             has_ended: false,
             bucket: BucketName::DEFAULT,
             transaction: None,
             watched: Watched::default(),
             subscriptions: None,
-            registration: Registration::new(call.caller().address()),
-        }
+            tracking: None,
+            notices,
+            registration,
+            mode: failover::mode_of(call.caller().local_port()),
+            guest: None,
+            service: None,
+            replies: Replies::All,
+        };
+        (session, aborted)
     }
 
     /// Runs the first of these requests, together with the following ones that can share its
     /// operations. Sends their replies, and returns the number of these requests. It is 0 if the first one
     /// needs [`Session::block`].
     pub(crate) async fn run(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
-        let needs_login =
-            || !invocation(requests[0]).is_ok_and(|invocation| BEFORE_LOGIN.contains(&invocation.command.name));
-        if !call.is_open() {
-            if needs_login()
-                && let Err(error) = call.authenticate()
-            {
+        let name = &requests[0][0];
+        let is_refused = failover::is_cut_off(call) && !WITHOUT_MAJORITY.iter().any(|allowed| is(name, allowed));
+        if is_refused || (is(name, "SENTINEL") && Box::pin(failover::topology(call)).await.is_err()) {
+            // All clients ask the next Sentinel if one closes its connection, but few after an error.
+            let answered = requests.iter().take_while(|request| !is(&request[0], "SENTINEL"));
+            let refusals: Vec<Value> =
+                answered.map(|request| Value::Error(topology::send_away(self.mode, request))).collect();
+            connection.reply(call, self.protocol, &refusals);
+            self.has_ended = true;
+            return requests.len();
+        }
+        let requests = if self.replies == Replies::All { requests } else { &requests[..1] };
+        if self.replies == Replies::SkipNext {
+            self.replies = Replies::All;
+        }
+        let count = self.run_some(call, requests, connection).await;
+        if let Some(tracking) = &mut self.tracking {
+            if count > 0 && self.transaction.is_none() && !is(name, "CLIENT") {
+                tracking.end_exception();
+            }
+            tracking.flush(call, connection, self.protocol);
+        }
+        if count > 0 {
+            self.end_request(connection);
+        }
+        count
+    }
+
+    fn end_request(&self, connection: &Connection) {
+        connection.is_muted.set(self.replies != Replies::All);
+    }
+
+    async fn run_some(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
+        let is_guest = match self.admit(call, requests[0]) {
+            Ok(is_guest) => is_guest,
+            Err(error) => {
                 // The node may be ready for the next command, which the client has sent already.
                 let is_relied_on = self.transaction.is_some() || RELIED_ON.iter().any(|name| is(&requests[0][0], name));
                 self.has_ended = is_relied_on && matches!(error, Error::NotReady(_));
@@ -76,59 +139,27 @@ impl Session {
                 connection.reply(call, self.protocol, [&Value::Error(error.into())]);
                 return 1;
             }
-            self.registration.set_owner(call.owner());
-        }
+        };
         // In the second version of the protocol, a client could not distinguish replies from
         // notifications.
         let only_subscribes = self.subscriptions.is_some() && self.protocol == Protocol::Resp2;
-        if self.transaction.is_none() && !only_subscribes {
-            let mut invocations = Vec::with_capacity(requests.len());
-            let mut weight = 0;
-            for request in requests {
-                match invocation(request) {
-                    Ok(invocation) if invocation.command.may_block(invocation.arguments) => {
-                        if invocations.is_empty() {
-                            return 0;
-                        }
-                        break;
-                    }
-                    Ok(invocation) if !matches!(invocation.command.action, Action::Session) => {
-                        weight += invocation.weight();
-                        invocations.push(invocation);
-                    }
-                    _ => break,
-                }
-                if batch::is_full(weight) {
-                    break;
-                }
-            }
-            if !invocations.is_empty() {
-                let protocol = self.protocol;
-                let reply = async |call: &Call, replies: Vec<Value>| {
-                    connection.reply(call, protocol, &replies);
-                    // Large values must not accumulate while the client reads none.
-                    connection.wait_for_room().await;
-                };
-                batch::run(
-                    call,
-                    Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None },
-                    reply,
-                )
-                .await;
-                return invocations.len();
-            }
-            let publishing = requests.iter().take_while(|request| request.len() == 3 && is(&request[0], "PUBLISH"));
-            let pairs: Vec<Bytes> = publishing.flat_map(|request| &request[1..]).cloned().collect();
-            if !pairs.is_empty() {
-                connection.reply(call, self.protocol, &Box::pin(publish::publish(call, &self.bucket, &pairs)).await);
-                return pairs.len() / 2;
-            }
+        if self.transaction.is_none()
+            && !only_subscribes
+            && self.mode != Mode::Sentinel
+            && let Some(count) = self.run_together(call, requests, connection).await
+        {
+            return count;
         }
         let reply = match invocation(requests[0]) {
             Ok(invocation) if self.transaction.is_none() && subscriptions::is_about(invocation.command) => {
-                let replies = Box::pin(self.subscribe(call, invocation)).await;
-                connection.reply(call, self.protocol, &replies);
+                let replies = Box::pin(self.subscribe(call, invocation, is_guest)).await;
+                connection.push(call, self.protocol, &replies);
                 return 1;
+            }
+            Ok(Invocation { command, .. }) if self.mode == Mode::Sentinel && !OF_SENTINEL.contains(&command.name) => {
+                Err(Refusal::error(
+                    "this port is a Sentinel's: SENTINEL GET-MASTER-ADDR-BY-NAME names the one for data",
+                ))
             }
             Ok(invocation) => match subscriptions::reply_to_subscriber(invocation).filter(|_| only_subscribes) {
                 Some(reply) => reply,
@@ -144,36 +175,71 @@ impl Session {
         };
         // The command may have been a login.
         self.registration.set_owner(call.owner());
+        // `CLIENT REPLY` counts for its own reply.
+        if matches!(requests[0], [command, subcommand, _] if is(command, "CLIENT") && is(subcommand, "REPLY")) {
+            self.end_request(connection);
+        }
         connection.reply(call, self.protocol, [&reply.into()]);
         1
     }
 
-    /// Runs a request that may wait for elements.
-    pub(crate) async fn block(&mut self, call: &Call, request: &[Bytes], connection: &Connection) {
-        let Ok(invocation) = invocation(request) else { return };
-        let batch = Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &[invocation], watched: None };
-        self.has_ended = !blocking::run(call, batch, connection).await;
-    }
-
-    /// Receives data from the client. Until some arrives, sends notifications. Returns 0 when the
-    /// connection must end.
-    pub(crate) async fn read(&mut self, call: &Call, connection: &Connection, space: &mut [u8]) -> io::Result<usize> {
-        let reading = connection.read(space);
-        match &mut self.subscriptions {
-            None => reading.await,
-            Some(subscriptions) => {
-                Box::pin(future::or(subscriptions.send(call, connection, self.protocol), reading)).await
+    /// Runs the first requests if they are about keys, or publish. Returns their number, like [`Session::run`].
+    async fn run_together(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> Option<usize> {
+        let mut invocations = Vec::with_capacity(requests.len());
+        let mut weight = 0;
+        for request in requests {
+            match invocation(request) {
+                Ok(invocation) if invocation.command.may_block(invocation.arguments) => {
+                    if invocations.is_empty() {
+                        return Some(0);
+                    }
+                    break;
+                }
+                Ok(invocation) if moves::is_between_buckets(invocation, &self.bucket) => break,
+                Ok(invocation) if !matches!(invocation.command.action, Action::Session) => {
+                    weight += invocation.weight();
+                    invocations.push(invocation);
+                }
+                _ => break,
+            }
+            if batch::is_full(weight) {
+                break;
             }
         }
+        if !invocations.is_empty() {
+            let protocol = self.protocol;
+            let reply = async |call: &Call, replies: Vec<Value>| {
+                connection.reply(call, protocol, &replies);
+                // Large values must not accumulate while the client reads none.
+                connection.wait_for_room().await;
+            };
+            if let Some(tracking) = &mut self.tracking {
+                Box::pin(tracking.before(call, &self.bucket, &invocations, false)).await;
+            }
+            batch::run(call, Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None }, reply)
+                .await;
+            if let Some(tracking) = &mut self.tracking {
+                tracking.after(&self.bucket, &invocations);
+            }
+            return Some(invocations.len());
+        }
+        let publishing = requests.iter().take_while(|request| request.len() == 3 && is(&request[0], "PUBLISH"));
+        let pairs: Vec<Bytes> = publishing.flat_map(|request| &request[1..]).cloned().collect();
+        if pairs.is_empty() {
+            return None;
+        }
+        let replies = Box::pin(publish::publish(call, &self.bucket, Space::Plain, &pairs)).await;
+        connection.reply(call, self.protocol, &replies);
+        Some(replies.len())
     }
 
     /// Runs a command that subscribes or unsubscribes. It has a reply for each channel.
-    async fn subscribe(&mut self, call: &Call, invocation: Invocation<'_>) -> Vec<Value> {
+    async fn subscribe(&mut self, call: &Call, invocation: Invocation<'_>, is_guest: bool) -> Vec<Value> {
         let mut subscriptions = self.subscriptions.take().unwrap_or_default();
-        let replies = subscriptions.run(call, &self.bucket, invocation).await;
-        let (channels, patterns) = subscriptions.counts();
-        self.registration.change(|client| (client.channels, client.patterns) = (channels, patterns));
-        self.subscriptions = Some(subscriptions).filter(|_| channels + patterns > 0);
+        let bucket = (!is_guest && self.mode != Mode::Sentinel).then_some(&self.bucket);
+        let replies = subscriptions.run(call, bucket, invocation).await;
+        self.registration.change(|client| client.subscriptions = subscriptions.counts());
+        self.subscriptions = (subscriptions.len() > 0).then_some(subscriptions);
         replies.unwrap_or_else(|refusal| vec![Value::Error(refusal)])
     }
 
@@ -229,11 +295,13 @@ impl Session {
     fn reset(&mut self) {
         (self.transaction, self.watched, self.subscriptions) = (None, Watched::default(), None);
         self.protocol = Protocol::default();
+        self.tracking = None;
+        self.replies = Replies::All;
         self.select_bucket(BucketName::DEFAULT);
         self.registration.change(|client| {
             client.name.clear();
             client.protocol = 2;
-            (client.channels, client.patterns) = (0, 0);
+            client.subscriptions = [0; 3];
         });
     }
 
@@ -267,14 +335,37 @@ impl Session {
             .map(|()| Value::OK),
             "SELECT" => self.select(call, &arguments[0]).await,
             "SCRIPT" => script::manage(call, &arguments[0], &arguments[1..], async || kill_scripts(call).await).await,
-            "PUBLISH" => Ok(publish::publish(call, &self.bucket, arguments).await.remove(0)),
+            "PUBLISH" | "SPUBLISH" => {
+                Ok(publish::publish(call, &self.bucket, Space::of_command(command.name), arguments).await.remove(0))
+            }
             "PUBSUB" => publish::describe(call, &self.bucket, &arguments[0], &arguments[1..]).await,
-            "CLIENT" => self.registration.run(call, &arguments[0], &arguments[1..]),
+            "CLIENT" => self.client(call, &arguments[0], &arguments[1..]).await,
+            "ACL" => acl(&arguments[0], &arguments[1..], call.permissions()?.name),
+            "SENTINEL" => {
+                if let [_, name] = arguments {
+                    self.service = failover::remember_name(name);
+                }
+                sentinel::run(call, &arguments[0], &arguments[1..]).await
+            }
+            "CLUSTER" => cluster::run(call, self.mode, &arguments[0], &arguments[1..]).await,
+            "READONLY" | "READWRITE" | "ASKING" => cluster::accept(self.mode),
+            "ROLE" => Ok(topology::role(self.mode)),
+            "WAIT" | "WAITAOF" => topology::wait(call, &self.bucket, arguments).await,
+            // Each write is saved before its reply.
+            "LASTSAVE" => Ok(Value::Integer((runtime::now().wall_ms / 1_000) as i64)),
+            "LOLWUT" => Ok(Value::Text(format!("drey, with the commands of Redis ver. {REDIS_VERSION}\n"))),
+            "MODULE" if is(&arguments[0], "LIST") => Ok(Value::Array(Vec::new())),
+            "MODULE" => Err(Refusal::unknown_subcommand("MODULE", &arguments[0])),
+            "MOVE" => moves::move_key(call, &self.bucket, arguments).await,
+            "COPY" => moves::copy(call, &self.bucket, arguments).await,
             "COMMAND" => describe(arguments),
-            "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => info::settings(&arguments[1..]).await,
+            "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => {
+                info::settings(self.mode, &arguments[1..]).await
+            }
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
             "CONFIG" => Err(Refusal::limit("only CONFIG GET and CONFIG SET are supported")),
-            "INFO" => info::info(call, arguments).await,
+            "INFO" if self.mode == Mode::Sentinel => sentinel::info(call).await,
+            "INFO" => info::info(call, self.mode, arguments).await,
             "DBSIZE" => keyspace::size(call, &self.bucket).await,
             "SCAN" => keyspace::scan_step(call, &self.bucket, arguments).await,
             "KEYS" => keyspace::keys(call, &self.bucket, &arguments[0]).await,
@@ -302,55 +393,6 @@ impl Session {
         }
     }
 
-    fn hello(&mut self, call: &Call, arguments: &[Bytes]) -> Result<Value, Refusal> {
-        let (version, mut options) =
-            arguments.split_first().map_or((None, arguments), |(version, options)| (Some(version), options));
-        let protocol = match version.map(|version| integer(version)) {
-            None => self.protocol,
-            Some(Ok(2)) => Protocol::Resp2,
-            Some(Ok(3)) => Protocol::Resp3,
-            Some(Ok(_)) => return Err(Refusal::new("NOPROTO unsupported protocol version")),
-            Some(Err(_)) => return Err(Refusal::new("ERR Protocol version is not an integer or out of range")),
-        };
-        let mut name = None;
-        loop {
-            options = match options {
-                [] => break,
-                [option, user, password, rest @ ..] if is(option, "AUTH") => {
-                    authenticate(call, Some(user), password)?;
-                    rest
-                }
-                [option, given, rest @ ..] if is(option, "SETNAME") => {
-                    name = Some(checked_name(given)?);
-                    rest
-                }
-                [option, ..] => {
-                    let option = repeat(option);
-                    return Err(Refusal::error(format_args!("Syntax error in HELLO option '{option}'")));
-                }
-            }
-        }
-        call.authenticate()?;
-        self.protocol = protocol;
-        let number = if protocol == Protocol::Resp3 { 3 } else { 2 };
-        self.registration.change(|client| {
-            client.protocol = number;
-            if let Some(name) = name {
-                client.name = name;
-            }
-        });
-        let fields = [
-            ("server", Value::text("redis")),
-            ("version", Value::text(REDIS_VERSION)),
-            ("proto", Value::Integer(number.into())),
-            ("id", Value::Integer(self.registration.id as i64)),
-            ("mode", Value::text("standalone")),
-            ("role", Value::text("master")),
-            ("modules", Value::Array(Vec::new())),
-        ];
-        Ok(Value::Map(fields.into_iter().map(|(name, value)| (Value::text(name), value)).collect()))
-    }
-
     async fn select(&mut self, call: &Call, name: &Bytes) -> Result<Value, Refusal> {
         let bucket = bucket_named(name)?;
         // Read any key to find out whether the bucket exists. Other errors are left to the commands
@@ -367,29 +409,11 @@ impl Session {
                 return Err(error.into());
             }
         }
+        if let Some(tracking) = &mut self.tracking {
+            tracking.select(call, &bucket).await?;
+        }
         self.select_bucket(bucket);
         Ok(Value::OK)
-    }
-}
-
-/// `AUTH`. The password is a token. In a cluster without tokens, the default user can use any
-/// password, as in Redis.
-fn authenticate(call: &Call, user: Option<&Bytes>, password: &Bytes) -> Result<(), Refusal> {
-    const WRONG: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
-    let name = user.filter(|user| *user != "default" && !user.is_empty()).map(|user| &user[..]);
-    if call.has_identities() {
-        return call.log_in(name, password).map_err(|error| match error {
-            Error::Unauthenticated(_) => WRONG,
-            error => error.into(),
-        });
-    }
-    match user {
-        None => Err(Refusal::new(
-            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-             configuration is correct?",
-        )),
-        Some(_) if name.is_none() => Ok(()),
-        Some(_) => Err(WRONG),
     }
 }
 

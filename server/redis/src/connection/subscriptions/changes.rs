@@ -1,8 +1,7 @@
 //! The changes of a bucket for a subscriber, from now on and without an end.
 //!
-//! A subscriber does not learn that changes are missing, as in Redis. So a watch that has fallen
-//! behind continues with the present, and one whose bucket was dropped waits for the next bucket
-//! with this name.
+//! A watch that has fallen behind continues with the present, and one whose bucket was dropped waits
+//! for the next bucket with this name.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -26,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+pub(crate) enum Start {
     /// With this version.
     At(Version),
     /// After the last write.
@@ -36,11 +35,18 @@ pub(super) enum Start {
 }
 
 /// Changes without an end. The only errors are that the client may not read the bucket.
-pub(super) type EndlessChanges = Pin<Box<dyn Stream<Item = Result<ChangesWithCall, Error>>>>;
+pub(crate) type EndlessChanges = Pin<Box<dyn Stream<Item = Result<Followed, Error>>>>;
+
+#[allow(clippy::large_enum_variant, reason = "nearly all items are changes")]
+pub(crate) enum Followed {
+    Changes(ChangesWithCall),
+    /// Changes are missing, or the node cannot read them now.
+    Gap,
+}
 
 /// Returns the place in the changes of a bucket at which a subscription begins: after all writes
 /// that were acknowledged before.
-pub(super) async fn present(call: &Call, bucket: &BucketName, with_previous: bool) -> Result<Start, Error> {
+pub(crate) async fn present(call: &Call, bucket: &BucketName, with_previous: bool) -> Result<Start, Error> {
     match watch(call, bucket.clone(), Watch { with_previous, ..Watch::default() }).await {
         Ok(((changes, _), _)) => Ok(Start::At(changes.next)),
         Err(error) if is_unwritten(bucket, &error) => Ok(Start::WhenCreated),
@@ -54,25 +60,58 @@ struct State {
     watch: Watch,
     start: Start,
     running: Option<ChangeStream<AnyBackend>>,
+    /// Whether the last attempt has failed.
+    has_failed: bool,
+    /// The first changes after a failure, which follow a gap.
+    resumed: Option<ChangesWithCall>,
 }
 
 /// Watches a bucket. The start replaces that of `watch`.
-pub(super) fn follow(call: &Call, bucket: BucketName, watch: Watch, start: Start) -> EndlessChanges {
-    let state = State { call: call.new_part(TIMEOUT_DEFAULT_MS), bucket, watch, start, running: None };
+pub(crate) fn follow(call: &Call, bucket: BucketName, watch: Watch, start: Start) -> EndlessChanges {
+    let call = call.new_part(TIMEOUT_DEFAULT_MS);
+    let state = State { call, bucket, watch, start, running: None, has_failed: false, resumed: None };
     Box::pin(stream::try_unfold(state, |mut state| async move {
         loop {
-            match state.next().await {
-                Ok(next) => {
-                    state.start = Start::At(next.0.next);
-                    return Ok(Some((next, state)));
-                }
-                Err(error) => state.recover(error).await?,
+            if let Some(followed) = state.step().await? {
+                return Ok(Some((followed, state)));
             }
         }
     }))
 }
 
 impl State {
+    async fn step(&mut self) -> Result<Option<Followed>, Error> {
+        if let Some(changes) = self.resumed.take() {
+            return Ok(Some(Followed::Changes(changes)));
+        }
+        let had_failed = std::mem::take(&mut self.has_failed);
+        if had_failed && self.start != Start::Now {
+            runtime::sleep(PAUSE).await;
+        }
+        let has_lost_place = had_failed && self.start == Start::Now;
+        match self.next().await {
+            Ok(changes) => {
+                self.start = Start::At(changes.0.next);
+                if !has_lost_place {
+                    return Ok(Some(Followed::Changes(changes)));
+                }
+                self.resumed = Some(changes);
+            }
+            Err(error) => {
+                let was_missing = self.start == Start::WhenCreated;
+                let is_missing = matches!(error.plain(), Error::BucketNotFound(_));
+                self.recover(error)?;
+                if was_missing && is_missing {
+                    return Ok(None);
+                }
+                if has_lost_place {
+                    runtime::sleep(PAUSE).await;
+                }
+            }
+        }
+        Ok(Some(Followed::Gap))
+    }
+
     async fn next(&mut self) -> Result<ChangesWithCall, Error> {
         if let Some(running) = &mut self.running {
             return running.next().await.unwrap_or(Err(Error::NoLeader));
@@ -94,17 +133,15 @@ impl State {
     }
 
     /// Decides where the watch begins again after an error. Fails if it must not.
-    async fn recover(&mut self, error: Error) -> Result<(), Error> {
+    fn recover(&mut self, error: Error) -> Result<(), Error> {
         self.running = None;
+        self.has_failed = true;
         tracing::debug!(target: LOG_TARGET, bucket = %self.bucket, %error, "the watch for a Redis subscriber begins again");
         match error.plain() {
             Error::Unauthenticated(_) | Error::PermissionDenied(_) => return Err(error),
             Error::Compacted(_) => self.start = Start::Now,
-            Error::BucketNotFound(_) => {
-                self.start = Start::WhenCreated;
-                runtime::sleep(PAUSE).await;
-            }
-            _ => runtime::sleep(PAUSE).await,
+            Error::BucketNotFound(_) => self.start = Start::WhenCreated,
+            _ => {}
         }
         Ok(())
     }

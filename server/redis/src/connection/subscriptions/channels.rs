@@ -6,7 +6,7 @@ use drey_core::internal::{Change, ChangeKind};
 use drey_core::name::{BucketName, Key, KeyRange};
 
 use crate::databases::{DATABASES, bucket_named};
-use crate::hub::Subscription;
+use crate::hub::{Space, Subscription};
 use crate::refusal::Refusal;
 
 /// The events that a node can only distinguish if it knows the previous value of the key.
@@ -71,6 +71,9 @@ pub(super) fn event_of(change: &Change) -> (Bytes, Bytes) {
 impl Subscription {
     /// Returns the changes that this subscription needs.
     pub(super) fn sources(&self) -> Result<Vec<Source>, Refusal> {
+        if self.space() == Space::Sharded {
+            return Ok(Vec::new());
+        }
         // A pattern can match several databases. As in Redis, these are the numbered ones.
         let databases = match database_in(&self.common_prefix()) {
             Some(database) => vec![database],
@@ -105,7 +108,7 @@ impl Subscription {
             Subscription::Pattern(_) => Ok(KeyRange::prefix(beginning)?),
             // This is the channel for changes of all keys, which every range has.
             Subscription::Channel(_) if beginning.is_empty() => Ok(KeyRange::default()),
-            Subscription::Channel(_) => {
+            Subscription::Channel(_) | Subscription::Shard(_) => {
                 let key = Key::new(beginning)?;
                 let next = Bytes::from([key.as_bytes(), &[0][..]].concat());
                 Ok(KeyRange::new(Some(key.as_bytes().clone()), Some(next))?)

@@ -48,7 +48,7 @@ impl Subscriber {
             {
                 let Some(message) = delivery.value(call) else { return Ok(0) };
                 bytes += message.bytes();
-                connection.reply(call, protocol, [&message]);
+                connection.push(call, protocol, [&message]);
             }
             match bytes {
                 0 if self.queue().has_overflowed() => {}
@@ -74,10 +74,11 @@ impl Delivery {
 
 impl Subscription {
     /// Returns a message for the client with this subscription.
-    pub(super) fn message(&self, channel: &bytes::Bytes, text: &bytes::Bytes) -> Value {
+    pub(crate) fn message(&self, channel: &bytes::Bytes, text: &bytes::Bytes) -> Value {
         let (channel, text) = (Value::Bytes(channel.clone()), Value::Bytes(text.clone()));
         Value::Push(match self {
             Subscription::Channel(_) => vec![Value::text("message"), channel, text],
+            Subscription::Shard(_) => vec![Value::text("smessage"), channel, text],
             Subscription::Pattern(_) => vec![Value::text("pmessage"), Value::Bytes(self.name().clone()), channel, text],
         })
     }

@@ -11,7 +11,7 @@
 //! - [`changes`] has the changes of a bucket without an end.
 
 mod bucket_watch;
-mod changes;
+pub(super) mod changes;
 mod channels;
 mod messages;
 mod notifications;
@@ -19,6 +19,7 @@ pub(crate) mod publish;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,7 +34,7 @@ use futures_lite::future;
 
 use crate::commands::{Command, Invocation};
 use crate::connection::output::Connection;
-use crate::hub::{CHANNEL_BYTES_MAX, Entry, Subscriber, Subscription};
+use crate::hub::{CHANNEL_BYTES_MAX, Entry, Space, Subscriber, Subscription};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 use bucket_watch::{BucketWatch, Interest};
@@ -57,7 +58,7 @@ const _: () = assert!(LONGEST_CHANNEL_BYTES >= CHANNEL_BYTES_MAX);
 
 /// Returns whether a command subscribes or unsubscribes.
 pub(crate) fn is_about(command: &Command) -> bool {
-    matches!(command.name, "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE")
+    matches!(command.name, "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "SUNSUBSCRIBE")
 }
 
 /// Returns the reply to a command of a subscriber in the second version of the protocol, which
@@ -95,36 +96,58 @@ impl Default for Box<Subscriptions> {
 }
 
 impl Subscriptions {
-    /// Returns the number of channels and of patterns.
-    pub(crate) fn counts(&self) -> (usize, usize) {
-        let channels = self.names.iter().filter(|name| matches!(name, Subscription::Channel(_))).count();
-        (channels, self.names.len() - channels)
+    pub(crate) fn len(&self) -> usize {
+        self.names.len()
     }
 
-    /// Subscribes or unsubscribes. Returns a message for each channel or pattern.
+    /// Returns the number of channels, of patterns and of sharded channels.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        let mut counts = [0; 3];
+        for name in &self.names {
+            counts[match name {
+                Subscription::Channel(_) => 0,
+                Subscription::Pattern(_) => 1,
+                Subscription::Shard(_) => 2,
+            }] += 1;
+        }
+        counts
+    }
+
+    pub(crate) fn matching(&self, channel: &Bytes) -> impl Iterator<Item = &Subscription> {
+        self.names.iter().filter(move |name| name.matches(channel))
+    }
+
+    /// Subscribes or unsubscribes. Returns a message for each channel or pattern. Without a bucket,
+    /// the client gets only the announcements of a Sentinel.
     pub(crate) async fn run(
         &mut self,
         call: &Call,
-        bucket: &BucketName,
+        bucket: Option<&BucketName>,
         Invocation { command, arguments }: Invocation<'_>,
     ) -> Result<Vec<Value>, Refusal> {
-        let is_pattern = command.name.starts_with('P');
-        let named = |name: &Bytes| {
-            // Copy the name, because the buffer in which it arrived is much larger.
-            let name = Bytes::copy_from_slice(name);
-            if is_pattern { Subscription::Pattern(Pattern::new(name)) } else { Subscription::Channel(name) }
+        let space = Space::of_command(command.name);
+        let subscription = |name: Bytes| match space {
+            Space::Sharded => Subscription::Shard(name),
+            Space::Plain if command.name.starts_with('P') => Subscription::Pattern(Pattern::new(name)),
+            Space::Plain => Subscription::Channel(name),
         };
-        let mut named: Vec<_> = arguments.iter().map(named).collect();
+        // Copy the names, because the buffer in which they arrived is much larger.
+        let mut named: Vec<_> = arguments.iter().map(|name| subscription(Bytes::copy_from_slice(name))).collect();
         let subscribes = !command.name.ends_with("UNSUBSCRIBE");
         if subscribes {
-            self.subscribe(call, bucket, &named).await?;
+            self.check_room(&named)?;
+            if let Some(bucket) = bucket {
+                self.subscribe(call, bucket, &named).await?;
+            }
         } else if named.is_empty() {
-            let is_same_kind = |name: &&Subscription| matches!(name, Subscription::Pattern(_)) == is_pattern;
-            named = self.names.iter().filter(is_same_kind).cloned().collect();
+            let kind = discriminant(&subscription(Bytes::new()));
+            named = self.names.iter().filter(|name| discriminant(*name) == kind).cloned().collect();
         }
         let message = |name: Value, count: usize| {
             Value::Push(vec![Value::text(command.name.to_lowercase()), name, Value::Integer(count as i64)])
         };
+        // Sharded channels are counted apart from the others.
+        let of_other_space = self.names.iter().filter(|name| name.space() != space).count();
         let mut messages = Vec::with_capacity(named.len().max(1));
         for name in named {
             let text = Value::Bytes(name.name().clone());
@@ -134,10 +157,10 @@ impl Subscriptions {
                 self.subscriber.remove(&name);
                 self.notifications.watches.iter_mut().for_each(|watch| drop(watch.interests.remove(&name)));
             }
-            messages.push(message(text, self.names.len()));
+            messages.push(message(text, self.names.len() - of_other_space));
         }
         if messages.is_empty() {
-            messages.push(message(Value::Null, self.names.len()));
+            messages.push(message(Value::Null, self.names.len() - of_other_space));
         }
         self.notifications.watches.retain(|watch| !watch.interests.is_empty());
         self.notifications.watches.iter_mut().for_each(|watch| watch.adapt(call));
@@ -148,8 +171,7 @@ impl Subscriptions {
         Ok(messages)
     }
 
-    /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
-    async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
+    fn check_room(&self, names: &[Subscription]) -> Result<(), Refusal> {
         let new: BTreeSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
         let bytes = self.names.iter().chain(new.iter().copied()).map(|name| name.name().len()).sum::<usize>();
         if self.names.len() + new.len() > SUBSCRIPTIONS_MAX || bytes > NAME_BYTES_MAX {
@@ -158,6 +180,12 @@ impl Subscriptions {
                  patterns, or another connection"
             )));
         }
+        Ok(())
+    }
+
+    /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
+    async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.subscriber.has(name)).collect();
         let mut starts = BTreeMap::new();
         let mut interests = Vec::with_capacity(new.len());
         let mut slice = TimeSlice::begin();

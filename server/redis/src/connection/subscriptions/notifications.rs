@@ -11,7 +11,7 @@ use drey_core::name::BucketName;
 use drey_service::{Call, TimeSlice};
 
 use super::bucket_watch::{BucketWatch, Event};
-use super::changes::Start;
+use super::changes::{Followed, Start};
 use crate::connection::output::Connection;
 use crate::value::{Protocol, Value};
 
@@ -50,7 +50,7 @@ impl Notifications {
                     // There can be many messages about one change.
                     connection.wait_for_room().await;
                     if call.reserve_part(self.made.iter().map(Value::bytes).sum()).await.is_ok() {
-                        connection.reply(call, protocol, &std::mem::take(&mut self.made));
+                        connection.push(call, protocol, &std::mem::take(&mut self.made));
                     }
                     continue;
                 }
@@ -82,7 +82,11 @@ impl Notifications {
             for place in 0..self.watches.len() {
                 let watch = &mut self.watches[place];
                 let Poll::Ready(Some(next)) = watch.changes.as_mut().poll_next(context) else { continue };
-                let (changes, call) = next?;
+                // As in Redis, a subscriber does not learn that changes are missing.
+                let Followed::Changes((changes, call)) = next? else {
+                    context.waker().wake_by_ref();
+                    continue;
+                };
                 watch.position = Start::At(changes.next);
                 // The values are dropped here, so that the call's memory can serve the messages.
                 let events = changes.changes.iter().filter_map(Event::of).collect::<Vec<_>>().into_iter();

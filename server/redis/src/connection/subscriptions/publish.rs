@@ -7,8 +7,9 @@ use drey_core::system::Permission;
 use drey_service::{Call, TimeSlice};
 
 use crate::commands::is;
-use crate::extension::{Topic, ask_all};
-use crate::hub::{CHANNEL_BYTES_MAX, check_channel};
+use crate::extension::ask_all;
+use crate::hub::{CHANNEL_BYTES_MAX, Space, check_channel, check_published};
+use crate::questions::Topic;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -16,17 +17,17 @@ use crate::value::Value;
 const MESSAGES_MAX: usize = 64;
 
 /// Publishes pairs of channel and message, in order. Returns the reply to each.
-pub(crate) async fn publish(call: &Call, bucket: &BucketName, pairs: &[Bytes]) -> Vec<Value> {
+pub(crate) async fn publish(call: &Call, bucket: &BucketName, space: Space, pairs: &[Bytes]) -> Vec<Value> {
     let (mut rest, mut replies, mut slice) = (pairs.as_chunks::<2>().0, Vec::new(), TimeSlice::begin());
     while !rest.is_empty() {
         let mut bytes = 0;
         let fitting = rest.iter().take(MESSAGES_MAX).take_while(|[channel, _]| {
             bytes += channel.len();
-            bytes <= CHANNEL_BYTES_MAX
+            bytes <= CHANNEL_BYTES_MAX && check_published(channel).is_ok()
         });
         let part;
         (part, rest) = rest.split_at(fitting.count().max(1));
-        match publish_part(call, bucket, part.as_flattened()).await {
+        match publish_part(call, bucket, space, part.as_flattened()).await {
             Ok(counts) => replies.extend(counts.into_iter().map(|count| Value::Integer(count.into()))),
             Err(refusal) => replies.extend(part.iter().map(|_| Value::Error(refusal.clone()))),
         }
@@ -35,16 +36,18 @@ pub(crate) async fn publish(call: &Call, bucket: &BucketName, pairs: &[Bytes]) -
     replies
 }
 
-async fn publish_part(call: &Call, bucket: &BucketName, pairs: &[Bytes]) -> Result<Vec<u32>, Refusal> {
+async fn publish_part(call: &Call, bucket: &BucketName, space: Space, pairs: &[Bytes]) -> Result<Vec<u32>, Refusal> {
     call.require(Permission::Write, bucket, "publish")?;
-    check_channel(&pairs[0])?;
-    Ok(ask_all(call, Topic::Publish, bucket, pairs.to_vec()).await?.counts)
+    check_published(&pairs[0])?;
+    let topic = if space == Space::Plain { Topic::Publish } else { Topic::ShardPublish };
+    Ok(ask_all(call, topic, bucket, pairs.to_vec()).await?.counts)
 }
 
 /// Publishes the messages of a script whose writes are committed, if this is the reply to one.
 pub(crate) async fn publish_of_script(call: &Call, bucket: &BucketName, reply: &Value) {
     if let Value::Publishing(publishing) = reply {
-        Box::pin(publish(call, bucket, &publishing.1)).await;
+        Box::pin(publish(call, bucket, Space::Plain, &publishing.1.plain)).await;
+        Box::pin(publish(call, bucket, Space::Sharded, &publishing.1.sharded)).await;
     }
 }
 
@@ -59,23 +62,24 @@ pub(crate) async fn describe(
     names.iter().try_for_each(|name| check_channel(name))?;
     let ask = |topic| ask_all(call, topic, bucket, names.to_vec());
     // Each node answers with a list of names.
-    if !is(subcommand, "NUMSUB") {
+    if !is(subcommand, "NUMSUB") && !is(subcommand, "SHARDNUMSUB") {
         call.reserve_part(REPLY_BYTES_MAX).await?;
     }
     let reply = match (subcommand.to_ascii_uppercase().as_slice(), names) {
-        (b"NUMSUB", _) => {
-            let counts = names.iter().cloned().zip(ask(Topic::Subscribers).await?.counts);
+        (name @ (b"NUMSUB" | b"SHARDNUMSUB"), _) => {
+            let topic = if name == b"NUMSUB" { Topic::Subscribers } else { Topic::ShardSubscribers };
+            let counts = names.iter().cloned().zip(ask(topic).await?.counts);
             Value::Array(counts.flat_map(|(name, count)| [Value::Bytes(name), Value::Integer(count.into())]).collect())
         }
-        (b"CHANNELS", [] | [_]) => {
-            let found = ask(Topic::Channels).await?;
+        (name @ (b"CHANNELS" | b"SHARDCHANNELS"), [] | [_]) => {
+            let found = ask(if name == b"CHANNELS" { Topic::Channels } else { Topic::ShardChannels }).await?;
             if found.counts.iter().any(|failed| *failed > 0) {
                 return Err(Refusal::limit("the search would take too long: use a pattern with a longer beginning"));
             }
             Value::Array(found.names.into_iter().map(Value::Bytes).collect())
         }
         (b"NUMPAT", []) => Value::Integer(ask(Topic::Patterns).await?.names.len() as i64),
-        (b"CHANNELS" | b"NUMPAT", _) => return Err(Refusal::arity("pubsub")),
+        (b"CHANNELS" | b"SHARDCHANNELS" | b"NUMPAT", _) => return Err(Refusal::arity("pubsub")),
         _ => return Err(Refusal::unknown_subcommand("PUBSUB", subcommand)),
     };
     call.check_reply_size(reply.bytes())?;

@@ -12,14 +12,14 @@ use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::{BorrowedBytes, MultiValue};
 
 use super::steps;
-use crate::commands::{Action, Command, Stop, time};
+use crate::commands::{Action, Command, Stop, refuse_unknown, time};
 use crate::doubles::redis_text;
-use crate::hub;
+use crate::hub::{self, Space};
 use crate::interpreter::context::Context;
 use crate::interpreter::listing;
 use crate::interpreter::time_limit::TimeLimit;
 use crate::refusal::Refusal;
-use crate::value::{Protocol, Value};
+use crate::value::{Protocol, Published, Value};
 
 /// A script that runs for longer gives way to others, and can be killed.
 const QUICK_MAX: Duration = Duration::from_millis(20);
@@ -127,29 +127,32 @@ impl Execution {
         let Some((name, arguments)) = strings.split_first() else {
             return Err(Refusal::new("ERR Please specify at least one argument for this redis.call()").into());
         };
-        let command = Command::find(name).ok_or_else(|| Refusal::unknown_command(name, arguments))?;
+        let command = Command::find(name).ok_or_else(|| refuse_unknown(name, arguments))?;
         command.check_arity(arguments)?;
         let Execution { context, view, .. } = self;
         match (command.name, &command.action) {
-            ("PUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
+            ("PUBLISH" | "SPUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
                 Err(Refusal::new("ERR Write commands are not allowed from read-only scripts.").into())
             }
             (_, Action::Read(_) | Action::Query(_) | Action::Plan(_) | Action::Update(_)) => {
                 context.run(command, arguments, view)
             }
-            ("PUBLISH", _) => {
+            ("PUBLISH" | "SPUBLISH", _) => {
                 context.require(Permission::Write)?;
-                hub::check_channel(&arguments[0])?;
-                context.published.extend_from_slice(arguments);
+                hub::check_published(&arguments[0])?;
+                let space = Space::of_command(command.name);
+                let Published { plain, sharded } = &mut context.published;
+                if space == Space::Plain { plain } else { sharded }.extend_from_slice(arguments);
                 self.published_bytes += arguments.iter().map(|string| string.len() + size_of::<Bytes>()).sum::<usize>();
-                Ok(Value::Integer(hub::receivers(&context.bucket, &arguments[0]) as i64))
+                Ok(Value::Integer(hub::receivers(&context.bucket, space, &arguments[0]) as i64))
             }
             ("KEYS", _) => listing::keys_in_view(context, view, &arguments[0]),
             ("SCAN", _) => listing::scan_in_view(context, view, arguments),
             ("TIME", _) => Ok(time()),
             ("PING" | "ECHO", _) => Ok(arguments.first().cloned().map_or(Value::Simple("PONG"), Value::Bytes)),
             // Redis allows these.
-            ("SELECT" | "DBSIZE" | "RANDOMKEY" | "FLUSHDB" | "FLUSHALL" | "INFO" | "COMMAND" | "PUBSUB", _) => {
+            ("SELECT" | "DBSIZE" | "RANDOMKEY" | "FLUSHDB" | "FLUSHALL" | "INFO" | "COMMAND" | "PUBSUB", _)
+            | ("MOVE" | "CLUSTER" | "READONLY" | "READWRITE" | "WAIT" | "WAITAOF" | "LASTSAVE" | "LOLWUT", _) => {
                 Err(Refusal::limit(NOT_ALLOWED).into())
             }
             _ => Err(Refusal::error(NOT_ALLOWED).into()),

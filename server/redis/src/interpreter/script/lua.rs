@@ -11,7 +11,7 @@ use bytes::Bytes;
 use drey_service::Overlay;
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, VmState};
 
-use super::codecs::{self, json, msgpack};
+use super::codecs::{self, json, msgpack, structs};
 use super::compiler::compile;
 use super::execution::{Execution, MEMORY_BYTES_MAX};
 use super::memory::{self, KEPT_BYTES_MAX};
@@ -192,7 +192,17 @@ fn codecs(lua: &Lua, execution: &Rc<RefCell<Execution>>) -> mlua::Result<Table> 
         Ok((memory::convert(lua, rest.len(), || msgpack::unpack(lua, &mut rest, 0, check))?, text.len() - rest.len()))
     })?;
     let (encode, pack) = (encoder(json::encode)?, encoder(msgpack::pack)?);
-    lua.create_table_from([("encode", encode), ("decode", decode), ("pack", pack), ("unpack", unpack)])
+    let pack_struct = native(lua, execution, |lua, (format, values): (LuaString, MultiValue), check| {
+        lua.create_string(structs::pack(lua, &format.as_bytes(), values, check)?)
+    })?;
+    let unpack_struct = native(lua, execution, |lua, arguments: (LuaString, LuaString, _), check| {
+        memory::convert(lua, arguments.1.as_bytes().len(), || structs::unpack(lua, arguments, check))
+    })?;
+    let struct_size = native(lua, execution, |_, format: LuaString, check| structs::size(&format.as_bytes(), check))?;
+    let of_structs = [("pack_struct", pack_struct), ("unpack_struct", unpack_struct), ("struct_size", struct_size)];
+    lua.create_table_from(
+        [("encode", encode), ("decode", decode), ("pack", pack), ("unpack", unpack)].into_iter().chain(of_structs),
+    )
 }
 
 /// Makes a function that returns its error as a text, which Lua code raises with the script's line.

@@ -154,20 +154,20 @@ fn known_scripts() -> MutexGuard<'static, SharedCache<Name, Bytes>> {
 fn remember(owner: Owner, source: &[u8]) -> Name {
     let name = sha1_hex(source);
     // Copy the script, because the buffer in which it arrived may be larger.
-    known_scripts().insert_with(owner, &name, source.len(), || Bytes::copy_from_slice(source));
+    known_scripts().insert_with(owner.number(), &name, source.len(), || Bytes::copy_from_slice(source));
     name
 }
 
 fn find(owner: Owner, name: &[u8]) -> Option<(Name, Bytes)> {
     let name = Name::try_from(name).ok()?.map(|digit| digit.to_ascii_lowercase());
-    known_scripts().get(owner, &name).map(|source| (name, source.clone()))
+    known_scripts().get(owner.number(), &name).map(|source| (name, source.clone()))
 }
 
 /// Forgets the scripts of the caller. An administrator removes those of everybody.
 fn flush(call: &Call) -> Value {
     match call.is_administrator() {
         true => known_scripts().clear(),
-        false => known_scripts().forget(call.owner()),
+        false => known_scripts().forget(call.owner().number()),
     }
     Value::OK
 }

@@ -1,5 +1,5 @@
--- The libraries that Redis adds to Lua: cjson, cmsgpack and bit. Each function of `native` returns
--- the text of its error, or nil and its results. After `meet_limit`, the next error stops the script.
+-- The libraries that Redis adds to Lua: cjson, cmsgpack, struct and bit. Each function of `native`
+-- returns the text of its error, or nil and its results. After `meet_limit`, the next error stops the script.
 local native, null, meet_limit = ...
 local error, select, tonumber, type, unpack = error, select, tonumber, type, unpack
 local abs, concat, format, huge, min, sub = math.abs, table.concat, string.format, math.huge, math.min, string.sub
@@ -81,6 +81,20 @@ end
 
 function cmsgpack.unpack_limit(text, limit, offset)
   return results(unpack_values(text_of(text), tonumber(limit), tonumber(offset or 0)))
+end
+
+struct = {}
+
+function struct.pack(layout, ...)
+  return results(native.pack_struct(text_of(layout), ...))
+end
+
+function struct.unpack(layout, text, position)
+  return results(native.unpack_struct(text_of(layout), text_of(text), tonumber(position or 1)))
+end
+
+function struct.size(layout)
+  return results(native.struct_size(text_of(layout)))
 end
 
 -- The sum has no room for a fraction, so it rounds to the nearest even number.

@@ -89,7 +89,7 @@ collectgarbage, newproxy, string.dump = nil, nil, nil
 local variables
 -- The variables that scripts find in Redis, and not here.
 local MISSING = {
-  arg = true, collectgarbage = true, coroutine = true, load = true, loadstring = true, os = true, struct = true,
+  arg = true, collectgarbage = true, coroutine = true, load = true, loadstring = true, os = true,
 }
 local clear, find, randomseed, rawget = table.clear, string.find, math.randomseed, rawget
 

@@ -1,7 +1,8 @@
-//! The libraries `cjson` and `cmsgpack`.
+//! The libraries `cjson`, `cmsgpack` and `struct`.
 
 pub(super) mod json;
 pub(super) mod msgpack;
+pub(super) mod structs;
 
 use mlua::{Table, Value};
 
