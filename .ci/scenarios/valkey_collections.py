@@ -18,7 +18,7 @@ READS = {
     "zset": "ZRANGE {} 0 -1 WITHSCORES",
     "stream": "XINFO STREAM {} FULL COUNT 0",
 }
-CATEGORIES = ["hash", "list", "set", "sortedset", "stream", "bitmap"]
+CATEGORIES = ["hash", "list", "set", "sortedset", "stream", "bitmap", "geo", "hyperloglog"]
 GROUP = "XGROUP CREATE x1 g $ MKSTREAM"
 GROUP_READ = "XREADGROUP GROUP g ann BLOCK 0 STREAMS x1 >"
 # Each case has a preparation, a command for each client that waits, and the transaction that wakes them.
@@ -179,7 +179,8 @@ class Comparison:
         names = {name.split(b"|")[0] for one in CATEGORIES for name in strings(self.valkey.call("ACL", "CAT", one))}
         known, manual = set(strings(self.nodes[0].call("COMMAND", "LIST"))), Connection(self.addresses[0])
         docs = {name: strings(manual.call("COMMAND", "DOCS", name)) for name in names - known}
-        missing = [name for name, words in docs.items() if words[words.index(b"since") + 1] < b"7.3"]
+        missing = [name for name, words in docs.items()
+                   if words[words.index(b"since") + 1] < b"7.3" and name not in (b"pfdebug", b"pfselftest")]
         check(not missing, f"drey has all commands of Redis 7.2 for collections {missing or ''}")
         wanted = [(name.upper(), is_error) for name in sorted(names & known) for is_error in (False, True)]
         lacking = [one for one in wanted if not self.outcomes[one]]

@@ -17,7 +17,8 @@ NO_ID = ("$", b"0-0")
 UNDEFINED_FIELDS = {b"radix-tree-keys", b"radix-tree-nodes"}
 TIME_FIELDS = {b"idle", b"inactive", b"seen-time", b"active-time"}
 # drey derives the events of plain values from their changes, and not from the commands.
-PLAIN_EVENTS = {b"setbit": b"set", b"setrange": b"set", b"append": b"set", b"incrby": b"set", b"expired": b"del"}
+PLAIN_EVENTS = {b"setbit": b"set", b"setrange": b"set", b"append": b"set", b"incrby": b"set", b"expired": b"del",
+                b"pfadd": b"set"}
 LEFT_OUT = [
     # This id is newer than Redis 7.2.
     rb"^XREAD.* \+( |$)",
@@ -105,6 +106,9 @@ def normalized(command: Command, reply: Reply, in_script: bool) -> Reply:
     # drey names the command that a script has called with the wrong arguments.
     if in_script and kind == "-" and re.match(rb"(?i)ERR (wrong number of arg|unknown (sub)?command)", content):
         return kind, content[:11].lower()
+    # drey has the text of Redis 7.2.
+    if kind == "-" and re.fullmatch(rb"ERR member \S+ does not exist", content):
+        return kind, b"ERR could not decode requested zset member"
     # Choices are random, and may be the member "-1". `check_choices` tests them.
     if command[0].upper() in (b"SPOP", b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER") and kind not in "-+":
         return shape(reply)
@@ -117,6 +121,8 @@ def normalized(command: Command, reply: Reply, in_script: bool) -> Reply:
         # Hashes, sets, keys and the maps of Lua have no order.
         case [b"HKEYS" | b"HVALS" | b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF", *_]:
             return unordered(reply, 1)
+        case [b"LCS", *_] if in_script:
+            return unordered(reply, 2)
         case [b"HGETALL", *_]:
             return unordered(reply, 2)
         case [b"SCAN" | b"SSCAN" | b"HSCAN" | b"ZSCAN" as name, *_]:
