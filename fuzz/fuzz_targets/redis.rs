@@ -68,9 +68,7 @@ const WORDS: &[&str] = &[
     "PREFIX",
     "MASTER",
     "GETKEYS",
-    // The header of a sparse HyperLogLog, and a script that reads its bytes as a format.
-    "HYLL\x01\0\0\0\0\0\0\0\0\0\0\0",
-    "return {pcall(struct.unpack, ARGV[1], ARGV[2]), pcall(struct.pack, unpack(ARGV))}",
+    "FIELDS",
 ];
 
 /// The commands that the node reports.

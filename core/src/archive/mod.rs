@@ -16,6 +16,7 @@
 //!   4  end of bucket  keys u64 | bytes of keys and values u64
 //!   5  end            buckets u64
 //!   6  collections    read_ms u64 | a list of `collection::Part`, as `codec` describes
+//!   7  functions      the bucket's functions, as its interpreter stores them
 //!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
@@ -26,7 +27,7 @@
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
 //! The order is: source, then for each bucket `bucket`, any number of `history` and then of
-//! `entries` and `collections`, `end of bucket`, and finally `end`.
+//! `entries` and `collections`, perhaps `functions`, `end of bucket`, and finally `end`.
 //!
 //! The checksum is the XXH3 (64 bits) of the previous block's checksum, the
 //! first eight bytes of the block, and the payload. The first block continues the XXH3 of the
@@ -72,6 +73,7 @@ const ENTRIES: u8 = 3;
 const END_OF_BUCKET: u8 = 4;
 const END: u8 = 5;
 const COLLECTIONS: u8 = 6;
+const FUNCTIONS: u8 = 7;
 /// Kinds from here on can be skipped.
 const OPTIONAL: u8 = 128;
 /// Versions without history skip it, and restore the current keys.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
-    HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source,
+    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source,
     UNCOMPRESSED, VERSION, checksum, header,
 };
 use crate::codec::Codec;
@@ -48,6 +48,9 @@ pub enum Part {
         /// The parts, for [`ExtendedWrite::Load`](crate::operation::ExtendedWrite::Load).
         parts: Vec<collection::Part>,
     },
+    /// The bucket's functions.
+    #[doc(hidden)]
+    Functions(Bytes),
 }
 
 /// An archive that is being read.
@@ -117,14 +120,14 @@ impl<R: Read> Reader<R> {
         self.position
     }
 
-    /// Reads the next part. `None` means that the archive is complete. Skips histories, and fails at
+    /// Reads the next part. `None` means that the archive is complete. Skips histories and functions, and fails at
     /// a collection, whose key would otherwise be missing.
     #[allow(clippy::should_implement_trait, reason = "nothing can be read after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, ArchiveError> {
         while let Some(part) = self.next_part()? {
             match part {
                 Part::Record(record) => return Ok(Some(record)),
-                Part::History(_) => {}
+                Part::History(_) | Part::Functions(_) => {}
                 Part::Collections { .. } => {
                     return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
                 }
@@ -139,6 +142,9 @@ impl<R: Read> Reader<R> {
             let Block { at, kind, payload } = self.block()?;
             if kind == HISTORY && self.bucket.is_some() {
                 return Ok(Some(Part::History(payload)));
+            }
+            if kind == FUNCTIONS && self.bucket.is_some() {
+                return Ok(Some(Part::Functions(payload)));
             }
             if let (COLLECTIONS, Some(count)) = (kind, &mut self.bucket) {
                 let (read_ms, parts) = collections(payload).map_err(|error| damaged(at, error))?;
@@ -187,7 +193,7 @@ impl<R: Read> Reader<R> {
                 Ok(None)
             }
             (OPTIONAL.., _) => Ok(None),
-            (SOURCE..=COLLECTIONS, _) => Err(damaged(DecodeError("a block is out of place"))),
+            (SOURCE..=FUNCTIONS, _) => Err(damaged(DecodeError("a block is out of place"))),
             _ => Err(ArchiveError::Newer(format!("it has blocks of the unknown kind {kind}"))),
         }
     }

@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, HAS_MAX_BYTES,
-    HAS_TTL, HISTORY, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
+    ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, FUNCTIONS,
+    HAS_MAX_BYTES, HAS_TTL, HISTORY, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
 use crate::codec::Codec;
 use crate::operation::typed::{Content, Entry};
@@ -80,6 +80,12 @@ impl Writer {
             ttl_ms.iter().for_each(|ttl_ms| payload.put_u64_le(*ttl_ms));
         }
         self.block(ENTRIES, &payload)
+    }
+
+    /// Adds the functions of the bucket, after its entries.
+    #[doc(hidden)]
+    pub fn functions(&mut self, functions: &[u8]) -> Bytes {
+        self.block(FUNCTIONS, functions)
     }
 
     /// Ends the bucket.

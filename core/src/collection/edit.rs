@@ -115,6 +115,7 @@ impl Head {
         edit: Edit,
         unused: &mut Vec<Subtree>,
     ) -> super::Result<Option<Bytes>> {
+        self.provide(table);
         let root = self.tables.get_mut(table).filter(|root| edit.count_min() <= root.totals.count);
         let root = Arc::make_mut(root.ok_or_else(|| Error::invalid("an edit is outside of its collection"))?);
         let editor = &mut Editor::new(pages, unused);

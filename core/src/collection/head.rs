@@ -1,22 +1,27 @@
 //! The head of a collection: the value of its key in the store.
 //!
 //! ```text
-//! type u8 | elements u64 | bytes u64 | the root page of each table
+//! type u8 | elements u64 | bytes u64 | the root page of each table | [next sweep u64]
 //! ```
+//! Only a hash with fields that expire has the last part, and its second and third table. 0 means that no
+//! sweep is planned.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 
+use super::field_expiry::{DEADLINES, SCHEDULE};
 use super::page::{Page, Subtree};
 use super::summary::FIELDS_BYTES;
 use super::{ELEMENTS, Kind, Summary};
-use crate::codec::DecodeError;
+use crate::codec::{DecodeError, TRUNCATED};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Head {
     pub kind: Kind,
     pub(super) tables: Vec<Arc<Page>>,
+    /// The time of its entry in the expiry index, at which its expired fields are removed.
+    pub sweep_ms: Option<u64>,
 }
 
 impl Kind {
@@ -31,7 +36,14 @@ impl Kind {
 
 impl Head {
     pub(crate) fn new(kind: Kind) -> Head {
-        Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect() }
+        Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect(), sweep_ms: None }
+    }
+
+    /// Gives a hash its further tables at their first edit.
+    pub(super) fn provide(&mut self, table: usize) {
+        if self.kind == Kind::Hash && (DEADLINES..=SCHEDULE).contains(&table) {
+            self.tables.resize_with(SCHEDULE + 1, || Arc::new(Page::new(0)));
+        }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -63,9 +75,15 @@ impl Head {
     pub(crate) fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
         let mut out = Vec::with_capacity(64 + self.tables.iter().map(|root| root.record.len()).sum::<usize>());
         self.summary().put_fields(&mut out);
+        if self.has_deadlines() && self.tables[DEADLINES..].iter().all(|root| root.totals.count == 0) {
+            self.tables.truncate(DEADLINES);
+        }
         for root in &mut self.tables {
             Arc::make_mut(root).store_below(last_id, store);
             out.extend_from_slice(&root.record);
+        }
+        if self.has_deadlines() {
+            out.put_u64_le(self.sweep_ms.unwrap_or_default());
         }
         out.into()
     }
@@ -74,6 +92,11 @@ impl Head {
         let kind = Summary::of_head(&bytes).ok_or(DecodeError("a head without a type and a size"))?.kind;
         let mut input = bytes.slice(FIELDS_BYTES..);
         let tables = (0..kind.tables()).map(|_| Page::take(&mut input).map(Arc::new)).collect::<Result<_, _>>()?;
-        input.is_empty().then_some(Head { kind, tables }).ok_or(DecodeError("bytes follow the head"))
+        let mut head = Head { kind, tables, sweep_ms: None };
+        if kind == Kind::Hash && !input.is_empty() {
+            head.tables.extend([Page::take(&mut input)?, Page::take(&mut input)?].map(Arc::new));
+            head.sweep_ms = Some(input.try_get_u64_le().map_err(|_| TRUNCATED)?).filter(|sweep_ms| *sweep_ms > 0);
+        }
+        input.is_empty().then_some(head).ok_or(DecodeError("bytes follow the head"))
     }
 }

@@ -11,12 +11,14 @@
 //! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms.
 //!   A `change` is an edit that can wait in an inner page;
 //! - `sorted_set`, [`stream`] and `bitmap` give the tables their meaning. The other types have one
-//!   table: fields and values, members without values, or the values of a list without keys;
+//!   table: fields and values, members without values, or the values of a list without keys.
+//!   A hash gets two more for its `field_expiry`;
 //! - a [`Summary`] is what a plain read sees, and [`Part`]s are what exports have.
 
 mod bitmap;
 mod change;
 mod edit;
+pub(crate) mod field_expiry;
 mod fields;
 pub(crate) mod head;
 #[doc(hidden)]
@@ -42,6 +44,7 @@ use crate::limits::{BATCH_BYTES_MAX, ELEMENTS_PER_COMMAND_MAX, MEMBER_BYTES_MAX,
 pub use crate::machine::Failure;
 use change::Change;
 use edit::Edit;
+use field_expiry::Clock;
 use head::Head;
 use internal::HELD_BYTES_MAX;
 pub use page::Cell;
@@ -95,8 +98,10 @@ pub struct Collection<P> {
     pub(crate) edit_bytes_max: usize,
     /// The size of its edits up to which they may be buffered.
     pub(crate) buffered_bytes_max: usize,
-    /// Whether its edits may be those of format 17, in which a member is as large as any value.
-    pub(crate) has_long_members: bool,
+    /// Whether its edits may be those of format 17, in which a member is as large as any value, and fields
+    /// can expire.
+    pub(crate) has_format_17: bool,
+    pub(crate) clock: Clock,
     /// The stored pages that it no longer uses.
     pub(crate) unused: Vec<Subtree>,
 }
@@ -110,7 +115,8 @@ impl<P: Pages> Collection<P> {
             edits: Vec::new(),
             edit_bytes_max: BATCH_BYTES_MAX,
             buffered_bytes_max: 0,
-            has_long_members: false,
+            has_format_17: false,
+            clock: Clock::default(),
             unused: Vec::new(),
         }
     }
@@ -141,22 +147,28 @@ impl<P: Pages> Collection<P> {
 
     /// Returns the value of a field.
     pub fn get(&self, field: &[u8]) -> Result<Option<Bytes>> {
-        self.get_in(ELEMENTS, field)
+        if self.has_expired(field)? { Ok(None) } else { self.get_in(ELEMENTS, field) }
     }
 
     /// Sets a field. Returns whether it is new.
     pub fn set(&mut self, field: Bytes, value: Bytes) -> Result<bool> {
+        let had_expired = self.forget_deadline(&field)?;
+        Ok(self.set_value(field, value)? || had_expired)
+    }
+
+    fn set_value(&mut self, field: Bytes, value: Bytes) -> Result<bool> {
         check_size("field or member", &field, self.member_bytes_max())?;
         if !self.can_buffer(ELEMENTS, Change { key: &field, former: None, value: Some(&value) }) {
             return Ok(self.set_in(ELEMENTS, field, value)?.is_none());
         }
-        let former = self.get(&field)?;
+        let former = self.get_in(ELEMENTS, &field)?;
         self.change(ELEMENTS, &field, former.as_deref(), Some(&value)).map(|()| former.is_none())
     }
 
     /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, field: &[u8]) -> Result<bool> {
-        Ok(self.remove_from(ELEMENTS, field)?.is_some())
+        let had_expired = self.forget_deadline(field)?;
+        Ok(self.remove_from(ELEMENTS, field)?.is_some() && !had_expired)
     }
 
     /// Inserts a value into a list.
@@ -207,7 +219,9 @@ impl<P: Pages> Collection<P> {
             ControlFlow::Continue(())
         };
         let ranks = self.rank_in(table, from)?..u64::MAX;
-        self.root(table).visit(&self.pages, 0, &ranks, false, &mut collect).map(|_| (cells, next))
+        _ = self.root(table).visit(&self.pages, 0, &ranks, false, &mut collect)?;
+        let live = |cell: Cell| self.has_expired(&cell.key).map(|has| (!has).then_some(cell)).transpose();
+        Ok((cells.into_iter().filter_map(live).collect::<Result<_>>()?, next))
     }
 
     /// Removes the elements of a list or a set with these ranks, which must differ.
@@ -222,7 +236,7 @@ impl<P: Pages> Collection<P> {
     }
 
     fn member_bytes_max(&self) -> usize {
-        if self.has_long_members { MEMBER_BYTES_MAX } else { FORMER_MEMBER_BYTES_MAX }
+        if self.has_format_17 { MEMBER_BYTES_MAX } else { FORMER_MEMBER_BYTES_MAX }
     }
 
     fn root(&self, table: usize) -> &Page {
@@ -282,13 +296,16 @@ impl<P: Pages> Collection<P> {
 
     /// Buffers serve changes at random places. Streams write in order.
     fn can_buffer(&self, table: usize, change: Change) -> bool {
-        matches!(self.kind(), Kind::Hash | Kind::Set | Kind::SortedSet)
+        matches!((self.kind(), table), (Kind::Hash | Kind::Set, ELEMENTS) | (Kind::SortedSet, _))
             && self.root(table).height > 0
             && change.is_small()
             && self.edits.len() < self.buffered_bytes_max
     }
 
     fn remove_ranks_from(&mut self, table: usize, ranks: Range<u64>) -> Result<()> {
+        if table == ELEMENTS && self.head.has_deadlines() {
+            self.forget_deadlines(ranks.clone())?;
+        }
         if ranks.is_empty() { Ok(()) } else { self.edit(table, Edit::Remove(ranks)).map(drop) }
     }
 

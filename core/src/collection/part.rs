@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
+use super::field_expiry::FieldExpiry;
 use super::stream::{self, Consumer, Delivery, Group, Id, State, decoded};
 use super::{Cell, Collection, ELEMENTS, Failure, Kind, Pages, Result, Summary, bitmap, sorted_set};
 use crate::codec::Cursor;
@@ -76,10 +77,22 @@ impl Part {
             )));
         }
         let empty = Collection::new(self.summary.kind, NoPages);
-        let mut collection = Collection { edit_bytes_max: usize::MAX, has_long_members: true, ..empty };
+        let mut collection = Collection { edit_bytes_max: usize::MAX, has_format_17: true, ..empty };
         match collection.load(0, &self.elements) {
             Err(Failure::Refused(error)) if self.position == 0 || self.summary.kind != Kind::Stream => Err(error),
             _ => Ok(()),
+        }
+    }
+
+    /// Counts the time since it was read against its times to live. Each keeps at least 1 ms, because earlier
+    /// parts may be loaded already: what has expired is completed, and then expires.
+    #[doc(hidden)]
+    pub fn age(&mut self, elapsed_ms: u64) {
+        let left = |ttl_ms: u64| ttl_ms.saturating_sub(elapsed_ms).max(1);
+        self.ttl_ms = self.ttl_ms.map(left);
+        let fields = self.elements.iter_mut().filter(|_| self.summary.kind == Kind::Hash);
+        for ttl_ms in fields.filter_map(|element| element.get_mut(2)) {
+            *ttl_ms = number(ttl_ms).map_or_else(|_| ttl_ms.clone(), |ttl_ms| text(left(ttl_ms)));
         }
     }
 
@@ -164,11 +177,18 @@ impl<P: Pages> Collection<P> {
     /// whether more follow.
     pub fn elements(&self, mut position: u64, bytes_max: usize) -> Result<(Vec<Element>, bool)> {
         let last = if self.kind() == Kind::Stream { stream::PENDING } else { ELEMENTS };
-        let (mut elements, mut bytes) = (Vec::new(), 0);
+        let (mut elements, mut bytes, mut failure) = (Vec::new(), 0, None);
         for table in 0..=last {
             let root = self.root(table);
             let mut collect = |_, cell: &Cell| {
-                let element = element_of(self.kind(), table, cell.clone());
+                let mut element = element_of(self.kind(), table, cell.clone());
+                match self.field_ttl_ms(&cell.key) {
+                    Ok(ttl_ms) => element.extend(ttl_ms.map(text)),
+                    Err(error) => {
+                        failure = Some(error);
+                        return ControlFlow::Break(());
+                    }
+                }
                 bytes += Part::size_of(&element);
                 if bytes > bytes_max && !elements.is_empty() {
                     return ControlFlow::Break(());
@@ -177,7 +197,7 @@ impl<P: Pages> Collection<P> {
                 ControlFlow::Continue(())
             };
             if root.visit(&self.pages, 0, &(position..u64::MAX), false, &mut collect)?.is_break() {
-                return Ok((elements, true));
+                return failure.map_or(Ok((elements, true)), Err);
             }
             position = position.saturating_sub(root.totals.count);
         }
@@ -189,6 +209,10 @@ impl<P: Pages> Collection<P> {
         for (position, element) in (position..u64::MAX).zip(elements) {
             match (self.kind(), &element[..]) {
                 (Kind::Hash, [field, value]) => drop(self.set(field.clone(), value.clone())?),
+                (Kind::Hash, [field, value, ttl_ms]) if self.has_format_17 => {
+                    self.set(field.clone(), value.clone())?;
+                    self.expire_field(field, Some(number(ttl_ms)?))?;
+                }
                 (Kind::Set, [member]) => drop(self.set(member.clone(), Bytes::new())?),
                 (Kind::List, [_]) if position < self.len() => {}
                 (Kind::List, [value]) if position == self.len() => self.insert(position, value.clone())?,

@@ -55,7 +55,7 @@ impl<P: Pages> Collection<P> {
         check_size("member", &member, self.member_bytes_max())?;
         let key = key_of(score, &member);
         // No buffer takes such a member, so one edit can stand for both tables.
-        let is_written_once = self.has_long_members && !Change { key: &key, former: None, value: None }.is_small();
+        let is_written_once = self.has_format_17 && !Change { key: &key, former: None, value: None }.is_small();
         if !is_written_once {
             self.change(SCORES, &member, former.as_deref(), Some(&key.slice(..SCORE_BYTES)))?;
         }

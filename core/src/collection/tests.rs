@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::field_expiry::{Allowance, FieldExpiry};
 use super::page::Page;
 use super::*;
 
@@ -127,6 +128,51 @@ proptest! {
         }
         stored.remove(head.subtrees());
         prop_assert!(stored.pages.is_empty());
+    }
+
+    #[test]
+    fn fields_expire_at_their_deadlines_and_leave_no_pages(rounds in rounds()) {
+        let (mut stored, mut head) = (Stored::default(), Head::new(Kind::Hash));
+        let mut model = BTreeMap::<Bytes, Option<u64>>::new();
+        for (now_ms, round) in (1..).map(|count| count * 10).zip(rounds) {
+            model.retain(|_, deadline_ms| deadline_ms.is_none_or(|deadline_ms| deadline_ms > now_ms));
+            stored.change(&mut head, |hash| {
+                (hash.clock, hash.has_format_17) = (Clock::at(now_ms), true);
+                for (choice, number, field) in round {
+                    let former = model.get(&field).copied();
+                    assert_eq!(hash.get(&field).unwrap().is_some(), former.is_some());
+                    match (choice, former) {
+                        (0, _) => assert_eq!(hash.remove(&field).unwrap(), model.remove(&field).is_some()),
+                        (1, _) => hash.sweep(&mut Allowance { fields: number % 4, bytes: 2_000 }).unwrap(),
+                        (2, _) => {
+                            hash.replace_field(field.clone(), "kept".into()).unwrap();
+                            model.insert(field, former.flatten());
+                        }
+                        (3, _) | (_, None) => {
+                            assert_eq!(hash.set(field.clone(), "v".into()).unwrap(), model.insert(field, None).is_none());
+                        }
+                        (_, Some(deadline_ms)) => {
+                            assert_eq!(hash.field_ttl_ms(&field).unwrap(), deadline_ms.map(|at_ms| at_ms - now_ms));
+                            let ttl_ms = Some(number as u64 % 30).filter(|ttl_ms| *ttl_ms > 0);
+                            hash.expire_field(&field, ttl_ms).unwrap();
+                            model.insert(field, ttl_ms.map(|ttl_ms| now_ms + ttl_ms));
+                        }
+                    }
+                }
+            });
+            let mut hash = Collection { clock: Clock::at(now_ms), ..Collection::open(head.clone(), &stored) };
+            let fields = |cells: Vec<Cell>| cells.into_iter().map(|cell| cell.key).collect::<Vec<_>>();
+            let expected: Vec<_> = model.keys().cloned().collect();
+            prop_assert_eq!(hash.live_len().unwrap(), model.len() as u64);
+            prop_assert_eq!(&fields(hash.scan(&[], u64::MAX, usize::MAX).unwrap().0), &expected);
+            hash.drop_expired().unwrap();
+            prop_assert_eq!(&fields(hash.cells(0..u64::MAX).unwrap()), &expected);
+            hash.head.plan_sweep(&&stored).unwrap();
+            prop_assert_eq!(hash.head.sweep_ms, model.values().flatten().min().copied());
+        }
+        stored.change(&mut head, |hash| hash.remove_ranks(hash.len() / 2..hash.len()).unwrap());
+        stored.change(&mut head, |hash| hash.remove_ranks(0..hash.len()).unwrap());
+        prop_assert!(stored.pages.is_empty() && !head.has_deadlines());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::meter::{Meter, TimeCheck};
 use super::overlay::Unread;
 use super::overlay::bound::FullBucket;
 use crate::collection::Pages;
+use crate::collection::field_expiry::Clock;
 use crate::collection::head::Head;
 use crate::collection::internal::steps_for;
 use crate::error::Error;
@@ -35,6 +36,8 @@ pub(super) struct Source {
     /// The reads of the current task.
     pub reads: Reads,
     shared: Arc<Shared>,
+    /// The bucket's functions, once a task has read them.
+    functions: Option<Bytes>,
 }
 
 /// The time of a round, on the clock of its group.
@@ -149,7 +152,7 @@ impl Source {
     ) -> Source {
         let pages = ReadPages { bytes_max: memory_bytes.min(TASK_PAGE_BYTES_MAX), ..ReadPages::default() };
         let shared = Arc::new(Shared { pages: Mutex::new(pages), meter: Meter::default() });
-        Source { view, group, bucket, moment, reads: Reads::default(), shared }
+        Source { view, group, bucket, moment, reads: Reads::default(), shared, functions: None }
     }
 
     pub(super) fn begin_command(&self, time_check: TimeCheck) {
@@ -190,6 +193,22 @@ impl Source {
         })
     }
 
+    pub(super) fn clock(&self) -> Clock {
+        let applied_ms = self.view.catalog(self.group).map_or(0, |catalog| catalog.clock_ms);
+        let now_ms = self.moment.clock_ms().max(applied_ms);
+        Clock { now_ms, hidden_ms: if let Moment::Future(_) = self.moment { now_ms } else { applied_ms } }
+    }
+
+    pub(super) fn functions(&mut self) -> Result<Bytes, Unread> {
+        let Source { view, bucket, reads, functions, .. } = self;
+        if functions.is_none() {
+            let catalog = reads.check(view.catalog(self.group).map(Ok))?;
+            let entry = reads.check(Failure::split(catalog.functions(&*view.store, bucket)))?;
+            *functions = Some(entry.map(|entry| entry.value).unwrap_or_default());
+        }
+        Ok(functions.clone().unwrap_or_default())
+    }
+
     pub(super) fn default_ttl_ms(&self) -> Option<u64> {
         self.view.catalog(self.group).ok()?.bucket(&self.bucket).ok()?.default_ttl_ms
     }
@@ -202,8 +221,7 @@ impl Source {
         self.share_memory_with_pages()?;
         let Some(record) = record else { return Ok(None) };
         let head = self.reads.check(record.head(key).map(Ok))?;
-        let applied_ms = self.view.catalog(self.group).map_or(0, |catalog| catalog.clock_ms);
-        Ok(Some((record.entry(key, self.moment.clock_ms().max(applied_ms)), head)))
+        Ok(Some((record.entry(key, self.clock().now_ms), head)))
     }
 
     /// Returns the version of a key, or 0 if it does not exist.

@@ -280,10 +280,13 @@ impl<'a> Applier<'a> {
             NewValue::Delete | NewValue::Expire => None,
         };
         // A head comes here only for another time to live.
-        if new.is_none_or(|record| !record.is_head) {
+        if let Some(head) = new.map(|record| record.head(&store_key)).transpose()?.flatten() {
+            self.store_value(target, store_key.clone(), old_expiry_ms, new, lineage);
+            self.add_sweep(target, &store_key[target.data.len()..], head.sweep_ms);
+        } else {
             self.release(target, &store_key)?;
+            self.store_value(target, store_key, old_expiry_ms, new, lineage);
         }
-        self.store_value(target, store_key, old_expiry_ms, new, lineage);
         Ok(())
     }
 

@@ -28,6 +28,8 @@ use crate::wire::format::FORMAT_OLDEST;
 
 /// For so many bytes of its commands, an entry removes one more page of garbage.
 const COMMAND_BYTES_PER_PAGE: usize = 128;
+/// And for so many, one more expired field. The edits that give a field its deadline are longer.
+const COMMAND_BYTES_PER_FIELD: usize = 20;
 
 /// The replies to each entry that wanted them: one for each of its commands.
 pub(crate) type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
@@ -184,7 +186,7 @@ impl Applier<'_> {
         if commands.ends_outage {
             self.restart_leases();
         }
-        self.remove_expired(expired)?;
+        let due_hashes = self.remove_expired(expired)?;
         self.expire_leases(expired)?;
         let mut answers = Vec::with_capacity(if entry.wants_replies { commands.remaining() } else { 0 });
         // Bounded buckets are an exception: some earlier programs created them in entries of any
@@ -214,6 +216,9 @@ impl Applier<'_> {
             self.write_full_lists();
             self.spill_if_full();
         }
+        // Expired fields go faster than the commands can add any.
+        let swept = if commands.is_fenced { 0 } else { expired + entry.commands.len() / COMMAND_BYTES_PER_FIELD };
+        self.sweep_hashes(due_hashes, swept)?;
         // Garbage goes faster than the commands can make pages.
         self.remove_garbage(compacted + entry.commands.len() / COMMAND_BYTES_PER_PAGE)?;
         self.write_histories();

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use crate::machine::history::{History, Past};
 use crate::machine::keys::{
-    KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
-    KIND_LEASES, KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, StoreRange,
+    KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
+    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
-use crate::machine::record::{Bucket, StoredRecord, ValueHeader};
+use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
 use crate::machine::state::Machine;
 use crate::name::{BucketName, KeyRange};
 use crate::store::{Read, StoreError};
@@ -67,7 +67,7 @@ impl Machine {
         let stray = audit.unexplained.first_key_value().map(|(key, _)| {
             let has_rule = matches!(
                 generation.suffix(key),
-                [KIND_DATA | KIND_EXPIRY | KIND_CHANGES | KIND_REPLACED | KIND_LEASES | KIND_HEAP, ..]
+                [KIND_DATA | KIND_EXPIRY | KIND_FUNCTIONS | KIND_CHANGES | KIND_REPLACED | KIND_LEASES | KIND_HEAP, ..]
             );
             let what = if has_rule { "nothing refers to" } else { "the audit has no rule for" };
             format!("{what} \"{}\"", generation.suffix(key).escape_ascii())
@@ -92,7 +92,12 @@ impl Machine {
         let (data, index, mut headers) =
             (generation.data(data_version), generation.expiries(data_version), Headers::new());
         for (store_key, record) in audit.take_range(data.range(&KeyRange::default())) {
-            let (key, header) = (store_key.slice(data.len()..), StoredRecord::decode(&store_key, record)?.header);
+            let stored = StoredRecord::decode(&store_key, record)?;
+            let (key, header) = (store_key.slice(data.len()..), stored.header);
+            let sweep_ms = ValueRecord::from(stored).head(&store_key)?.and_then(|head| head.sweep_ms);
+            if let Some(sweep_ms) = sweep_ms.filter(|_| sweep_ms != header.expiry_ms) {
+                audit.require(&index.key(sweep_ms, &key), "a hash whose fields expire");
+            }
             if let Some(expiry_ms) = header.expiry_ms {
                 audit.require(&index.key(expiry_ms, &key), "a key that expires");
             }
@@ -107,6 +112,9 @@ impl Machine {
         if let Some(heap) = self.heaps.get(&data_version) {
             audit.ensure(heap.garbage == 0, || format!("{name:?} keeps unused pages: {heap:?}"));
             audit.take_range(generation.numbered_range(KIND_HEAP, data_version));
+        }
+        if self.with_functions.contains(name) {
+            audit.require(&generation.functions(name), "a bucket with functions");
         }
         let Some(history) = history else { return Ok(()) };
         let past = Past { reader, history, generation, data_version, clock_ms: self.clock_ms(), walls_ahead_ms: 0 };

@@ -14,7 +14,8 @@
 //!
 //! From format 17 on, each entry has the cluster's format, whatever its commands are. It selects
 //! the rules by which the entry is applied. The highest bit of `count` is then set if the entry ends
-//! an outage: a time in which the group could take no writes.
+//! an outage: a time in which the group could take no writes. The next bit is set while a round of the group
+//! has a fence.
 
 use bytes::Bytes;
 
@@ -38,6 +39,7 @@ const WALLS_AHEAD_AT: usize = CLOCK_AT + 8;
 const COUNTED_SINCE_AT: usize = WALLS_AHEAD_AT + 8;
 const COUNT_AT: usize = COUNTED_SINCE_AT + 8;
 const ENDS_OUTAGE: u32 = 1 << 31;
+const IS_FENCED: u32 = 1 << 30;
 /// The length of an entry before its first command.
 pub const ENTRY_HEADER_BYTES: usize = COUNT_AT + 4;
 /// The length of the header of each command.
@@ -118,9 +120,18 @@ impl EntryBuilder {
     }
 
     /// Returns this entry as the first after an outage, if its format can say so.
-    pub(crate) fn ending_outage(mut self) -> EntryBuilder {
+    pub(crate) fn ending_outage(self) -> EntryBuilder {
+        self.with_flag(ENDS_OUTAGE)
+    }
+
+    /// Returns this entry as one that sweeps no hash, if its format can say so.
+    pub(crate) fn fenced(self) -> EntryBuilder {
+        self.with_flag(IS_FENCED)
+    }
+
+    fn with_flag(mut self, flag: u32) -> EntryBuilder {
         if u16::from(self.bytes[0]) >= FORMAT_WITH_BOUNDS {
-            self.flags |= ENDS_OUTAGE;
+            self.flags |= flag;
         }
         self
     }
@@ -165,6 +176,7 @@ pub struct EntryCommands {
     pub stamp: Stamp,
     /// Whether the entry is the first after an outage.
     pub(super) ends_outage: bool,
+    pub(super) is_fenced: bool,
     /// Those of the last command.
     pub(super) receipts: Vec<Receipt>,
     format: u8,
@@ -181,6 +193,7 @@ impl EntryCommands {
                 epoch: 0,
                 stamp: Stamp::default(),
                 ends_outage: false,
+                is_fenced: false,
                 receipts,
                 format: FORMAT,
                 input,
@@ -195,15 +208,15 @@ impl EntryCommands {
         let walls_ahead_ms = if format > FORMAT_WITHOUT_STAMP { input.u64()?.cast_signed() } else { 0 };
         let counted_since = Term(if format > FORMAT_WITHOUT_TERM { input.u64()? } else { 0 });
         let (stamp, count) = (Stamp { clock_ms, walls_ahead_ms, counted_since }, input.u32()?);
-        let ends_outage = u16::from(format) >= FORMAT_WITH_BOUNDS && count & ENDS_OUTAGE != 0;
-        let remaining = if ends_outage { count - ENDS_OUTAGE } else { count };
+        let flags = if u16::from(format) >= FORMAT_WITH_BOUNDS { count & (ENDS_OUTAGE | IS_FENCED) } else { 0 };
+        let (ends_outage, is_fenced, remaining) = (flags & ENDS_OUTAGE != 0, flags & IS_FENCED != 0, count - flags);
         if remaining as usize > input.remaining() / COMMAND_HEADER_BYTES {
             return Err(DecodeError("an entry with a bad count of commands"));
         }
         if remaining == 0 && input.remaining() > 0 {
             return Err(DecodeError("an entry with bytes behind its end"));
         }
-        Ok(EntryCommands { epoch, stamp, ends_outage, receipts, format, input, remaining })
+        Ok(EntryCommands { epoch, stamp, ends_outage, is_fenced, receipts, format, input, remaining })
     }
 
     /// Returns whether a command changes collections. It decodes none.

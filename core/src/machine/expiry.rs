@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use crate::limits::HISTORY_WRITE_BYTES_MAX;
 use crate::machine::applier::{Applier, NewValue};
+use crate::machine::collections::DueHashes;
 use crate::machine::keys::ExpiryPrefix;
 use crate::machine::next_expiry::bad_index_entry;
 use crate::store::{Read, StoreError};
@@ -40,8 +41,9 @@ struct DueEntry {
 
 impl Applier<'_> {
     /// Removes at most `limit` due entries of the index with their keys, in the order of buckets,
-    /// times and keys. Keys that are removed together have one version.
-    pub(super) fn remove_expired(&mut self, limit: usize) -> Result<(), StoreError> {
+    /// times and keys. Keys that are removed together have one version. Returns the hashes that need a sweep.
+    pub(super) fn remove_expired(&mut self, limit: usize) -> Result<DueHashes, StoreError> {
+        let mut hashes = DueHashes::new();
         let clock_ms = self.machine.meta.stamp.clock_ms;
         let group_version = self.next_version();
         let mut left = limit;
@@ -63,10 +65,13 @@ impl Applier<'_> {
                 }
                 self.writes.insert(index_key, None);
                 let store_key = target.data.key(&key);
-                let record = self.find_value(&store_key)?;
-                if record.is_some_and(|record| record.expiry_ms == Some(expiry_ms)) {
+                let Some(record) = self.find_value(&store_key)? else { continue };
+                if record.expiry_ms == Some(expiry_ms) {
                     self.change(&target, store_key, Some(expiry_ms), NewValue::Expire, version)?;
                     self.machine.meta.version = group_version;
+                } else if record.head(&store_key)?.and_then(|head| head.sweep_ms).is_some_and(|at_ms| at_ms <= clock_ms)
+                {
+                    hashes.insert((data_version, key));
                 }
             }
             self.machine.due.forget(data_version);
@@ -74,7 +79,7 @@ impl Applier<'_> {
                 self.machine.due.add(data_version, next_ms);
             }
         }
-        Ok(())
+        Ok(hashes)
     }
 
     /// Finds at most `limit` entries of an index that are due. No entry is before `from_ms`.

@@ -14,8 +14,8 @@ use crate::machine::collections::{Heap, Prepared};
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History};
 use crate::machine::keys::{
-    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP,
-    KIND_HISTORY, KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
+    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
+    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -65,6 +65,7 @@ pub struct Machine {
     pub(super) key_counts: KeyCounts,
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
+    pub(super) with_functions: BTreeSet<BucketName>,
 }
 
 /// How far the purge has come.
@@ -99,6 +100,7 @@ impl Machine {
             watched_histories: BTreeMap::new(),
             key_counts: KeyCounts::default(),
             former_names: None,
+            with_functions: BTreeSet::new(),
             dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
@@ -197,6 +199,7 @@ impl Machine {
         let created = self.buckets.values().map(|bucket| bucket.data_version());
         self.due = NextExpiries::load(reader, self.generation(), created)?;
         self.load_heaps(reader)?;
+        self.load_functions(reader)?;
         self.load_members(reader)
     }
 
@@ -329,6 +332,7 @@ impl Machine {
         // Even an empty range would change where a scrub ends its parts, unlike older versions.
         ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
+        ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
         ranges
     }
 
@@ -376,6 +380,7 @@ impl Machine {
         self.forget_prepared();
         self.key_counts = KeyCounts::default();
         self.former_names = None;
+        self.with_functions.clear();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
         let mut writes = WriteSet::default();

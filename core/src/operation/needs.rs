@@ -48,6 +48,7 @@ impl Write {
             Write::RenameBucket { .. } => "rename_bucket",
             Write::SkipVersions { .. } => "skip_versions",
             Write::System(_) => "change_members",
+            Write::SetFunctions { .. } => "set_functions",
             Write::SetHistory { .. } => "set_history",
             Write::Compact { .. } | Write::Keyspace(Of::Compact { .. }) => "compact",
             Write::Replay { .. } | Write::Keyspace(Of::Import { .. }) => "replay",
@@ -79,6 +80,7 @@ impl Write {
             | Write::Transaction(_)
             | Write::Edits(_)
             | Write::Load { .. }
+            | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Transaction { .. } | Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => {
                 Some(Permission::Write)
             }
@@ -100,9 +102,11 @@ impl Write {
             | Write::SetHistory { .. }
             | Write::Compact { .. }
             | Write::Keyspace(Of::Compact { .. } | Of::Revoke { .. } | Of::Renew { .. }) => SpaceNeeded::Little,
+            Write::SetFunctions { functions, .. } if functions.is_empty() => SpaceNeeded::Little,
             Write::CreateBucket { .. }
             | Write::CreateWithHistory { .. }
             | Write::Replay { .. }
+            | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. }) => SpaceNeeded::OnDisk,
             Write::Put { .. } | Write::Load { .. } | Write::Keyspace(Of::Grant { .. }) => SpaceNeeded::InBucket,
             Write::Batch { .. }
@@ -145,6 +149,7 @@ impl Write {
             | Write::Replay { .. }
             | Write::Edits(_)
             | Write::Load { .. }
+            | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
             | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => 0,
         }
@@ -195,6 +200,7 @@ impl ReadOp {
             | ReadOp::KeyHistory { bucket, .. }
             | ReadOp::Histories { bucket, .. }
             | ReadOp::Export { bucket }
+            | ReadOp::Functions { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
             ReadOp::Changes(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
@@ -226,6 +232,7 @@ impl ReadOp {
             | ReadOp::Elements { .. }
             | ReadOp::Keyspace { .. } => SCAN_PAGE_BYTES_MAX,
             ReadOp::Changes(read) | ReadOp::StoredChanges(read) => read.bytes_max,
+            ReadOp::Functions { .. } => ENTRY_BYTES_MAX,
             // These count keys, which is slow.
             ReadOp::ListBuckets { .. } | ReadOp::DescribeBucket { .. } => REPLY_BYTES_MAX,
         };

@@ -158,6 +158,11 @@ pub enum ReadOp {
         /// The number of elements to skip in the first collection.
         position: u64,
     },
+    /// Reads the functions of a bucket. Returns [`Reply::Entry`].
+    Functions {
+        /// The bucket.
+        bucket: BucketName,
+    },
     /// A read of a keyspace. Returns [`Reply::Keyspace`].
     Keyspace {
         /// The bucket.

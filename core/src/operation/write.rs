@@ -243,6 +243,13 @@ pub enum Write {
         /// Otherwise, a first part replaces the value of its key, and the bucket's default time to live applies.
         is_restore: bool,
     },
+    /// Replaces all functions of the bucket. Returns [`Reply::Put`].
+    SetFunctions {
+        /// The version that they must have, from [`ReadOp::Functions`]. 0: the bucket must have none.
+        former: Version,
+        /// Only the interpreter of tasks knows their meaning. Empty: the bucket has none afterwards.
+        functions: Bytes,
+    },
 }
 
 /// An operation of a batch. It sees the changes of the operations before it.

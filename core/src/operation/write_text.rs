@@ -26,6 +26,9 @@ impl Display for Command {
             Write::Compact { to } => write!(f, "compact {bucket} to {to:?}"),
             Write::Edits(edits) => write!(f, "{} changes of keys and collections in {bucket}", edits.steps.len()),
             Write::Load { parts, .. } => write!(f, "load {} parts of collections into {bucket}", parts.count()),
+            Write::SetFunctions { functions, .. } => {
+                write!(f, "set the functions of {bucket}: {} bytes", functions.len())
+            }
             Write::Replay { part, .. } => write!(f, "restore part {part} of the history of {bucket}"),
             Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
                 write!(f, "transaction in {bucket} with ")?;

@@ -205,8 +205,8 @@ impl Reading<'_> {
         if record.is_head {
             // A collection with a hole counts as lost.
             let key = Key::new(entry.key)?;
-            visit_parts(self.pages, &key, record, drop)?;
-            visit_parts(self.pages, &key, record, |part| {
+            visit_parts(self.pages, &key, record, self.machine.clock_ms(), drop)?;
+            visit_parts(self.pages, &key, record, self.machine.clock_ms(), |part| {
                 (self.visit)(Part { ttl_ms: entry.ttl_ms, ..part }.to_entry())
             })?;
         } else {

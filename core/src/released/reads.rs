@@ -64,6 +64,8 @@ pub enum ExtendedRead {
         range: KeyRange,
         position: u64,
     },
+    #[doc(hidden)]
+    Functions,
 }
 
 codec! {
@@ -76,6 +78,7 @@ codec! {
         5: Changes { read },
         6: Keyspace(read),
         7: Elements { range, position },
+        8: Functions,
     }
 }
 
@@ -106,6 +109,7 @@ mirror! {
         | typed::ReadOp::KeyHistory { .. }
         | typed::ReadOp::Histories { .. }
         | typed::ReadOp::Export { .. }
+        | typed::ReadOp::Functions { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
             let (bucket, extended) = ExtendedRead::split(&read).expect("it is an extended read");
@@ -154,6 +158,7 @@ impl ExtendedRead {
             }
             ExtendedRead::Histories { buckets } => typed::ReadOp::Histories { bucket, buckets, bytes_max },
             ExtendedRead::Export => typed::ReadOp::Export { bucket },
+            ExtendedRead::Functions => typed::ReadOp::Functions { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
             ExtendedRead::Elements { range, position } => typed::ReadOp::Elements { bucket, range, position },
@@ -170,6 +175,7 @@ impl ExtendedRead {
             typed::ReadOp::KeyHistory { key, before, limit, .. } => ExtendedRead::KeyHistory { key, before, limit },
             typed::ReadOp::Histories { buckets, .. } => ExtendedRead::Histories { buckets },
             typed::ReadOp::Export { .. } => ExtendedRead::Export,
+            typed::ReadOp::Functions { .. } => ExtendedRead::Functions,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),
             typed::ReadOp::Elements { range, position, .. } => ExtendedRead::Elements { range, position },

@@ -71,9 +71,14 @@ pub enum ExtendedWrite {
         parts: Vec<Part>,
         is_restore: bool,
     },
+    #[doc(hidden)]
+    SetFunctions {
+        former: Version,
+        functions: Bytes,
+    },
 }
 
-variants! { ExtendedWrite { CreateBucket, SetHistory, Compact, Replay, Transaction, Keyspace, Edits, Load } }
+variants! { ExtendedWrite { CreateBucket, SetHistory, Compact, Replay, Transaction, Keyspace, Edits, Load, SetFunctions } }
 
 mirror! { struct Command { bucket, id, write.convert() } }
 mirror! {
@@ -100,7 +105,8 @@ mirror! {
         | typed::Write::Transaction(_)
         | typed::Write::Keyspace(_)
         | typed::Write::Edits(_)
-        | typed::Write::Load { .. }) => {
+        | typed::Write::Load { .. }
+        | typed::Write::SetFunctions { .. }) => {
             let (key, value) = (Key::unchecked(Bytes::new()), write.to_tagged());
             Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false }
         }
@@ -120,6 +126,7 @@ impl From<ExtendedWrite> for typed::Write {
             ExtendedWrite::Keyspace(write) => typed::Write::Keyspace(write),
             ExtendedWrite::Edits(edits) => typed::Write::Edits(edits),
             ExtendedWrite::Load { parts, is_restore } => typed::Write::Load { parts: parts.into(), is_restore },
+            ExtendedWrite::SetFunctions { former, functions } => typed::Write::SetFunctions { former, functions },
         }
     }
 }
@@ -145,6 +152,7 @@ impl ExtendedWrite {
             typed::Write::Keyspace(write) => ExtendedWrite::Keyspace(write),
             typed::Write::Edits(edits) => ExtendedWrite::Edits(edits),
             typed::Write::Load { parts, is_restore } => ExtendedWrite::Load { parts: parts.decode()?, is_restore },
+            typed::Write::SetFunctions { former, functions } => ExtendedWrite::SetFunctions { former, functions },
             write => return Err(Error::invalid(format!("the write `{}` has no released form", write.name()))),
         })
     }

@@ -47,6 +47,7 @@ pub(super) struct EntryHeader {
     stamp: Stamp,
     format: u16,
     ends_outage: bool,
+    is_fenced: bool,
 }
 
 impl EntryHeader {
@@ -58,6 +59,7 @@ impl EntryHeader {
 
     pub(super) fn payload(self, commands: EntryBuilder) -> Vec<u8> {
         let entry = commands.in_cluster_of(self.format);
+        let entry = if self.is_fenced { entry.fenced() } else { entry };
         if self.ends_outage { entry.ending_outage() } else { entry }.finish(self.epoch, self.stamp)
     }
 }
@@ -170,7 +172,7 @@ impl Replica {
         // After a start, the system group may know the format later than this one has a leader.
         let format = turn.cluster_format.max(self.proposals.logged_format).min(turn.config.format);
         let ends_outage = self.clock.ends_outage(stamp, turn.now, &turn.config.timing);
-        Some(EntryHeader { epoch: turn.config.epoch, stamp, format, ends_outage })
+        Some(EntryHeader { epoch: turn.config.epoch, stamp, format, ends_outage, is_fenced: self.is_fenced })
     }
 
     /// Notes the stamps and formats of new entries at the end of the log.

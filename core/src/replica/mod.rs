@@ -94,6 +94,8 @@ pub(crate) struct Replica {
     reads: Reads,
     clock: GroupClock,
     stamps: ProposedStamps,
+    /// Whether a round of one of its buckets has a fence.
+    pub is_fenced: bool,
     snapshots: Snapshots,
     scrub: Scrub,
     health: StateHealth,
@@ -173,6 +175,7 @@ impl Replica {
             admission: _,
             clock: _,
             stamps: _,
+            is_fenced: _,
             health: _,
         } = self;
         let parts = [("writes", proposals.is_idle()), ("reads", reads.is_idle())];

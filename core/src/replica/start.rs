@@ -84,6 +84,7 @@ impl Replica {
             reads: Reads::new(config.node.0, seed),
             clock: GroupClock::recovered(term, stamp, now),
             stamps: ProposedStamps::default(),
+            is_fenced: false,
             snapshots: Snapshots::recovered(staged, now.mono_ms),
             scrub: Scrub::default(),
             health: if is_state_lost { StateHealth::lost(now.mono_ms) } else { StateHealth::default() },

@@ -170,6 +170,7 @@ impl Shard {
         self.advance_execution(now, has_ticked, out);
         self.send_to_leaders(now, out);
         self.form_rounds(now, out);
+        self.show_fences();
         if has_ticked {
             self.do_periodic_tasks(now, out);
         }

@@ -23,7 +23,9 @@ use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 use crate::wire::can_carry;
 use crate::wire::envelope::{Body, Envelope};
-use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
+use crate::wire::format::{
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES,
+};
 
 impl ReadOp {
     /// The peer that has the view of this scan.
@@ -239,6 +241,7 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
 /// Returns the format that a leader needs to answer a read.
 fn format_of(read: &ReadOp) -> u16 {
     match read {
+        ReadOp::Functions { .. } => FORMAT_WITH_BOUNDS,
         ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
         ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
         ReadOp::GetAt { .. }
@@ -270,6 +273,7 @@ fn for_older_leader(read: ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
     match read {
         ReadOp::Export { bucket } => scan(bucket, KeyRange::default()),
         ReadOp::Elements { bucket, range, .. } => scan(bucket, range),
+        ReadOp::Functions { .. } => ControlFlow::Break(Ok(Reply::Entry(None))),
         ReadOp::Histories { buckets, .. } => ControlFlow::Break(Ok(Reply::Histories(vec![None; buckets.len()]))),
         ReadOp::Keyspace { .. } => {
             ControlFlow::Break(Err(Error::NotReady("the leader has an older version, without keyspaces".to_owned())))

@@ -110,12 +110,20 @@ pub(super) struct DivergentDataSearch {
     /// The entries of the log that were not applied. They may have been acknowledged.
     tail: Vec<Committed>,
     sum: DivergentData,
+    clock_ms: u64,
 }
 
 impl DivergentDataSearch {
     fn begin(machine: &Machine, sum: DivergentData, tail: Vec<Committed>, writes: Option<u64>) -> DivergentDataSearch {
         let buckets = machine.buckets().iter().map(|(name, bucket)| (name.clone(), *bucket)).collect();
-        DivergentDataSearch { writes: writes.unwrap_or(u64::MAX), buckets, from: Vec::new(), tail, sum }
+        DivergentDataSearch {
+            writes: writes.unwrap_or(u64::MAX),
+            buckets,
+            from: Vec::new(),
+            tail,
+            sum,
+            clock_ms: machine.clock_ms(),
+        }
     }
 
     /// Keeps a record. If the same record is kept already, nothing is counted: after a restart, the
@@ -152,7 +160,7 @@ impl DivergentDataSearch {
                 let place = [&key.to_bytes()[..], &part.position.to_be_bytes()].concat();
                 out.changes.insert(divergent.heap(bucket.created_version).key(&place), Some(part.to_bytes()));
             };
-            self.sum.left_out += u64::from(visit_parts(pages, &key, &head, keep).is_err());
+            self.sum.left_out += u64::from(visit_parts(pages, &key, &head, self.clock_ms, keep).is_err());
         }
         Ok(())
     }

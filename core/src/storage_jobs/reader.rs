@@ -231,6 +231,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         }
         ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
+        ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
         ReadOp::Members => catalog.read_members(),
         ReadOp::GetAt { bucket, keys, at, .. } => Failure::split(catalog.get_at(store, bucket, keys, *at, clock_ms))?,
         ReadOp::KeyHistory { bucket, key, before, limit, .. } => {

@@ -124,6 +124,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::KeyHistory { .. }
         | ReadOp::Histories { .. }
         | ReadOp::Export { .. }
+        | ReadOp::Functions { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {
             let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");

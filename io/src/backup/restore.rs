@@ -27,7 +27,7 @@ use futures_lite::future::block_on;
 
 use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
-use crate::calls::{buckets, history};
+use crate::calls::{buckets, functions, history};
 use crate::embedded::{Batch, Bucket, BucketOptions};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -240,7 +240,8 @@ async fn check_buckets(node: &NodeHandle, targets: &Targets, replace: bool) -> R
             Ok(bucket)
                 if *name == BucketName::DEFAULT
                     && bucket.keys_estimate == 0
-                    && history::describe(node, name.clone()).await?.is_none() => {}
+                    && history::describe(node, name.clone()).await?.is_none()
+                    && functions::read(node, name.clone()).await?.is_none() => {}
             Ok(_) => return Err(Error::BucketExists(name.as_str().to_owned())),
             Err(error) if matches!(error.plain(), Error::BucketNotFound(_)) => {}
             Err(error) => return Err(error),
@@ -340,6 +341,11 @@ impl<'a> Restoration<'a> {
                 (Part::Collections { read_ms, parts }, Some(target)) => {
                     keys += load(node, &target.name, read_ms, parts).await?
                 }
+                (Part::Functions(code), Some(target)) => {
+                    // The bucket is new, so only an earlier attempt can have set any.
+                    let set = || functions::replace(node, target.name.clone(), None, Version(0), code.clone());
+                    repeat(PATIENCE, is_temporary, set).await?;
+                }
                 _ => writes.wait(0).await?,
             }
         }
@@ -396,11 +402,7 @@ async fn load(
 ) -> Result<u64, Error> {
     let elapsed_ms = runtime::now().wall_ms.saturating_sub(read_ms);
     let keys = parts.iter().filter(|part| !part.more && part.ttl_ms.is_none_or(|ttl_ms| ttl_ms > elapsed_ms)).count();
-    // Earlier parts may be written already, so an expired collection is completed, and then expires.
-    parts
-        .iter_mut()
-        .flat_map(|part| &mut part.ttl_ms)
-        .for_each(|ttl_ms| *ttl_ms = ttl_ms.saturating_sub(elapsed_ms).max(1));
+    parts.iter_mut().for_each(|part| part.age(elapsed_ms));
     for write in loading_writes(parts, true)? {
         let load = Operation::Write(Command { bucket: bucket.clone(), id: None, write: write.into() });
         repeat(PATIENCE, is_temporary, || node.perform(load.clone())).await?;

@@ -11,6 +11,7 @@ use drey_core::operation::BucketInfo;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
+use crate::calls::functions;
 use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -89,10 +90,11 @@ async fn write(
     send(start)?;
     for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
         let mut scan = Entries::export(node.clone(), name.clone());
-        let mut page = match scan.next_page().await {
+        let first = async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) };
+        let (mut page, functions) = match first.await {
             // It was dropped after it was listed.
-            Err(error) if is_complete && matches!(error.plain(), Error::BucketNotFound(_)) => continue,
-            page => page?,
+            Err(error) if is_complete && matches!(Error::plain(&error), Error::BucketNotFound(_)) => continue,
+            first => first?,
         };
         let version = scan.version();
         send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
@@ -102,6 +104,7 @@ async fn write(
             let waited = started.elapsed();
             page = scan.next_page().await.map_err(|error| explain(error, waited))?;
         }
+        functions.into_iter().try_for_each(|entry| send(archive.functions(&entry.value)))?;
         send(archive.end_bucket())?;
     }
     send(archive.end())

@@ -6,6 +6,8 @@
 //! [`Ask`].
 
 pub mod buckets;
+#[doc(hidden)]
+pub mod functions;
 pub mod history;
 pub mod members;
 pub mod watch;

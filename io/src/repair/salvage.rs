@@ -186,6 +186,9 @@ impl NodeFiles {
                 let salvaged = salvage(&store, &machine, &name, &mut found);
                 let unreadable = histories.add(&store, &machine, &name).err();
                 report.lost.extend(unreadable.map(|error| format!("the history of bucket {name}: {error}")));
+                report.lost.extend(
+                    machine.has_functions(&name).then(|| format!("the functions of bucket {name}: load them again")),
+                );
                 report.buckets.extend(salvaged.map(|salvaged| (name, salvaged)));
             }
             report.lost.extend(read_divergent(&store, group, &mut report.divergent, visit));

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use super::cluster::{connect, start, wait_for};
+use super::functions;
 use super::server::TIMEOUT;
 use crate::support::command_line::{CommandResult, command, finish};
 use crate::support::http;
@@ -104,6 +105,29 @@ fn every_kind_of_copy_has_all_collections() {
     std::fs::write(format!("{files}/rows.csv"), "earlier").unwrap();
     drey(&cluster, &format!("export default {files}/rows.csv")).failed(5, &["collections"]);
     assert_eq!(std::fs::read_to_string(format!("{files}/rows.csv")).unwrap(), "earlier");
+}
+
+#[test]
+fn a_backup_and_a_restart_keep_functions_and_the_times_of_fields() {
+    let ((mut cluster, mut client), files) = (single(), tempfile::tempdir().unwrap());
+    let load = format!("FUNCTION LOAD {}", functions::library("counter", functions::COUNTER));
+    run_all(&mut client, &[&load, "HSET h stays 1 long 2", "HEXPIRE h 1000 FIELDS 1 long"]);
+    cluster.kill(0);
+    cluster.start_node(0);
+    cluster.wait_until_listening(0);
+    let commands = format!(
+        "backup save {files}/backup; backup restore {files}/backup default=restored; create imported; \
+         export default {files}/rows; import imported {files}/rows; create copied; import copied redis://{}",
+        cluster.address(0),
+        files = files.path().display()
+    );
+    commands.split(';').for_each(|line| drop(drey(&cluster, line).done()));
+    let mut client = connect(&cluster, 0);
+    for (bucket, called) in [("default", ":5"), ("restored", ":5"), ("imported", "-ERR"), ("copied", "-ERR")] {
+        assert_eq!(client.request(&format!("SELECT {bucket}")), "+OK");
+        assert!(client.request("FCALL add 1 a 5").starts_with(called), "{bucket}");
+        assert_eq!(client.request("HEXPIRE h 1001 GT FIELDS 2 stays long"), ":0 :1", "{bucket}");
+    }
 }
 
 #[test]

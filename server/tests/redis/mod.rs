@@ -4,6 +4,8 @@ mod cluster;
 mod collections;
 mod commands;
 mod failover;
+mod field_expiry;
+mod functions;
 mod hostile;
 mod limits;
 mod lookalikes;

@@ -31,9 +31,11 @@ pub(crate) enum Verb {
     Pop,
     /// Reads a key, and may note what it saw. The number is the seed of its choices.
     Witness,
+    /// Lets a field expire after this number of milliseconds.
+    ExpireField,
 }
 
-const VERBS: [Verb; 5] = [Verb::Change, Verb::Refuse, Verb::Push, Verb::Pop, Verb::Witness];
+const VERBS: [Verb; 6] = [Verb::Change, Verb::Refuse, Verb::Push, Verb::Pop, Verb::Witness, Verb::ExpireField];
 
 /// The program of a task.
 #[derive(Clone, Copy, Debug)]

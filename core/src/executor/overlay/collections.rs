@@ -30,8 +30,9 @@ impl Overlay {
         let head = if self.entry(key)?.is_some() { self.head(key).cloned() } else { None };
         self.uses_collections |= head.is_some();
         let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
-        if let Some(found) = &mut found {
-            found.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
+        if let (Some(found), Some(source)) = (&mut found, &self.source) {
+            found.clock = source.clock();
+            found.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
             if self.format >= FORMAT_WITH_BUFFERS {
                 found.buffered_bytes_max =
                     Knob::BufferedEditBytes.or(BUFFERED_BYTES_MAX).saturating_sub(self.pending.bytes);
@@ -44,7 +45,8 @@ impl Overlay {
     pub fn new_collection(&self, kind: Kind) -> Result<Collection<ViewPages>, Error> {
         let source = self.source.as_ref().ok_or_else(|| Error::invalid("only a task can use collections"))?;
         let mut collection = Collection::new(kind, source.pages()?);
-        collection.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
+        collection.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
+        collection.clock = source.clock();
         Ok(collection)
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::{Overlay, Pending, Unread, WRITTEN};
 use crate::error::Error;
 use crate::executor::meter::TimeCheck;
@@ -43,6 +45,10 @@ pub trait TaskView {
     /// Returns the version of a key, which is 0 if it does not exist. Unlike [`Overlay::get`], it keeps no
     /// value in memory.
     fn current_version(&mut self, key: &Key) -> Result<Version, Unread>;
+
+    /// Returns the functions of the bucket, which are empty if it has none. They are at least as new as the
+    /// task, but no comparison covers them.
+    fn functions(&mut self) -> Result<Bytes, Unread>;
 
     /// Marks the moment to which [`TaskView::roll_back`] returns, in place of any earlier one.
     fn set_savepoint(&mut self);
@@ -86,6 +92,10 @@ impl TaskView for Overlay {
         };
         self.probed.insert(key.clone(), version);
         Ok(version)
+    }
+
+    fn functions(&mut self) -> Result<Bytes, Unread> {
+        self.source.as_mut().ok_or(Unread)?.functions()
     }
 
     fn set_savepoint(&mut self) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::Heap;
 use super::prepared::Edited;
+use crate::collection::field_expiry::Clock;
 use crate::collection::head::Head;
 use crate::collection::page::Subtree;
 use crate::collection::{Collection, Kind, Part, Summary};
@@ -21,15 +22,16 @@ use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// A collection that a write changes. Its pages are stored once, however many edits it gets.
-struct Opened {
+pub(super) struct Opened {
     store_key: Bytes,
-    head: Head,
-    unused: Vec<Subtree>,
+    pub head: Head,
+    pub unused: Vec<Subtree>,
     /// Those after the next steps, if the head has their edits already.
     summaries: VecDeque<Summary>,
     /// Whether its heap does not count it yet.
     is_new: bool,
     old_expiry_ms: Option<u64>,
+    old_sweep_ms: Option<u64>,
     expiry_ms: Option<u64>,
     /// That of the write.
     version: Version,
@@ -115,6 +117,7 @@ impl Applier<'_> {
         if opened.summaries.is_empty() {
             opened.head.repeat(&self.pages(target.data_version), edits.clone(), &mut opened.unused)?;
         }
+        opened.head.plan_sweep(&self.pages(target.data_version))?;
         self.note_event(target, &opened, event.clone())?;
         opened.summaries.pop_front();
         open.insert(key.clone(), opened);
@@ -133,6 +136,7 @@ impl Applier<'_> {
         let source = self.open(target, from, None, version)?;
         self.note_event(target, &source, "rename_from".into())?;
         self.note_change(target, &source.store_key, NewValue::Delete, version)?;
+        self.remove_sweep(target, &source.store_key, source.old_sweep_ms, source.old_expiry_ms);
         self.store_value(target, source.store_key, source.old_expiry_ms, None, Lineage::first(version));
         let replaced = self.open(target, to, Some(source.head.kind), version)?;
         let moved = Opened { head: source.head, expiry_ms: source.expiry_ms, is_new: false, ..replaced };
@@ -156,10 +160,15 @@ impl Applier<'_> {
         let mut collection = Collection::open(opened.head, self.pages(target.data_version));
         // The log has the part instead of its edits.
         collection.edit_bytes_max = usize::MAX;
-        collection.has_long_members = self.format >= FORMAT_WITH_BOUNDS;
+        collection.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
+        collection.clock = Clock::at(self.machine.clock_ms());
         collection.load(part.position, &part.elements)?;
         (opened.head, opened.unused) = (collection.head, collection.unused);
-        // It must not expire between its parts.
+        // It must not expire between its parts, and nor must all of its fields.
+        match part.more {
+            true => opened.head.sweep_ms = None,
+            false => opened.head.plan_sweep(&self.pages(target.data_version))?,
+        }
         let ttl_ms = part.ttl_ms.or(target.default_ttl_ms.filter(|_| !is_restore)).filter(|_| !part.more);
         opened.expiry_ms = self.expiry_without_default_ms(ttl_ms);
         self.note_event(target, &opened, "restore".into())?;
@@ -168,7 +177,7 @@ impl Applier<'_> {
     }
 
     /// Opens the collection at a key, or a `new` one that replaces what is there.
-    fn open(
+    pub(super) fn open(
         &mut self,
         target: &TargetBucket,
         key: &Key,
@@ -192,11 +201,12 @@ impl Applier<'_> {
             }
         };
         let (unused, is_new, old_expiry_ms) = (Vec::new(), new.is_some(), existing.expiry_ms);
-        Ok(Opened { store_key, head, unused, summaries: VecDeque::new(), is_new, old_expiry_ms, expiry_ms, version })
+        let (summaries, old_sweep_ms) = (VecDeque::new(), head.sweep_ms);
+        Ok(Opened { store_key, head, unused, summaries, is_new, old_expiry_ms, old_sweep_ms, expiry_ms, version })
     }
 
     /// Keeps a change of elements for watchers.
-    fn note_event(&mut self, target: &TargetBucket, opened: &Opened, event: Bytes) -> Result<(), Failure> {
+    pub(super) fn note_event(&mut self, target: &TargetBucket, opened: &Opened, event: Bytes) -> Result<(), Failure> {
         let Opened { store_key, head, expiry_ms, version, .. } = opened;
         let summary = opened.summaries.front().cloned().unwrap_or_else(|| head.summary());
         let key = store_key.slice(target.data.len()..);
@@ -209,8 +219,9 @@ impl Applier<'_> {
         Ok(())
     }
 
-    fn close(&mut self, target: &TargetBucket, opened: impl IntoIterator<Item = Opened>) {
-        for Opened { store_key, head, unused, is_new, old_expiry_ms, expiry_ms, version, .. } in opened {
+    pub(super) fn close(&mut self, target: &TargetBucket, opened: impl IntoIterator<Item = Opened>) {
+        for Opened { store_key, head, unused, is_new, old_expiry_ms, old_sweep_ms, expiry_ms, version, .. } in opened {
+            let sweep_ms = head.sweep_ms.filter(|_| head.exists());
             let (mut heap, prefix) =
                 (self.heap(target.data_version), self.machine.generation().heap(target.data_version));
             let collections = (heap.collections + u64::from(is_new)).saturating_sub((!head.exists()).into());
@@ -218,7 +229,9 @@ impl Applier<'_> {
                 let value = head.store(&mut heap.last_id, &mut |id, page| self.put_record(prefix.page(id), Some(page)));
                 ValueRecord { version, expiry_ms, value, is_head: true }
             });
-            self.store_value(target, store_key, old_expiry_ms, record.as_ref(), Lineage::first(version));
+            self.remove_sweep(target, &store_key, old_sweep_ms, old_expiry_ms);
+            self.store_value(target, store_key.clone(), old_expiry_ms, record.as_ref(), Lineage::first(version));
+            self.add_sweep(target, &store_key[target.data.len()..], sweep_ms);
             self.put_heap(target.data_version, Heap { collections, ..heap }, &unused);
         }
     }

@@ -47,6 +47,7 @@ impl Applier<'_> {
         {
             let unused = if is_on(Mutation::ReplacedCollectionStays) { Vec::new() } else { head.subtrees() };
             self.put_heap(target.data_version, Heap { collections: heap.collections - 1, ..heap }, &unused);
+            self.remove_sweep(target, store_key, head.sweep_ms, record.expiry_ms);
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ mod edits;
 mod garbage;
 mod prepared;
 mod scan;
+mod sweeps;
 
 use bytes::Bytes;
 
@@ -30,6 +31,7 @@ use crate::types::Version;
 pub(super) use edits::OpenCollections;
 pub(super) use prepared::Prepared;
 pub(crate) use scan::{ElementScan, visit_parts};
+pub(super) use sweeps::DueHashes;
 
 const GARBAGE: u8 = b'g';
 const PAGE: u8 = b'p';

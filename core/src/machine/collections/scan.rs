@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::StoredPages;
+use crate::collection::field_expiry::Clock;
 use crate::collection::{Collection, Pages, Part};
 use crate::error::Error;
 use crate::knobs::Knob;
@@ -73,7 +74,7 @@ impl ElementScan {
                 Some(record) => {
                     let part = Part {
                         ttl_ms,
-                        ..read_part(pages, Key::unchecked(entry.key.clone()), &record, self.position, room)?
+                        ..read_part(pages, Key::unchecked(entry.key.clone()), &record, (self.position, room), clock_ms)?
                     };
                     self.position = part.next().unwrap_or_default();
                     if part.more {
@@ -96,25 +97,29 @@ fn read_part(
     pages: impl Pages,
     key: Key,
     record: &ValueRecord,
-    position: u64,
-    bytes_max: usize,
+    (position, bytes_max): (u64, usize),
+    clock_ms: u64,
 ) -> Result<Part, Failure> {
     let head = record.head(key.as_bytes())?.expect("the caller has checked the record");
     let summary = head.summary();
-    let (elements, more) = Collection::open(head, pages).elements(position, bytes_max)?;
+    let mut collection = Collection::open(head, pages);
+    collection.clock = Clock::at(clock_ms);
+    let (elements, more) = collection.elements(position, bytes_max)?;
     Ok(Part { key, summary, version: record.version, ttl_ms: None, position, elements, more })
 }
 
-/// Visits all parts of the collection whose head this record is. They have no time to live.
+/// Visits all parts of the collection whose head this record is. Only their fields have times to live, which
+/// count from `clock_ms`.
 pub(crate) fn visit_parts(
     pages: impl Pages + Copy,
     key: &Key,
     record: &ValueRecord,
+    clock_ms: u64,
     mut visit: impl FnMut(Part),
 ) -> Result<(), Failure> {
     let mut next = Some(0);
     while let Some(position) = next {
-        let part = read_part(pages, key.clone(), record, position, SCAN_PAGE_BYTES_MAX)?;
+        let part = read_part(pages, key.clone(), record, (position, SCAN_PAGE_BYTES_MAX), clock_ms)?;
         next = part.next();
         visit(part);
     }

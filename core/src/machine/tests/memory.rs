@@ -253,6 +253,7 @@ fn worst_entries() -> Vec<Vec<Command>> {
         // These read no value.
         vec![
             create("new"),
+            extended("new", ExtendedWrite::SetFunctions { former: Version(0), functions: vec![1; VALUE_BYTES].into() }),
             create_with_history("past", None, TTL_MS),
             of_keyspace("etcd", KeyspaceWrite::Create { created_ms: 1 }),
             of_keyspace("etcd", KeyspaceWrite::Grant { id: 0, ttl_ms: TTL_MS }),
@@ -323,6 +324,7 @@ fn the_worst_entries_have_every_kind_of_write() {
             Keyspace(_),
             Edits(_),
             Load { .. },
+            SetFunctions { .. },
         );
     }
     {

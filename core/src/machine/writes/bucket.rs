@@ -111,6 +111,7 @@ impl Applier<'_> {
         let data_version = bucket.data_version();
         self.writes.insert(self.machine.generation().bucket(name), None);
         self.remove_history(name);
+        self.put_functions(name, None);
         let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);
         self.machine.buckets_mut().remove(name);

@@ -28,6 +28,7 @@ tagged! {
         5: Keyspace(write),
         EDITS: Edits(edits),
         LOAD: Load { parts, is_restore },
+        8: SetFunctions { former, functions },
     }
 }
 

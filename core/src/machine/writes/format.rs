@@ -11,8 +11,9 @@ use crate::operation::typed::{Command, Write};
 use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES,
-    FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES,
+    FORMAT_WITH_KEYSPACES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS,
+    FORMAT_WITH_RENAMES,
 };
 
 impl Command {
@@ -47,6 +48,7 @@ impl Write {
         match self {
             _ if has_large_values => FORMAT_WITH_KEYSPACES,
             Write::System(write) => write.format_needed(),
+            Write::SetFunctions { .. } => FORMAT_WITH_BOUNDS,
             Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
             Write::Keyspace(
                 KeyspaceWrite::Create { .. }

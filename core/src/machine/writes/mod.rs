@@ -174,7 +174,8 @@ impl Command {
             | Write::Transaction(_)
             | Write::Keyspace(_)
             | Write::Edits(_)
-            | Write::Load { .. }) => {
+            | Write::Load { .. }
+            | Write::SetFunctions { .. }) => {
                 extended::encode(write, out);
                 EXTENDED
             }
@@ -260,6 +261,7 @@ impl Write {
             Write::Keyspace(write) => write.validate(),
             Write::Edits(edits) => collections::validate_edits(edits),
             Write::Load { parts, .. } => collections::validate_load(parts),
+            Write::SetFunctions { functions, .. } => super::functions::validate(functions),
         }
     }
 
@@ -378,6 +380,7 @@ impl Applier<'_> {
                 Ok(Reply::Txn { succeeded: branch.succeeded, version, results: Vec::new() })
             }
             Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
+            Write::SetFunctions { former, functions } => self.set_functions(name, *former, functions),
         }
     }
 }

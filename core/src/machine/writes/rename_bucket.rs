@@ -67,9 +67,10 @@ impl Applier<'_> {
             return Err(Error::invalid("the history cannot be restored: it has no end").into());
         }
         let is_default = *to == BucketName::DEFAULT;
+        let has_only_keys = !self.machine.histories.contains_key(to) && !self.machine.with_functions.contains(to);
         if let Some(replaced) = replaced
             && !replace
-            && !(is_default && !self.machine.histories.contains_key(to) && self.is_empty(replaced.data_version())?)
+            && !(is_default && has_only_keys && self.is_empty(replaced.data_version())?)
         {
             return Err(Error::BucketExists(to.to_string()).into());
         }
@@ -83,6 +84,7 @@ impl Applier<'_> {
         self.writes.insert(self.machine.generation().bucket(name), None);
         self.machine.buckets_mut().remove(name);
         self.put_bucket(to, bucket);
+        self.move_functions(name, to)?;
         let replaced_origin = self.remove_history(to);
         if let Some(mut history) = self.detach_history(name) {
             history.skip_to(version);

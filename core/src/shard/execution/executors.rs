@@ -155,6 +155,16 @@ impl Shard {
         }
     }
 
+    /// Tells the replicas which groups have a fence, so that their entries sweep no hash.
+    pub(in crate::shard) fn show_fences(&mut self) {
+        let fenced = self.execution.executors.iter().filter(|(_, executor)| executor.fence_until_ms.is_some());
+        let groups: BTreeSet<GroupId> = fenced.map(|(name, _)| group_of(&name.bucket, self.config.groups)).collect();
+        let former = mem::replace(&mut self.execution.fenced_groups, groups);
+        for group in former.symmetric_difference(&self.execution.fenced_groups) {
+            self.replicas.get_mut(group).into_iter().for_each(|replica| replica.is_fenced = !former.contains(group));
+        }
+    }
+
     /// Lets each idle executor take the tasks that wait.
     pub(in crate::shard) fn form_rounds(&mut self, now: Tick, out: &mut Vec<Output>) {
         let can_begin = |executor: &Executor| matches!(executor.step, Step::Idle) && !executor.waiting.is_empty();

@@ -10,7 +10,7 @@ mod executors;
 mod look_ahead;
 mod sessions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crate::error::Error;
@@ -47,6 +47,7 @@ pub(super) struct Execution {
     calls: calls::Calls,
     sessions: sessions::Sessions,
     executors: BTreeMap<ExecutorName, executors::Executor>,
+    fenced_groups: BTreeSet<GroupId>,
     /// The shard's own requests, and their answers.
     purposes: BTreeMap<RequestId, Purpose>,
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
@@ -63,11 +64,12 @@ impl Execution {
 
     /// Returns its parts, and whether each holds nothing for any task.
     pub(super) fn idle_parts(&self) -> [(&'static str, bool); 5] {
-        let Execution { calls, sessions, executors, purposes, answers, finished, messages, rounds } = self;
+        let Execution { calls, sessions, executors, fenced_groups, purposes, answers, finished, messages, rounds } =
+            self;
         [
             ("calls", calls.is_idle()),
             ("ids of calls", sessions.are_idle()),
-            ("executors", executors.is_empty()),
+            ("executors", executors.is_empty() && fenced_groups.is_empty()),
             ("requests of executors", purposes.is_empty() && answers.is_empty()),
             ("rounds", finished.is_empty() && messages.is_empty() && rounds.is_empty()),
         ]

@@ -36,6 +36,7 @@ impl Command {
             "PING" | "ECHO" | "HELLO" | "AUTH" | "SELECT" | "RESET" | "QUIT" | "CLIENT" => "connection",
             "MULTI" | "EXEC" | "DISCARD" | "WATCH" | "UNWATCH" => "transactions",
             "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "SCRIPT" => "scripting",
+            "FCALL" | "FCALL_RO" | "FUNCTION" => "scripting",
             "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" | "PUBLISH" | "PUBSUB" => "pubsub",
             "SSUBSCRIBE" | "SUNSUBSCRIBE" | "SPUBLISH" => "pubsub",
             "SCAN" | "KEYS" | "RANDOMKEY" | "MOVE" => "generic",

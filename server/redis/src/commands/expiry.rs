@@ -102,7 +102,7 @@ fn ttl(found: &Option<Entry>, unit: Unit) -> Value {
 
 /// The condition for a new time to live.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct When {
+pub(super) struct When {
     /// Whether the key must have a time to live, or must not.
     has_ttl: Option<bool>,
     /// Whether the new time must be later than the old one, or earlier.
@@ -110,7 +110,7 @@ struct When {
 }
 
 impl When {
-    fn parse(options: &[Bytes]) -> Result<When, Refusal> {
+    pub(super) fn parse(options: &[Bytes]) -> Result<When, Refusal> {
         let has = |word| options.iter().any(|option| is(option, word));
         let [nx, xx, gt, lt] = ["NX", "XX", "GT", "LT"].map(has);
         if let Some(unknown) =
@@ -130,7 +130,7 @@ impl When {
 
     /// Returns whether a key with this time to live gets the new one. A key that does not expire
     /// counts as the one that lives longest.
-    fn allows(self, before_ms: Option<u64>, ttl_ms: u64) -> bool {
+    pub(super) fn allows(self, before_ms: Option<u64>, ttl_ms: u64) -> bool {
         let is_later = before_ms.is_some_and(|before_ms| ttl_ms > before_ms);
         let is_earlier = before_ms.is_none_or(|before_ms| ttl_ms < before_ms);
         self.has_ttl.is_none_or(|has_ttl| has_ttl == before_ms.is_some())

@@ -57,7 +57,7 @@ pub(crate) use unsupported::refuse_unknown;
 pub(crate) use wait::Wait;
 
 /// The version of Redis with the same commands. Clients use it to decide which commands they send.
-pub(crate) const REDIS_VERSION: &str = "7.2.0";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// A command.
 #[derive(Debug)]
@@ -268,6 +268,11 @@ impl Command {
     /// Returns whether the command changes keys.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self.action, Action::Plan(_) | Action::Update(_) | Action::Script)
+    }
+
+    /// Returns whether the command is an [`Action::Script`] whose code the bucket has.
+    pub(crate) fn calls_function(&self) -> bool {
+        matches!(self.name, "FCALL" | "FCALL_RO")
     }
 
     /// Returns whether the command takes something out of a bucket, or hands it to a worker.

@@ -141,6 +141,19 @@ pub(super) static COMMANDS: &[Command] = &[
     script("EVAL_RO", "script numkeys [key ...] [arg ...]", "7.0.0", "Runs a script that must not write."),
     script("EVALSHA_RO", "sha1 numkeys [key ...] [arg ...]", "7.0.0", "Runs a known script that must not write."),
     session("SCRIPT", "subcommand [argument ...]", "2.6.0", "Manages scripts: LOAD, EXISTS, FLUSH, KILL."),
+    script(
+        "FCALL",
+        "function numkeys [key ...] [arg ...]",
+        "7.0.0",
+        "Runs a function of the bucket as one transaction.",
+    ),
+    script("FCALL_RO", "function numkeys [key ...] [arg ...]", "7.0.0", "Runs a function with the flag no-writes."),
+    session(
+        "FUNCTION",
+        "subcommand [argument ...]",
+        "7.0.0",
+        "Manages the functions of the bucket: LOAD, LIST, DELETE, FLUSH, DUMP, RESTORE, STATS, KILL.",
+    ),
 ];
 
 /// `TIME`.

@@ -22,7 +22,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("LATENCY MONITOR SLOWLOG", CALLS),
     ("CONFIG|REWRITE", SETTINGS),
     ("CONFIG|RESETSTAT", "its counters only grow, and `drey stat` shows their rates"),
-    ("FUNCTION FCALL FCALL_RO", "send the code with EVAL"),
     ("SCRIPT|DEBUG", "let the script return what you want to see"),
     ("CLIENT|PAUSE CLIENT|UNPAUSE", "a node that stops hands its clients over by itself"),
     ("MEMORY|DOCTOR MEMORY|MALLOC-STATS MEMORY|PURGE MEMORY|STATS", "`drey node` shows the memory"),

@@ -7,6 +7,7 @@
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`batch`] runs commands on keys, [`keyspace`] those on whole buckets, and [`moves`] those on two;
 //! - [`task`] brings commands to their bucket's executor, and [`blocking`] lets them wait for elements;
+//! - `functions` manages the libraries of a bucket;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
 //! - [`tracking`] invalidates the copies that a client keeps of keys;
 //! - [`topology`] tells clients which node to use;
@@ -15,6 +16,8 @@
 mod batch;
 mod blocking;
 mod clients;
+#[cfg(feature = "scripts")]
+mod functions;
 mod info;
 mod keyspace;
 mod moves;

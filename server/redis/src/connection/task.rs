@@ -132,7 +132,7 @@ fn line_of(
     let Invocation { command, arguments } = invocation;
     let mut line =
         Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), refusal: None };
-    if matches!(command.action, Action::Script) {
+    if matches!(command.action, Action::Script) && !command.calls_function() {
         match script::resolve(call, command.name, arguments) {
             Ok((name, source)) => {
                 line.arguments[0] = name;

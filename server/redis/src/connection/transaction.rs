@@ -58,8 +58,19 @@ impl Transaction {
     }
 
     fn try_queue(&mut self, client: &Client, Invocation { command, arguments }: Invocation<'_>) -> Result<(), Refusal> {
-        const NOT_ALLOWED: [&str; 10] =
-            ["SELECT", "SCAN", "KEYS", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "HELLO", "SCRIPT", "MOVE"];
+        const NOT_ALLOWED: [&str; 11] = [
+            "SELECT",
+            "SCAN",
+            "KEYS",
+            "RANDOMKEY",
+            "DBSIZE",
+            "FLUSHDB",
+            "FLUSHALL",
+            "HELLO",
+            "SCRIPT",
+            "FUNCTION",
+            "MOVE",
+        ];
         let has_effects_at_once =
             command.name == "CLIENT" && ["KILL", "UNBLOCK", "REPLY"].iter().any(|name| is(&arguments[0], name));
         if NOT_ALLOWED.contains(&command.name) || has_effects_at_once || subscriptions::is_about(command) {

@@ -33,7 +33,7 @@ use prost::Message;
 use crate::commands::{Action, Command, Stop, Wait, key};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
-use context::Context;
+pub(crate) use context::Context;
 use program::{Line, Program, Reply, Report, Watch};
 use script::Sources;
 use time_limit::TimeLimit;
@@ -52,7 +52,10 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
     let Some(commands) = program.lines.iter().map(supported).collect::<Option<Vec<_>>>() else {
         return Outcome::Unsupported;
     };
-    let scripts = commands.iter().zip(&program.lines).filter(|(command, line)| is_script(command, line));
+    let scripts = commands
+        .iter()
+        .zip(&program.lines)
+        .filter(|(command, line)| is_script(command, line) && !command.calls_function());
     let Some(sources) = Sources::find(task.owner, scripts.map(|(_, line)| &line.arguments[0]), &program.sources) else {
         return Outcome::Replied(Report { lacks_source: true, ..Report::default() }.encode_to_vec().into());
     };
@@ -184,7 +187,7 @@ fn run_line(
     let reply = match &line.refusal {
         Some(refusal) => Err(Refusal::of_text(refusal.clone()).into()),
         None if is_script(command, line) => {
-            script::run(command.name, &line.arguments, sources, context, view).map_err(Stop::from)
+            script::run(command, &line.arguments, sources, context, view).map_err(Stop::from)
         }
         None => context.run(command, &line.arguments, view),
     };

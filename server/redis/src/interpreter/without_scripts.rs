@@ -5,11 +5,12 @@ use drey_core::Error;
 use drey_core::operation::Owner;
 use drey_service::{Call, Overlay};
 
+use crate::commands::Command;
 use crate::interpreter::context::Context;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
-const NO_SCRIPTS: &str = "this drey was built without the feature `scripts`";
+pub(crate) const NO_SCRIPTS: &str = "this drey was built without the feature `scripts`";
 
 pub(crate) struct Sources;
 
@@ -23,7 +24,7 @@ pub(crate) fn resolve(_: &Call, _: &str, _: &[Bytes]) -> Result<(Bytes, Bytes), 
     Err(Refusal::limit(NO_SCRIPTS))
 }
 
-pub(crate) fn run(_: &str, _: &[Bytes], _: &Sources, _: &mut Context, _: &mut Overlay) -> Result<Value, Refusal> {
+pub(crate) fn run(_: &Command, _: &[Bytes], _: &Sources, _: &mut Context, _: &mut Overlay) -> Result<Value, Refusal> {
     Err(Refusal::limit(NO_SCRIPTS))
 }
 

@@ -16,7 +16,7 @@ const COLLECTIONS: &[(&str, Kind, &[&str])] = &[
     ("zset", Kind::SortedSet, &["b -1", "a 0.5"]),
 ];
 
-fn part(name: &str, kind: Kind, elements: &[&str]) -> Part {
+pub(super) fn part(name: &str, kind: Kind, elements: &[&str]) -> Part {
     let element = |text: &&str| text.split(' ').map(|string| string.to_owned().into()).collect::<Element>();
     Part::new(key(name), kind, elements.iter().map(element).collect())
 }
@@ -49,7 +49,7 @@ pub(super) fn collections(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 }
 
 /// Loads parts into a new bucket.
-fn load(client: &mut DrillClient<'_>, parts: Vec<Part>) -> Result<(), Stop> {
+pub(super) fn load(client: &mut DrillClient<'_>, parts: Vec<Part>) -> Result<(), Stop> {
     client.use_new_bucket();
     client.create(None, None)?;
     let writes = parts.iter().try_for_each(Part::check).and_then(|()| loading_writes(parts, true));
@@ -57,7 +57,7 @@ fn load(client: &mut DrillClient<'_>, parts: Vec<Part>) -> Result<(), Stop> {
     writes.into_iter().try_for_each(|write| client.succeeds(client.write(write)).map(drop))
 }
 
-fn archived_parts(client: &mut DrillClient<'_>) -> Result<Vec<Part>, Stop> {
+pub(super) fn archived_parts(client: &mut DrillClient<'_>) -> Result<Vec<Part>, Stop> {
     let parts = archive(client)?.into_iter().filter_map(|part| match part {
         archive::Part::Collections { parts, .. } => Some(parts),
         _ => None,
@@ -73,6 +73,7 @@ fn mistakes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         after_gap,
         part("list", Kind::Set, &["z"]),
         part("hash", Kind::Hash, &["z"]),
+        part("hash", Kind::Hash, &["z 1 0"]),
         part("zset", Kind::SortedSet, &["z NaN"]),
         part("bitmap", Kind::Bitmap, &[&format!("{BITMAP_BYTES_MAX} z")]),
         part("zstream", Kind::Stream, &["consumer others z 1 1"]),

@@ -3,6 +3,8 @@
 
 mod archives;
 mod collections;
+mod fields;
+mod functions;
 mod histories;
 mod keyspaces;
 
@@ -13,5 +15,7 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     histories::histories(client)?;
     keyspaces::keyspaces(client)?;
     collections::collections(client)?;
-    cached_replies::owners(client)
+    cached_replies::owners(client)?;
+    functions::functions(client)?;
+    fields::fields(client)
 }

@@ -16,6 +16,7 @@ use crate::checkers::waiters::Blocked;
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::workloads::collections::fields;
 use crate::workloads::programs::{self, Program, Verb};
 use crate::workloads::{collections, queues, witnesses};
 use crate::world::shared::Shared;
@@ -132,6 +133,7 @@ impl Interpreter for Tasks {
                 Verb::Change | Verb::Refuse => self.collections.run(program, view),
                 Verb::Push | Verb::Pop => queues::run(program, task, view, self.blocked.entry(self.term).or_default()),
                 Verb::Witness => self.witnesses.run(program, view),
+                Verb::ExpireField => fields::run(program, view),
             };
             return programs::outcome(result, view);
         }

@@ -3,6 +3,7 @@
 //! has their model.
 
 mod copies;
+pub(crate) mod fields;
 mod pair;
 mod reads;
 pub(crate) mod tasks;

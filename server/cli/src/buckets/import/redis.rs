@@ -11,7 +11,7 @@ use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
 use drey_core::printable::printable;
 use drey_rows::{Notes, Row};
-use drey_service::collections::{Kind, Part};
+use drey_service::collections::{Element, Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
 
 use super::redis_collection::Reading;
@@ -36,6 +36,8 @@ pub(super) struct Redis {
     keys: VecDeque<(Bytes, usize)>,
     collections: Vec<Reading>,
     rows: VecDeque<Row>,
+    /// False for a Redis before 7.4.
+    may_expire_fields: bool,
     fetched_at: Instant,
     notes: Notes,
 }
@@ -49,8 +51,17 @@ impl Redis {
             Failure::new(Exit::Unavailable, format!("cannot connect to Redis at {}", url.address), why, next).or(USAGE)
         })?;
         let (keys, collections, rows, notes) = Default::default();
-        let mut redis =
-            Redis { url, stream, cursor: Some("0".into()), keys, collections, rows, fetched_at: Instant::now(), notes };
+        let mut redis = Redis {
+            url,
+            stream,
+            cursor: Some("0".into()),
+            keys,
+            collections,
+            rows,
+            may_expire_fields: true,
+            fetched_at: Instant::now(),
+            notes,
+        };
         if !redis.url.login.is_empty() {
             redis.ask([vec!["AUTH".into()], redis.url.login.clone()].concat())?;
         }
@@ -132,8 +143,11 @@ impl Redis {
     fn fetch_elements(&mut self, mut reading: Reading) -> Result<(), Failure> {
         let (Some(command), key) = (reading.command(), reading.key.as_bytes().clone()) else { return Ok(()) };
         self.stream.send([command, vec!["PTTL".into(), key.clone()]]).map_err(|error| self.lost(&error))?;
-        let parts = reading.take(&self.receive()?).map(|elements| reading.parts(elements));
-        let ttl = self.receive()?;
+        let (mut elements, ttl) = (reading.take(&self.receive()?), self.receive()?);
+        if let Some(fields) = elements.as_mut().filter(|fields| reading.kind == Kind::Hash && !fields.is_empty()) {
+            self.add_times_to_live(&key, fields)?;
+        }
+        let parts = elements.map(|elements| reading.parts(elements));
         self.fetched_at = Instant::now();
         let why = match (parts, ttl) {
             (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => TOO_LARGE,
@@ -146,6 +160,28 @@ impl Redis {
         };
         self.notes.count(why, 1);
         reading.abandon().into_iter().for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
+        Ok(())
+    }
+
+    /// Completes the fields of a hash that expire. One that has expired meanwhile gets a last millisecond.
+    fn add_times_to_live(&mut self, key: &Bytes, fields: &mut [Element]) -> Result<(), Failure> {
+        if !self.may_expire_fields {
+            return Ok(());
+        }
+        let start = ["HPTTL".into(), key.clone(), "FIELDS".into(), fields.len().to_string().into()];
+        let command: Vec<Bytes> = start.into_iter().chain(fields.iter().map(|field| field[0].clone())).collect();
+        self.stream.send([command]).map_err(|error| self.lost(&error))?;
+        match self.stream.receive().map_err(|error| self.lost(&error))? {
+            Array(times) => {
+                for (field, time) in fields.iter_mut().zip(times) {
+                    if let Integer(ttl_ms @ (-2 | 0..)) = time {
+                        field.push(ttl_ms.clamp(1, TTL_MS_MAX as i64).to_string().into());
+                    }
+                }
+            }
+            OwnedFrame::Error(error) if error.starts_with("ERR unknown command") => self.may_expire_fields = false,
+            _ => self.notes.count("parts of hashes without the times to live of their fields, as HPTTL has failed", 1),
+        }
         Ok(())
     }
 

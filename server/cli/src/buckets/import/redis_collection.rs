@@ -25,7 +25,7 @@ enum Step {
 
 pub(super) struct Reading {
     pub key: Key,
-    kind: Kind,
+    pub kind: Kind,
     steps: VecDeque<Step>,
     position: u64,
 }

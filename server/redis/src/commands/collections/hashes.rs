@@ -3,11 +3,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_core::collection::internal::FieldExpiry;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 
 use super::arguments::float;
-use super::{Answer, browse, length, number, open, query, update};
+use super::{Answer, browse, length, number, open, open_by_rank, query, update};
 use crate::commands::numbers::sum_text;
 use crate::commands::{Command, Stop, integer};
 use crate::refusal::Refusal;
@@ -79,13 +80,13 @@ fn get_many(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 fn all(arguments: &[Bytes], view: &mut Overlay) -> Result<impl Iterator<Item = (Value, Value)>, Stop> {
-    let cells = open(view, &arguments[0], Kind::Hash)?.cells(0..u64::MAX)?;
+    let cells = open_by_rank(view, &arguments[0], Kind::Hash)?.cells(0..u64::MAX)?;
     Ok(cells.into_iter().map(|cell| (Value::Bytes(cell.key), Value::Bytes(cell.value))))
 }
 
 /// Unlike [`all`], it works with values of any size.
 fn fields(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    let (hash, mut fields) = (open(view, &arguments[0], Kind::Hash)?, Vec::new());
+    let (hash, mut fields) = (open_by_rank(view, &arguments[0], Kind::Hash)?, Vec::new());
     check_count(hash.len())?;
     hash.visit(0..hash.len(), false, |_, cell| {
         fields.push(Value::Bytes(cell.key.clone()));
@@ -112,7 +113,7 @@ fn increment(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let before = hash.get(&arguments[1])?.map_or(Ok(0), |value| integer(&value));
     let before = before.map_err(|_| Refusal::new("ERR hash value is not an integer"))?;
     let sum = before.checked_add(by).ok_or(Refusal::OVERFLOW)?;
-    hash.set(arguments[1].clone(), sum.to_string().into())?;
+    hash.replace_field(arguments[1].clone(), sum.to_string().into())?;
     hash.save(view, "hincrby").map(|()| Value::Integer(sum))
 }
 
@@ -122,6 +123,6 @@ fn increment_float(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let mut hash = open(view, &arguments[0], Kind::Hash)?;
     let before = hash.get(&arguments[1])?.map_or(Ok(0.0), |value| float(&value));
     let sum = sum_text(before.map_err(|_| Refusal::new("ERR hash value is not a float"))? + by)?;
-    hash.set(arguments[1].clone(), sum.clone())?;
+    hash.replace_field(arguments[1].clone(), sum.clone())?;
     hash.save(view, "hincrbyfloat").map(|()| Value::Bytes(sum))
 }

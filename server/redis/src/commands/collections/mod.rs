@@ -10,6 +10,7 @@ mod bitmaps;
 mod browse;
 mod consumer_groups;
 mod deliveries;
+mod field_expiry;
 mod geo;
 mod hashes;
 mod lists;
@@ -27,6 +28,7 @@ pub(super) mod text;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
+use drey_core::collection::internal::FieldExpiry;
 use drey_core::executor::ViewPages;
 use drey_core::name::Key;
 use drey_service::Overlay;
@@ -39,6 +41,7 @@ use crate::value::Value;
 /// The tables of commands, each with its group in the help of Redis.
 pub(super) static GROUPS: &[(&str, &[Command])] = &[
     ("hash", hashes::COMMANDS),
+    ("hash", field_expiry::COMMANDS),
     ("list", lists::COMMANDS),
     ("set", sets::COMMANDS),
     ("sorted-set", sorted_sets::COMMANDS),
@@ -116,6 +119,12 @@ fn open(view: &mut Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
     open_any(view, name, &[kind])
 }
 
+/// Opens a collection whose elements are only read, by their ranks.
+fn open_by_rank(view: &mut Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
+    let mut found = open(view, name, kind)?;
+    Ok(found.drop_expired().map(|()| found)?)
+}
+
 fn open_any(view: &mut Overlay, name: &Bytes, kinds: &[Kind]) -> Result<Open, Stop> {
     let key = key(name)?;
     match view.collection(&key)? {
@@ -131,7 +140,7 @@ fn create(view: &Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
 }
 
 fn length(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Answer {
-    Ok(number(open(view, &arguments[0], kind)?.len()))
+    Ok(number(open(view, &arguments[0], kind)?.live_len()?))
 }
 
 /// Removes the fields or members that follow the key.
@@ -146,8 +155,12 @@ fn remove_members(arguments: &[Bytes], view: &mut Overlay, kind: Kind, event: &'
 
 /// Copies a collection. Returns whether `from` has one.
 pub(super) fn copy(view: &mut Overlay, from: &Key, to: &Key) -> Result<bool, Stop> {
-    let Some(source) = view.collection(from)? else { return Ok(false) };
+    let Some(mut source) = view.collection(from)? else { return Ok(false) };
     check_count(source.len())?;
+    source.drop_expired()?;
+    if source.kind() == Kind::Hash && source.is_empty() {
+        view.delete(to)?;
+    }
     let mut target = create(view, to.as_bytes(), source.kind())?;
     // In parts, so that a copy that is too large stops early.
     let (mut position, mut has_more) = (0, true);

@@ -90,6 +90,10 @@ impl Read<'_> {
             (b"$", Some(_)) => Err(LAST_IN_GROUP.into()),
             (b">", None) => Err(NEW_WITHOUT_GROUP.into()),
             (b"$", None) => Ok(Some(stream.state()?.last_id)),
+            (b"+", None) => {
+                let last = stream.stored_entries(stream.len().saturating_sub(1)..stream.len())?.pop();
+                Ok(Some(last.map_or(Id(0), |(Id(id), _)| Id(id.saturating_sub(1)))))
+            }
             (b">", Some(_)) => Ok(None),
             (id, _) => Ok(Some(parse_id(id)?)),
         }

@@ -335,6 +335,13 @@ impl Session {
             .map(|()| Value::OK),
             "SELECT" => self.select(call, &arguments[0]).await,
             "SCRIPT" => script::manage(call, &arguments[0], &arguments[1..], async || kill_scripts(call).await).await,
+            "FUNCTION" if is(&arguments[0], "KILL") => {
+                script::manage(call, &arguments[0], &arguments[1..], async || kill_scripts(call).await).await
+            }
+            #[cfg(feature = "scripts")]
+            "FUNCTION" => super::functions::manage(call, &self.bucket, &arguments[0], &arguments[1..]).await,
+            #[cfg(not(feature = "scripts"))]
+            "FUNCTION" => Err(Refusal::limit(script::NO_SCRIPTS)),
             "PUBLISH" | "SPUBLISH" => {
                 Ok(publish::publish(call, &self.bucket, Space::of_command(command.name), arguments).await.remove(0))
             }

@@ -52,6 +52,8 @@ pub(super) struct Execution {
     pub stopped: Option<Refusal>,
     /// Whether the error that is being raised is that of a limit.
     pub has_met_limit: bool,
+    /// Whether a library is registering its functions.
+    pub is_loading: bool,
     is_read_only: bool,
     /// None between two scripts.
     time_limit: Option<TimeLimit>,
@@ -124,6 +126,9 @@ impl Execution {
     }
 
     fn run_command(&mut self, strings: &[Bytes]) -> Result<Value, Stop> {
+        if self.is_loading {
+            return Err(Refusal::new("ERR a library cannot call commands while it is loaded").into());
+        }
         let Some((name, arguments)) = strings.split_first() else {
             return Err(Refusal::new("ERR Please specify at least one argument for this redis.call()").into());
         };

@@ -15,7 +15,7 @@ use super::codecs::{self, json, msgpack, structs};
 use super::compiler::compile;
 use super::execution::{Execution, MEMORY_BYTES_MAX};
 use super::memory::{self, KEPT_BYTES_MAX};
-use super::{Check, Name, Script, replies, sha1_hex, steps};
+use super::{Check, Name, Script, Start, replies, sha1_hex, steps};
 use crate::interpreter::context::Context;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
@@ -58,6 +58,8 @@ pub(super) fn run(script: &Script<'_>, context: &mut Context, view: &mut Overlay
 struct Interpreter {
     lua: Lua,
     execute: Function,
+    /// Makes a script of a library.
+    of_library: Function,
     compiled: HashMap<Name, Function>,
     execution: Rc<RefCell<Execution>>,
     /// Whether a script may have left something behind.
@@ -79,11 +81,12 @@ impl Interpreter {
         load("=library", include_str!("library.lua")).call::<()>((find, meet_limit))?;
         let (execute, metatable) =
             load("=prelude", include_str!("prelude.lua")).call(host(&lua, &execution, &is_retired)?)?;
+        let of_library = load("=libraries", include_str!("libraries.lua")).call(loading_flag(&lua, &execution)?)?;
         steps::install(&lua)?;
         // This freezes the libraries, and makes a table for the variables of scripts.
         lua.sandbox(true)?;
         lua.globals().set_metatable(metatable)?;
-        Ok(Interpreter { lua, execute, compiled: HashMap::new(), execution, is_retired })
+        Ok(Interpreter { lua, execute, of_library, compiled: HashMap::new(), execution, is_retired })
     }
 
     /// An error means that the script is stopped.
@@ -107,7 +110,15 @@ impl Interpreter {
             memory::convert(lua, bytes, || lua.create_sequence_from(strings.iter().map(LuaString::wrap)))
         };
         let seed = RandomState::new().hash_one(()) as i32;
-        let inputs = (&*function, lua.globals(), strings(script.keys)?, strings(script.arguments)?, seed);
+        let (keys, arguments) = (strings(script.keys)?, strings(script.arguments)?);
+        let of_library = match script.start {
+            Start::Body => None,
+            Start::Function(name) => {
+                Some(self.of_library.call((&*function, LuaString::wrap(name), &keys, &arguments))?)
+            }
+            Start::Listing => Some(self.of_library.call(&*function)?),
+        };
+        let inputs = (of_library.as_ref().unwrap_or(function), lua.globals(), keys, arguments, seed);
         let (result, error): (mlua::Value, Option<LuaString>) = self.execute.call(inputs)?;
         if let Some(error) = error.map(|error| error.to_string_lossy()) {
             let first_line = error.lines().next().unwrap_or_default();
@@ -148,6 +159,15 @@ fn host(lua: &Lua, execution: &Rc<RefCell<Execution>>, is_retired: &Rc<Cell<bool
         lua.create_function(move |_, ()| Ok(retired.replace(true)))?,
         lua.create_function(use_resp3)?,
         crate::commands::REDIS_VERSION,
+    ))
+}
+
+/// Returns the arguments of `libraries.lua`.
+fn loading_flag(lua: &Lua, execution: &Rc<RefCell<Execution>>) -> mlua::Result<(Function, Function)> {
+    let [set, read] = [execution; 2].map(Rc::clone);
+    Ok((
+        lua.create_function(move |_, is_loading| Ok(mem::replace(&mut set.borrow_mut().is_loading, is_loading)))?,
+        lua.create_function(move |_, ()| Ok(read.borrow().is_loading))?,
     ))
 }
 

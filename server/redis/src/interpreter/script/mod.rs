@@ -2,6 +2,7 @@
 //!
 //! - [`compiler`] checks sources, [`lua`] is the interpreter, and [`execution`] the state of a running
 //!   script;
+//! - [`libraries`] and `libraries.lua` have the functions that a bucket stores;
 //! - [`steps`] and `library.lua` keep a script within its time, and [`memory`] within its space;
 //! - [`shebang`], [`numbers`], [`replies`], [`codecs`], `packages.lua` and `prelude.lua` give it
 //!   what it finds in Redis.
@@ -9,6 +10,7 @@
 mod codecs;
 mod compiler;
 mod execution;
+pub(crate) mod libraries;
 mod lua;
 mod memory;
 mod numbers;
@@ -26,7 +28,7 @@ use drey_io::internal::MemoryPlan;
 use drey_service::{Backend, Call, Overlay};
 use sha1::{Digest, Sha1};
 
-use crate::commands::{count_of_keys, is};
+use crate::commands::{Command, count_of_keys, is};
 use crate::interpreter::context::Context;
 use crate::refusal::Refusal;
 use crate::shared_cache::SharedCache;
@@ -35,6 +37,7 @@ pub(crate) use execution::kill;
 use shebang::Shebang;
 
 const UNKNOWN: Refusal = Refusal::new("NOSCRIPT No matching script. Please use EVAL.");
+const WRITES_IN_READ_ONLY: Refusal = Refusal::new("ERR Can not execute a script with write flag using *_ro command.");
 
 /// The maximum number of scripts that a process remembers, and their maximum total size.
 const SCRIPTS_MAX: usize = 1_000;
@@ -53,9 +56,20 @@ type Check<'a> = &'a dyn Fn() -> mlua::Result<()>;
 struct Script<'a> {
     name: Name,
     body: &'a [u8],
+    start: Start<'a>,
     is_read_only: bool,
     keys: &'a [Bytes],
     arguments: &'a [Bytes],
+}
+
+/// What runs of a script.
+#[derive(Clone, Copy)]
+enum Start<'a> {
+    Body,
+    /// The body is a library, and registers a function with this name.
+    Function(&'a [u8]),
+    /// The body is a library. The reply lists its functions.
+    Listing,
 }
 
 /// The scripts of a task. The cache may forget them while it runs.
@@ -86,22 +100,25 @@ pub(crate) fn resolve(call: &Call, command: &str, arguments: &[Bytes]) -> Result
     Ok((Bytes::copy_from_slice(&name), source))
 }
 
-/// Runs the script that the first argument names.
+/// Runs the script or the function that the first argument names.
 pub(crate) fn run(
-    command: &str,
+    command: &Command,
     arguments: &[Bytes],
     sources: &Sources,
     context: &mut Context,
     view: &mut Overlay,
 ) -> Result<Value, Refusal> {
+    if command.calls_function() {
+        return libraries::call(command.name, arguments, context, view);
+    }
     let (&name, source) = sources.0.get_key_value(&arguments[0][..]).ok_or(UNKNOWN)?;
     let (keys, arguments) = arguments[2..].split_at(count_of_keys(arguments)?);
     let Shebang { writes, body } = Shebang::of(source)?;
-    let is_read_only = command.ends_with("_RO") || writes == Some(false);
+    let is_read_only = command.name.ends_with("_RO") || writes == Some(false);
     if is_read_only && writes == Some(true) {
-        return Err(Refusal::new("ERR Can not execute a script with write flag using *_ro command."));
+        return Err(WRITES_IN_READ_ONLY);
     }
-    lua::run(&Script { name, body, is_read_only, keys, arguments }, context, view)
+    lua::run(&Script { name, body, start: Start::Body, is_read_only, keys, arguments }, context, view)
 }
 
 /// `SCRIPT`. `kill_on_all_nodes` stops the slow scripts of the caller, and returns their number.

@@ -2,7 +2,7 @@
 
 import { get } from "../parts/api.js";
 import { h, render } from "../parts/dom.js";
-import { bytes, count, counted } from "../parts/format.js";
+import { bytes, count, counted, duration } from "../parts/format.js";
 import { showError } from "../parts/problem.js";
 import { bytesOf, encode, printable } from "./keys.js";
 
@@ -32,6 +32,7 @@ function stringText(data) {
 function elementCells(type, strings, index) {
   const [first, ...rest] = strings.slice(0, 1 + SHOWN_STRINGS).map(stringText);
   if (type === "list") return [String(index), first];
+  if (type === "hash" && rest.length > 1) return [first, rest[0], duration(Number(rest[1]))];
   if (type !== "stream") return [first, ...rest];
   // After its entries, a stream has rows about its groups.
   const text = /^\d/.test(first) ? rest.map((one, at) => one + (at % 2 ? "\n" : ": ")).join("") : rest.join("  ");
@@ -55,7 +56,9 @@ export function showElements(container, { bucket, key, signal }) {
     const end = position + elements.length;
     const button = (label, isPossible, turn) =>
       h("button", { class: "small", disabled: !isPossible, onclick: () => turn() && refresh() }, label);
-    const row = (tag, cells) => h("tr", {}, ...cells.map((cell) => h(tag, {}, cell)));
+    const expires = type === "hash" && elements.some((strings) => strings.length > 2);
+    const columns = expires ? [...COLUMNS.hash, "Expires in"] : COLUMNS[type];
+    const row = (tag, cells) => h("tr", {}, ...columns.map((_, at) => h(tag, {}, cells[at] ?? "")));
     const rows = elements.map((strings, at) => row("td", elementCells(type, strings, position + at)));
     render(
       container,
@@ -70,7 +73,7 @@ export function showElements(container, { bucket, key, signal }) {
       h(
         "table",
         { class: "elements", "aria-label": "Elements" },
-        h("thead", {}, row("th", COLUMNS[type])),
+        h("thead", {}, row("th", columns)),
         h("tbody", { class: "mono" }, rows),
       ),
     );
