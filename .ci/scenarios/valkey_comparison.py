@@ -13,7 +13,7 @@ from harness import check, note, run_scenario
 from resp import Connection
 from script_failover import NEEDS_EXECUTOR, wait_until
 from valkey_collections import compare_collections
-from valkey_table import compare_sketches, compare_table
+from valkey_table import compare_functions, compare_sketches, compare_table
 
 # A word in braces stands for one of these.
 CHOICES = {
@@ -121,7 +121,7 @@ def script(cleanup, directory, arguments):
         for request, of_valkey, of_drey in differences[:25]:
             note(f"{request!r:.500}\n  Valkey: {of_valkey!r:.300}\n  drey:   {of_drey!r:.300}")
         check(not differences, f"RESP{version}: {len(differences)} of {count} replies differ")
-    for compare in (compare_table, compare_sketches):
+    for compare in (compare_table, compare_sketches, compare_functions):
         compare(Connection(f"127.0.0.1:{port}"), Connection(addresses[0]))
     compare_collections([f"127.0.0.1:{port}", *addresses], arguments.seed)
 

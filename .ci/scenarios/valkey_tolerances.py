@@ -20,8 +20,6 @@ TIME_FIELDS = {b"idle", b"inactive", b"seen-time", b"active-time"}
 PLAIN_EVENTS = {b"setbit": b"set", b"setrange": b"set", b"append": b"set", b"incrby": b"set", b"expired": b"del",
                 b"pfadd": b"set"}
 LEFT_OUT = [
-    # This id is newer than Redis 7.2.
-    rb"^XREAD.* \+( |$)",
     # drey reads a timeout as a float of 64 bits.
     rb"^B[LRZ].* 1E-400",
     # Valkey skips spaces before an id or a cursor.
@@ -146,6 +144,8 @@ def normalized(command: Command, reply: Reply, in_script: bool) -> Reply:
             return kind, re.sub(rb"^\d{13}-", b"now-", content)
         case [b"TTL", _]:
             return any_time(reply)
+        case [b"HTTL" | b"HPTTL" | b"HEXPIRETIME" | b"HPEXPIRETIME", *_]:
+            return kind, [any_time(item) for item in content]
         case [b"XPENDING", _, _, _, *_]:
             return deliveries(reply)
         case [b"XINFO", *_]:
@@ -166,6 +166,9 @@ def events_agree(command: Command, of_valkey: list[Event], of_drey: list[Event],
         # Plain changes of several keys come in the order of the keys.
         case [b"DEL" | b"MSETNX", *_]:
             return set(expected) == set(of_drey)
+        # A time in the past deletes fields, with the event of Redis.
+        case [b"HEXPIRE", key, b"0", *_] if expected:
+            return of_drey == [(b"hdel", key), *expected[1:]]
         # A trim that removes nothing sends nothing.
         case [b"LTRIM", *_] if not has_shrunk:
             return not of_drey
