@@ -18,6 +18,8 @@ FILES = [
     "test_commands.py",
     "test_pipeline.py",
     "test_scripting.py",
+    "test_function.py",
+    "test_hash.py",
     "test_lock.py",
     "test_encoding.py",
     "test_connection.py",

@@ -10,7 +10,8 @@ use std::ops::{ControlFlow, Range};
 use bytes::{Buf, Bytes};
 
 use super::head::Head;
-use super::{Cell, Collection, ELEMENTS, Kind, Pages, Result, check_count};
+use super::internal::{HELD_BYTES_MAX, LeanReads};
+use super::{Cell, Collection, ELEMENTS, Element, Kind, Pages, Result, check_count, too_many_bytes};
 use crate::error::Error;
 use crate::limits::TTL_MS_MAX;
 
@@ -29,6 +30,11 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn at(clock_ms: u64) -> Clock {
         Clock { now_ms: clock_ms, hidden_ms: clock_ms }
+    }
+
+    /// Returns the time that a field has left, as long as it exists.
+    pub(super) fn ttl_ms(self, deadline_ms: u64) -> u64 {
+        deadline_ms.saturating_sub(self.now_ms).max(1)
     }
 }
 
@@ -77,7 +83,7 @@ impl Head {
 /// The times to live of a hash's fields.
 ///
 /// [`Collection::get`] and [`Collection::scan`] leave out expired fields, and [`Collection::set`] ends a
-/// time to live. Reads by rank need [`FieldExpiry::drop_expired`] first.
+/// time to live. [`Collection::len`] and reads by rank still count them.
 pub trait FieldExpiry {
     /// Returns the time that a field has left, which is at least 1 ms. The field must exist.
     fn field_ttl_ms(&self, field: &[u8]) -> Result<Option<u64>>;
@@ -91,13 +97,19 @@ pub trait FieldExpiry {
     /// Returns the number of elements that have not expired.
     fn live_len(&self) -> Result<u64>;
 
-    /// Removes the expired fields from this copy, which must not be saved afterwards.
-    fn drop_expired(&mut self) -> Result<()>;
+    /// Like [`Collection::cells`], for all elements that have not expired. Without their values, these may have any size.
+    fn live_cells(&self, with_values: bool) -> Result<Vec<Cell>>;
+
+    /// Turns ranks among the elements that have not expired into ranks among all.
+    fn add_expired_ranks(&self, ranks: &mut [u64]) -> Result<()>;
+
+    /// Like [`Collection::elements`], which has no expired fields either. Returns the rank at which to continue.
+    fn live_elements(&self, rank: u64, bytes_max: usize) -> Result<(Vec<Element>, Option<u64>)>;
 }
 
 impl<P: Pages> FieldExpiry for Collection<P> {
     fn field_ttl_ms(&self, field: &[u8]) -> Result<Option<u64>> {
-        Ok(self.deadline_ms(field)?.map(|deadline_ms| deadline_ms.saturating_sub(self.clock.now_ms).max(1)))
+        Ok(self.deadline_ms(field)?.map(|deadline_ms| self.clock.ttl_ms(deadline_ms)))
     }
 
     fn expire_field(&mut self, field: &Bytes, ttl_ms: Option<u64>) -> Result<()> {
@@ -123,14 +135,34 @@ impl<P: Pages> FieldExpiry for Collection<P> {
         Ok(self.len().saturating_sub(self.count_expired()?))
     }
 
-    fn drop_expired(&mut self) -> Result<()> {
-        self.edit_bytes_max = usize::MAX;
-        self.sweep(&mut Allowance { fields: usize::MAX, bytes: usize::MAX })
+    fn live_cells(&self, with_values: bool) -> Result<Vec<Cell>> {
+        check_count(self.live_len()?)?;
+        let (mut expired, mut cells, mut bytes) = (self.expired_fields()?.into_iter().peekable(), Vec::new(), 0);
+        self.try_visit(0..u64::MAX, |cell| {
+            if expired.next_if_eq(&cell.key).is_none() {
+                let value = if with_values { cell.value.clone() } else { Bytes::new() };
+                bytes += if with_values { cell.size() } else { 0 };
+                cells.push(Cell { key: cell.key.clone(), value });
+            }
+            if bytes > HELD_BYTES_MAX { Err(too_many_bytes().into()) } else { Ok(ControlFlow::Continue(())) }
+        })?;
+        Ok(cells)
+    }
+
+    fn add_expired_ranks(&self, ranks: &mut [u64]) -> Result<()> {
+        let live_before = |(expired, field): (u64, Bytes)| Ok(self.rank_in(ELEMENTS, &field)?.saturating_sub(expired));
+        let live_before: Vec<u64> = (0..).zip(self.expired_fields()?).map(live_before).collect::<Result<_>>()?;
+        ranks.iter_mut().for_each(|rank| *rank += live_before.partition_point(|before| before <= rank) as u64);
+        Ok(())
+    }
+
+    fn live_elements(&self, rank: u64, bytes_max: usize) -> Result<(Vec<Element>, Option<u64>)> {
+        self.elements_from(rank, bytes_max)
     }
 }
 
 impl<P: Pages> Collection<P> {
-    fn deadline_ms(&self, field: &[u8]) -> Result<Option<u64>> {
+    pub(super) fn deadline_ms(&self, field: &[u8]) -> Result<Option<u64>> {
         let found = if self.head.has_deadlines() { self.get_in(DEADLINES, field)? } else { None };
         Ok(found.map(|mut deadline| take_deadline(&mut deadline)))
     }
@@ -142,6 +174,21 @@ impl<P: Pages> Collection<P> {
     fn count_expired(&self) -> Result<u64> {
         let first_live = self.clock.hidden_ms.saturating_add(1).to_be_bytes();
         if self.head.has_deadlines() { self.rank_in(SCHEDULE, &first_live) } else { Ok(0) }
+    }
+
+    /// Returns them in their order.
+    fn expired_fields(&self) -> Result<Vec<Bytes>> {
+        let mut fields = Vec::new();
+        let mut collect = |_, cell: &Cell| {
+            fields.push(cell.key.slice(size_of::<u64>().min(cell.key.len())..));
+            ControlFlow::Continue(())
+        };
+        if let count @ 1.. = self.count_expired()? {
+            self.pages.spend(count)?;
+            _ = self.root(SCHEDULE).visit(&self.pages, 0, &(0..count), false, &mut collect)?;
+        }
+        fields.sort_unstable();
+        Ok(fields)
     }
 
     /// Returns whether the field had expired.

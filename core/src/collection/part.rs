@@ -19,6 +19,9 @@ use crate::types::Version;
 /// The beginning of an entry that carries a part. One of a history has a small count there.
 const MARK: [u8; 4] = [0xff; 4];
 
+/// What a part may add to the largest element that a command can write.
+const FRAME_BYTES_MAX: usize = 128;
+
 /// An element as a row of strings. `docs/collections.md` has those of each type.
 pub type Element = Vec<Bytes>;
 
@@ -71,7 +74,7 @@ impl Part {
 
     /// Fails if it cannot be loaded, as far as that does not depend on other parts.
     pub fn check(&self) -> std::result::Result<(), Error> {
-        if self.size() > BATCH_BYTES_MAX || self.elements.len() > ITEMS_MAX {
+        if self.size() > BATCH_BYTES_MAX + FRAME_BYTES_MAX || self.elements.len() > ITEMS_MAX {
             return Err(Error::invalid(format!(
                 "a part of a collection may have {ITEMS_MAX} elements and {BATCH_BYTES_MAX} bytes"
             )));
@@ -175,33 +178,40 @@ fn element_of_stream(table: usize, Cell { key, value }: Cell) -> Element {
 impl<P: Pages> Collection<P> {
     /// Returns the elements from a position on: at least one, and at most `bytes_max`. Also returns
     /// whether more follow.
-    pub fn elements(&self, mut position: u64, bytes_max: usize) -> Result<(Vec<Element>, bool)> {
+    pub fn elements(&self, position: u64, bytes_max: usize) -> Result<(Vec<Element>, bool)> {
+        self.elements_from(position, bytes_max).map(|(elements, next)| (elements, next.is_some()))
+    }
+
+    /// Also returns the rank of the next element. Ranks count the expired fields, which are left out.
+    pub(super) fn elements_from(&self, rank: u64, bytes_max: usize) -> Result<(Vec<Element>, Option<u64>)> {
         let last = if self.kind() == Kind::Stream { stream::PENDING } else { ELEMENTS };
-        let (mut elements, mut bytes, mut failure) = (Vec::new(), 0, None);
+        let (mut elements, mut bytes, mut before, mut next) = (Vec::new(), 0, 0, Ok(None));
         for table in 0..=last {
             let root = self.root(table);
-            let mut collect = |_, cell: &Cell| {
+            let mut collect = |own_rank, cell: &Cell| {
                 let mut element = element_of(self.kind(), table, cell.clone());
-                match self.field_ttl_ms(&cell.key) {
-                    Ok(ttl_ms) => element.extend(ttl_ms.map(text)),
-                    Err(error) => {
-                        failure = Some(error);
+                match self.deadline_ms(&cell.key) {
+                    Ok(Some(deadline_ms)) if deadline_ms <= self.clock.hidden_ms => return ControlFlow::Continue(()),
+                    Ok(deadline_ms) => element.extend(deadline_ms.map(|at_ms| text(self.clock.ttl_ms(at_ms)))),
+                    Err(failure) => {
+                        next = Err(failure);
                         return ControlFlow::Break(());
                     }
                 }
                 bytes += Part::size_of(&element);
                 if bytes > bytes_max && !elements.is_empty() {
+                    next = Ok(Some(before + own_rank));
                     return ControlFlow::Break(());
                 }
                 elements.push(element);
                 ControlFlow::Continue(())
             };
-            if root.visit(&self.pages, 0, &(position..u64::MAX), false, &mut collect)?.is_break() {
-                return failure.map_or(Ok((elements, true)), Err);
+            if root.visit(&self.pages, 0, &(rank.saturating_sub(before)..u64::MAX), false, &mut collect)?.is_break() {
+                break;
             }
-            position = position.saturating_sub(root.totals.count);
+            before += root.totals.count;
         }
-        Ok((elements, false))
+        next.map(|next| (elements, next))
     }
 
     /// Adds the elements from a position on. This can be repeated.

@@ -165,8 +165,17 @@ proptest! {
             let expected: Vec<_> = model.keys().cloned().collect();
             prop_assert_eq!(hash.live_len().unwrap(), model.len() as u64);
             prop_assert_eq!(&fields(hash.scan(&[], u64::MAX, usize::MAX).unwrap().0), &expected);
-            hash.drop_expired().unwrap();
-            prop_assert_eq!(&fields(hash.cells(0..u64::MAX).unwrap()), &expected);
+            prop_assert_eq!(&fields(hash.live_cells(true).unwrap()), &expected);
+            let (mut ranks, mut next): (Vec<u64>, _) = ((0..expected.len() as u64).collect(), Some(0));
+            hash.add_expired_ranks(&mut ranks).unwrap();
+            for (rank, field) in ranks.into_iter().zip(&expected) {
+                prop_assert_eq!(&hash.cells(rank..rank + 1).unwrap()[0].key, field);
+                let elements;
+                (elements, next) = hash.live_elements(next.unwrap(), 1).unwrap();
+                prop_assert_eq!(&elements[0][0], field);
+            }
+            prop_assert!(next.is_none() || expected.is_empty());
+            hash.sweep(&mut Allowance { fields: usize::MAX, bytes: usize::MAX }).unwrap();
             hash.head.plan_sweep(&&stored).unwrap();
             prop_assert_eq!(hash.head.sweep_ms, model.values().flatten().min().copied());
         }

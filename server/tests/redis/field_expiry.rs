@@ -63,6 +63,20 @@ fn many_fields_expire_at_once_and_are_all_removed() {
 }
 
 #[test]
+fn a_hash_ends_with_its_last_field_even_before_that_is_removed() {
+    let server = Server::with_time_for_scripts();
+    let mut client = server.connect();
+    // The script lists keys and writes, so it has a fence, during which no field is removed.
+    let refill = "redis.call('KEYS', 'h') if redis.call('HLEN', 'h') > 0 then redis.call('INCR', 'tries') return 0 end \
+                  return redis.call('HSET', 'h', 'new', 1)";
+    for _ in 0..20 {
+        client.check("HSET h old 1\r\nEXPIRE h 1000\r\nHPEXPIRE h 10 FIELDS 1 old", ":1 :1 *1 :1");
+        wait_for(&mut client, &format!("EVAL \"{refill}\" 0"), ":1");
+        client.check("TTL h\r\nHKEYS h\r\nDEL h", ":-1 *1 $3 new :1");
+    }
+}
+
+#[test]
 fn a_slow_script_commits_although_fields_of_its_hash_keep_expiring() {
     let server = Server::with_time_for_scripts();
     let (mut client, mut other) = (server.connect(), server.connect());

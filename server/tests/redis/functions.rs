@@ -60,17 +60,17 @@ fn a_wrong_library_or_call_changes_nothing() {
         let reply = client.request(&line);
         assert!(reply.starts_with("-ERR") && reply.contains(error), "{line}: {reply}");
     }
-    client.check("FCALL add 1 a 1", ":1");
+    client.check("FCALL add 1 a 1\r\nFUNCTION HELP", ":1 *2 +FUNCTION~subcommand~[argument~...]");
 }
 
 #[test]
 fn libraries_that_are_loaded_at_once_all_arrive() {
     let server = Server::with_time_for_scripts();
-    let mut clients: Vec<_> = (0..8).map(|_| server.connect()).collect();
+    let mut clients: Vec<_> = (0..40).map(|_| server.connect()).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         let body = format!("redis.register_function('f{number}', function() return {number} end)");
-        client.send(&format!("FUNCTION LOAD {}", library(&format!("l{number}"), &body)));
+        client.send(&format!("FUNCTION LOAD {}", library(&format!("l{number:02}"), &body)));
     }
-    clients.iter_mut().enumerate().for_each(|(number, client)| client.expect(&format!("$2 l{number}")));
-    (0..8).for_each(|number| clients[0].check(&format!("FCALL f{number} 0"), &format!(":{number}")));
+    clients.iter_mut().enumerate().for_each(|(number, client)| client.expect(&format!("$3 l{number:02}")));
+    (0..40).for_each(|number| clients[0].check(&format!("FCALL f{number} 0"), &format!(":{number}")));
 }

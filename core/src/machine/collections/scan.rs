@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::StoredPages;
-use crate::collection::field_expiry::Clock;
+use crate::collection::field_expiry::{Clock, FieldExpiry};
 use crate::collection::{Collection, Pages, Part};
 use crate::error::Error;
 use crate::knobs::Knob;
@@ -26,7 +26,16 @@ pub(crate) struct ElementScan {
     waiting: VecDeque<Entry>,
     read_ms: u64,
     /// The next element of the next collection.
+    place: Place,
+}
+
+/// Where a part begins.
+#[derive(Clone, Copy, Debug, Default)]
+struct Place {
+    /// See [`Part::position`].
     position: u64,
+    /// Unlike the position, it counts the expired fields.
+    rank: u64,
 }
 
 impl ElementScan {
@@ -43,7 +52,7 @@ impl ElementScan {
             end: ScanEnd::More,
             waiting: VecDeque::new(),
             read_ms: 0,
-            position,
+            place: Place { position, rank: position },
         })
     }
 
@@ -72,11 +81,9 @@ impl ElementScan {
                 entry.collection().map(|_| catalog.find_record(reader, &self.bucket, &entry.key)).transpose()?;
             let entry = match record.flatten().filter(|record| record.is_head) {
                 Some(record) => {
-                    let part = Part {
-                        ttl_ms,
-                        ..read_part(pages, Key::unchecked(entry.key.clone()), &record, (self.position, room), clock_ms)?
-                    };
-                    self.position = part.next().unwrap_or_default();
+                    let (key, clock) =
+                        (Key::unchecked(entry.key.clone()), Clock { now_ms: clock_ms, hidden_ms: catalog.clock_ms });
+                    let part = Part { ttl_ms, ..read_part(pages, key, &record, &mut self.place, room, clock)? };
                     if part.more {
                         self.waiting.push_front(entry);
                         room = 0;
@@ -92,20 +99,24 @@ impl ElementScan {
     }
 }
 
-/// Each part opens its collection again, so that the pages of earlier parts leave the memory.
+/// Moves on to the next part, or to the beginning of another collection. Each part opens its collection again,
+/// so that the pages of earlier parts leave the memory.
 fn read_part(
     pages: impl Pages,
     key: Key,
     record: &ValueRecord,
-    (position, bytes_max): (u64, usize),
-    clock_ms: u64,
+    place: &mut Place,
+    bytes_max: usize,
+    clock: Clock,
 ) -> Result<Part, Failure> {
     let head = record.head(key.as_bytes())?.expect("the caller has checked the record");
-    let summary = head.summary();
+    let (summary, position) = (head.summary(), place.position);
     let mut collection = Collection::open(head, pages);
-    collection.clock = Clock::at(clock_ms);
-    let (elements, more) = collection.elements(position, bytes_max)?;
-    Ok(Part { key, summary, version: record.version, ttl_ms: None, position, elements, more })
+    collection.clock = clock;
+    let (elements, next) = collection.live_elements(place.rank, bytes_max)?;
+    let part = Part { key, summary, version: record.version, ttl_ms: None, position, elements, more: next.is_some() };
+    *place = part.next().zip(next).map(|(position, rank)| Place { position, rank }).unwrap_or_default();
+    Ok(part)
 }
 
 /// Visits all parts of the collection whose head this record is. Only their fields have times to live, which
@@ -117,10 +128,10 @@ pub(crate) fn visit_parts(
     clock_ms: u64,
     mut visit: impl FnMut(Part),
 ) -> Result<(), Failure> {
-    let mut next = Some(0);
-    while let Some(position) = next {
-        let part = read_part(pages, key.clone(), record, (position, SCAN_PAGE_BYTES_MAX), clock_ms)?;
-        next = part.next();
+    let (mut place, mut has_more) = (Place::default(), true);
+    while has_more {
+        let part = read_part(pages, key.clone(), record, &mut place, SCAN_PAGE_BYTES_MAX, Clock::at(clock_ms))?;
+        has_more = part.more;
         visit(part);
     }
     Ok(())

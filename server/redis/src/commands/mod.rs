@@ -275,9 +275,10 @@ impl Command {
         matches!(self.name, "FCALL" | "FCALL_RO")
     }
 
-    /// Returns whether the command takes something out of a bucket, or hands it to a worker.
+    /// Returns whether the command takes something out of a bucket, now or later, or hands it to a worker.
     pub(crate) fn takes(&self) -> bool {
         matches!(self.name, "DEL" | "DELETE" | "UNLINK" | "GETDEL" | "RENAME" | "RENAMENX" | "HDEL")
+            || matches!(self.name, "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HPEXPIREAT")
             || matches!(self.name, "LPOP" | "RPOP" | "BLPOP" | "BRPOP" | "LMPOP" | "BLMPOP" | "LREM" | "LTRIM")
             || matches!(self.name, "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" | "SPOP" | "SREM" | "SMOVE")
             || matches!(self.name, "ZPOPMIN" | "ZPOPMAX" | "BZPOPMIN" | "BZPOPMAX" | "ZMPOP" | "BZMPOP")

@@ -1,6 +1,6 @@
 //! `FUNCTION`. The client's node loads a library, and then replaces all functions of the bucket in one write.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::limits::VALUE_BYTES_MAX;
@@ -9,6 +9,7 @@ use drey_core::operation::WriteId;
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_io::calls::functions;
+use drey_io::runtime;
 use drey_service::internal::script_time_limit;
 use drey_service::{Backend, Call, TimeSlice};
 use prost::Message;
@@ -24,7 +25,9 @@ use crate::refusal::{Refusal, repeat};
 use crate::value::Value;
 
 /// How often a change begins again because another client has changed the functions.
-const ATTEMPTS_MAX: usize = 64;
+const ATTEMPTS_MAX: u32 = 64;
+/// The longest pause before the next attempt grows by this much. Without pauses, the same clients keep losing.
+const PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) async fn manage(
     call: &Call,
@@ -111,7 +114,7 @@ async fn change(
     edit: impl Fn(&mut Libraries) -> Result<(), Refusal>,
 ) -> Result<Value, Refusal> {
     call.require(Permission::Write, bucket, "set_functions")?;
-    for _ in 0..ATTEMPTS_MAX {
+    for attempt in 1..=ATTEMPTS_MAX {
         let (version, stored) = read_stored(call, bucket).await?;
         let mut libraries = if flushes { Libraries::default() } else { Libraries::of_stored(stored.clone())? };
         edit(&mut libraries)?;
@@ -122,7 +125,7 @@ async fn change(
         }
         match functions::replace(call, bucket.clone(), Some(WriteId::AUTOMATIC), version, edited).await {
             Ok(true) => return Ok(Value::OK),
-            Ok(false) => {}
+            Ok(false) => runtime::sleep(PAUSE.mul_f64(rand::random_range(0.0..f64::from(attempt)))).await,
             Err(error) if is_unwritten(bucket, &error) => batch::create(call, bucket).await?,
             Err(error) => return Err(error.into()),
         }

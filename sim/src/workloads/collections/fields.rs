@@ -34,8 +34,10 @@ pub(crate) fn run(Program { number, .. }: Program, view: &mut Overlay) -> Result
             true,
         )?;
     }
-    let (live, scanned) = (hash.live_len()?, hash.scan(&[], u64::MAX, usize::MAX)?.0);
-    hash.drop_expired()?;
-    same("the fields that have not expired", (live, scanned), (hash.len(), hash.cells(0..u64::MAX)?))?;
+    let scanned = hash.scan(&[], u64::MAX, usize::MAX)?.0;
+    let mut ranks: Vec<u64> = (0..hash.live_len()?).collect();
+    hash.add_expired_ranks(&mut ranks)?;
+    let by_rank = ranks.into_iter().map(|rank| hash.cells(rank..rank + 1)).collect::<Result<Vec<_>, _>>()?.concat();
+    same("the fields that have not expired", [&by_rank, &hash.live_cells(true)?], [&scanned; 2])?;
     Ok(view.functions()?)
 }

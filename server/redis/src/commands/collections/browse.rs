@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use drey_core::collection::internal::FieldExpiry;
 use drey_core::executor::internal::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
@@ -10,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::arguments::negatable;
-use super::{Answer, Open, open, open_by_rank, strings};
+use super::{Answer, Open, open, strings};
 use crate::commands::room::Room;
 use crate::commands::scan::{SCAN_COUNT_DEFAULT, checked_pattern, matching_steps, parse_count, parse_cursor, scanned};
 use crate::commands::{Stop, cursors, is};
@@ -88,9 +89,11 @@ pub(super) fn random(arguments: &[Bytes], view: &mut Overlay, kind: Kind) -> Ans
         [_, _, option] if is(option, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => true,
         _ => return Err(Refusal::SYNTAX.into()),
     };
-    let (found, mut room) = (open_by_rank(view, &arguments[0], kind)?, Room::WHOLE);
-    let ranks = random_ranks(found.len(), count.unwrap_or(1))?.into_iter();
-    let mut chosen: Vec<_> = ranks.map(|rank| pick(&found, rank, with_values, &mut room)).collect::<Result<_, _>>()?;
+    let (found, mut room) = (open(view, &arguments[0], kind)?, Room::WHOLE);
+    let mut ranks = random_ranks(found.live_len()?, count.unwrap_or(1))?;
+    found.add_expired_ranks(&mut ranks)?;
+    let mut chosen: Vec<_> =
+        ranks.into_iter().map(|rank| pick(&found, rank, with_values, &mut room)).collect::<Result<_, _>>()?;
     Ok(match count {
         None => chosen.pop().map_or(Value::Null, |(member, _)| member),
         Some(_) if with_values => Value::Pairs(chosen),

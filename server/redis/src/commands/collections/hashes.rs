@@ -1,14 +1,12 @@
 //! Commands on hashes.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use drey_core::collection::internal::FieldExpiry;
 use drey_service::Overlay;
-use drey_service::collections::{Kind, check_count};
+use drey_service::collections::Kind;
 
 use super::arguments::float;
-use super::{Answer, browse, length, number, open, open_by_rank, query, update};
+use super::{Answer, browse, length, number, open, query, update};
 use crate::commands::numbers::sum_text;
 use crate::commands::{Command, Stop, integer};
 use crate::refusal::Refusal;
@@ -80,19 +78,14 @@ fn get_many(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 fn all(arguments: &[Bytes], view: &mut Overlay) -> Result<impl Iterator<Item = (Value, Value)>, Stop> {
-    let cells = open_by_rank(view, &arguments[0], Kind::Hash)?.cells(0..u64::MAX)?;
+    let cells = open(view, &arguments[0], Kind::Hash)?.live_cells(true)?;
     Ok(cells.into_iter().map(|cell| (Value::Bytes(cell.key), Value::Bytes(cell.value))))
 }
 
 /// Unlike [`all`], it works with values of any size.
 fn fields(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    let (hash, mut fields) = (open_by_rank(view, &arguments[0], Kind::Hash)?, Vec::new());
-    check_count(hash.len())?;
-    hash.visit(0..hash.len(), false, |_, cell| {
-        fields.push(Value::Bytes(cell.key.clone()));
-        ControlFlow::Continue(())
-    })?;
-    Ok(Value::Array(fields))
+    let cells = open(view, &arguments[0], Kind::Hash)?.live_cells(false)?;
+    Ok(Value::Array(cells.into_iter().map(|cell| Value::Bytes(cell.key)).collect()))
 }
 
 fn set(arguments: &[Bytes], view: &mut Overlay, name: &str) -> Answer {

@@ -119,15 +119,13 @@ fn open(view: &mut Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
     open_any(view, name, &[kind])
 }
 
-/// Opens a collection whose elements are only read, by their ranks.
-fn open_by_rank(view: &mut Overlay, name: &Bytes, kind: Kind) -> Result<Open, Stop> {
-    let mut found = open(view, name, kind)?;
-    Ok(found.drop_expired().map(|()| found)?)
-}
-
 fn open_any(view: &mut Overlay, name: &Bytes, kinds: &[Kind]) -> Result<Open, Stop> {
     let key = key(name)?;
     match view.collection(&key)? {
+        // A hash ends with its last field, so a new field must not inherit its time to live.
+        Some(hash) if kinds == [Kind::Hash] && hash.kind() == Kind::Hash && hash.live_len()? == 0 => {
+            create(view, name, Kind::Hash)
+        }
         Some(collection) if kinds.contains(&collection.kind()) => Ok(Open { key, collection }),
         None if view.entry(&key)?.is_none() => create(view, name, kinds[0]),
         _ => Err(Refusal::WRONG_TYPE.into()),
@@ -155,18 +153,17 @@ fn remove_members(arguments: &[Bytes], view: &mut Overlay, kind: Kind, event: &'
 
 /// Copies a collection. Returns whether `from` has one.
 pub(super) fn copy(view: &mut Overlay, from: &Key, to: &Key) -> Result<bool, Stop> {
-    let Some(mut source) = view.collection(from)? else { return Ok(false) };
+    let Some(source) = view.collection(from)? else { return Ok(false) };
     check_count(source.len())?;
-    source.drop_expired()?;
-    if source.kind() == Kind::Hash && source.is_empty() {
-        view.delete(to)?;
+    if source.kind() == Kind::Hash && source.live_len()? == 0 {
+        return Ok(view.delete(to).map(|_| true)?);
     }
     let mut target = create(view, to.as_bytes(), source.kind())?;
     // In parts, so that a copy that is too large stops early.
-    let (mut position, mut has_more) = (0, true);
-    while has_more {
+    let (mut position, mut next) = (0, Some(0));
+    while let Some(rank) = next {
         let elements;
-        (elements, has_more) = source.elements(position, COPIED_BYTES_MAX)?;
+        (elements, next) = source.live_elements(rank, COPIED_BYTES_MAX)?;
         target.load(position, &elements)?;
         position += elements.len() as u64;
     }

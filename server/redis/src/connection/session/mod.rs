@@ -317,6 +317,10 @@ impl Session {
         Invocation { command, arguments }: Invocation<'_>,
     ) -> Result<Value, Refusal> {
         match command.name {
+            _ if command.syntax.contains("subcommand") && matches!(arguments, [word] if is(word, "HELP")) => {
+                let usage = Value::Status(format!("{} {}", command.name, command.syntax));
+                Ok(Value::Array(vec![usage, Value::Simple(command.summary)]))
+            }
             "PING" => match arguments {
                 [] => Ok(Value::Simple("PONG")),
                 [message] => Ok(Value::Bytes(message.clone())),
