@@ -92,7 +92,7 @@ class QueueBenchmark(Benchmark):
         def measure(system: System) -> float:
             return float(run("node", program, "measure", system.nodes[0].address, str(JOBS * self.options.seconds)))
 
-        with self.running("Valkey", 1) as peer, self.running("drey", 1) as drey:
+        with self.running("before" if self.options.before else "Valkey", 1) as peer, self.running("drey", 1) as drey:
             table("jobs a second", peer.name, "drey")
             self.compare("BullMQ", partial(measure, peer), partial(measure, drey))
 

@@ -135,6 +135,8 @@ class Benchmark:
     def clusters(self, drey_target: str = "drey") -> Iterator[tuple[System, System]]:
         with self.running("before" if self.options.before else "etcd", 3) as peer, self.running("drey", 3) as drey:
             drey.target = drey_target
+            if self.options.before:
+                peer.target = drey_target
             for system in (peer, drey):
                 self.fill(system, f"--key-count {KEYS}")
             yield peer, drey
@@ -151,7 +153,8 @@ class Benchmark:
                 self.compare(row, *(partial(self.figure, system, f"{common} {words}") for system in (peer, drey)))
             if route == "leader" and drey_target == "drey":
                 single_calls = partial(self.figure, peer, f"{common} {ROWS['gets, 1,000 clients']}")
-                self.compare(LIBRARY_ROW, single_calls, partial(self.library_rate, drey))
+                of_peer = partial(self.library_rate, peer) if self.options.before else single_calls
+                self.compare(LIBRARY_ROW, of_peer, partial(self.library_rate, drey))
 
     def library_rate(self, system: System) -> float:
         words = f"--server {processes.addresses(system.nodes)} --key-count {KEYS} --duration {self.options.seconds}s"

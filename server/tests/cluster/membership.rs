@@ -16,7 +16,7 @@ const WRITERS: usize = 32;
 /// Number of buckets. They are in different groups, so that several leaders are involved.
 const BUCKETS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A generous limit for busy test machines. `docs/performance.md` has measured values.
+/// A generous limit for busy test machines.
 const WAIT_MS_MAX: u64 = 2_000;
 
 /// The progress of all writers.
