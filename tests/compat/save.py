@@ -119,6 +119,7 @@ def write(scene, service):
     # This call exists since format 15.
     if if_there(lambda: service.kv.Load(messages.LoadRequest(bucket="fruits"))):
         scene.expected["elements"] = write_collections(scene)
+        scene.expected["replies"] = write_functions(scene)
     wait_for(lambda: all(service.get(bucket, b"brief") is None for bucket in BUCKETS), "a time to live ends")
 
 
@@ -138,6 +139,22 @@ def write_collections(scene: Scene) -> dict[str, str]:
         client.call(*line.split())
     return {key: subprocess.check_output([scene.program, "get", "fruits", key, "--server", scene.address], text=True)
             for key in ("hash", "list", "set", "zset", "stream", "bitmap")}
+
+
+def write_functions(scene: Scene) -> dict[str, str]:
+    """Writes a function and a field that expires, which exist since format 17. Returns commands with their replies."""
+    client = Connection(scene.address)
+    client.call("SELECT", "fruits")
+    library = """#!lua name=saved
+        redis.register_function('times', function(keys)
+          local times = redis.call('HTTL', keys[1], 'FIELDS', 2, 'stays', 'expires')
+          return {times[1], math.min(times[2], 1)}
+        end)"""
+    if client.call("FUNCTION", "LOAD", library)[0] == "-":
+        return {}
+    client.call("HSET", "timed", "stays", 1, "expires", 2)
+    client.call("HPEXPIRE", "timed", TTL_MAX_MS, "FIELDS", 1, "expires")
+    return {"FCALL times 1 timed": ":-1 :1"}
 
 
 def write_history(service: Service) -> dict:

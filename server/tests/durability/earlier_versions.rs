@@ -2,6 +2,8 @@
 //! use them.
 
 use std::collections::BTreeMap;
+use std::io::BufReader;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use tonic::transport::Endpoint;
 
 use crate::support::command_line::{command, finish};
 use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -35,6 +38,9 @@ struct Expected {
     /// What `drey get` prints for the collections of the bucket `fruits`.
     #[serde(default)]
     elements: BTreeMap<String, String>,
+    /// Commands of Redis for that bucket, with their replies.
+    #[serde(default)]
+    replies: BTreeMap<String, String>,
     /// The session and the sequence number of the last write to each bucket's counter.
     sessions: BTreeMap<String, (u64, u64)>,
     /// The administrator's token, if the cluster has tokens.
@@ -61,11 +67,16 @@ async fn check_past(client: &Client, expected: &Expected) {
     }
 }
 
-fn check_elements(cluster: &Cluster, expected: &Expected) {
+fn check_elements(cluster: &Cluster, expected: &Expected, token: Option<&String>) {
     for (key, printed) in &expected.elements {
         let mut get = command(cluster.address(0), ["get", "fruits", key]);
-        get.envs(expected.token.iter().map(|token| ("DREY_TOKEN", token)));
+        get.envs(token.map(|token| ("DREY_TOKEN", token)));
         assert_eq!(finish(get.spawn().unwrap()).done().text(), printed);
+    }
+    for (command, reply) in &expected.replies {
+        let mut redis = Redis(BufReader::new(TcpStream::connect(cluster.address(0)).unwrap()));
+        token.iter().for_each(|token| assert_eq!(redis.request(&format!("AUTH {token}")), "+OK"));
+        assert_eq!([redis.request("SELECT fruits"), redis.request(command)], ["+OK", reply]);
     }
 }
 
@@ -121,7 +132,7 @@ async fn read_and_go_on(archive: &Path) {
         assert_eq!(&entries(&client, bucket).await, saved, "{bucket} of {}", archive.display());
     }
     check_past(&client, &expected).await;
-    check_elements(&cluster, &expected);
+    check_elements(&cluster, &expected, expected.token.as_ref());
     for (bucket, last) in &expected.sessions {
         repeat(&cluster, &expected, bucket, *last).await;
         // The repeated write did not count again.
@@ -153,7 +164,7 @@ async fn restore(backup: &Path, expected: &Expected) {
         entries.into_iter().map(|(key, (value, _, expires))| (key, value, expires)).collect()
     };
     check_past(&client, expected).await;
-    check_elements(&cluster, expected);
+    check_elements(&cluster, expected, None);
     for (bucket, entries) in &expected.buckets {
         let found = self::entries(&client, bucket).await;
         assert_eq!(without_versions(found), without_versions(entries.clone()), "{bucket}");

@@ -45,7 +45,7 @@ pub(super) fn fields(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         let rows_of = |part: Part| part.elements.into_iter().map(move |element| (part.key.clone(), element));
         parts.into_iter().flat_map(rows_of).collect()
     };
-    let counted = format!("{COUNTER} {}", "+".repeat(ROUNDS * TASKS));
+    let counted = format!("{} {}", COUNTER.escape_ascii(), "+".repeat(ROUNDS * TASKS));
     let expected = vec![part("busy", Kind::Hash, &[&counted]), part("some", Kind::Hash, &["for-ever v", "long v 1"])];
     let found = rows(parts);
     ensure("just the expired fields are removed", found == rows(expected), found)

@@ -10,7 +10,7 @@ use super::pair::same;
 use crate::workloads::programs::{Program, Stop, key};
 
 /// The field that counts the tasks, and never expires.
-pub(crate) const COUNTER: &str = "count";
+pub(crate) const COUNTER: &[u8] = b"count";
 const FIELDS: u64 = 8;
 
 /// Gives a field of the hash `busy` a time to live of `number` ms, and moves the hash there and back.
@@ -24,7 +24,7 @@ pub(crate) fn run(Program { number, .. }: Program, view: &mut Overlay) -> Result
     hash.expire_field(&field, Some(number))?;
     hash.replace_field(field.clone(), "w".into())?;
     same("the time to live of a field", hash.field_ttl_ms(&field)?, Some(number))?;
-    let count = hash.get(COUNTER.as_bytes())?.unwrap_or_default();
+    let count = hash.get(COUNTER)?.unwrap_or_default();
     hash.replace_field(COUNTER.into(), [&count[..], b"+"].concat().into())?;
     view.save(&name, &mut hash, "hexpire")?;
     if number.is_multiple_of(3) {
