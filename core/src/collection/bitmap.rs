@@ -5,11 +5,30 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
+use super::edit::Edit;
+use super::tree::Target;
 use super::{Cell, Collection, ELEMENTS, Pages, Result};
 use crate::error::Error;
 use crate::limits::BITMAP_BYTES_MAX;
 
-const CHUNK_BYTES: usize = 960;
+pub(super) const CHUNK_BYTES: usize = 960;
+
+/// New bytes for a part of a chunk. So the log gets what a command changes, and not the chunk around it.
+#[derive(Clone, Copy)]
+pub(super) struct Patch<'a> {
+    pub key: &'a [u8],
+    pub offset: usize,
+    pub bytes: &'a [u8],
+}
+
+impl Patch<'_> {
+    pub(super) fn applied_to(self, chunk: Option<Bytes>) -> Cell {
+        let (mut chunk, end) = (chunk.map(Vec::from).unwrap_or_default(), self.offset + self.bytes.len());
+        chunk.resize(chunk.len().max(end), 0);
+        chunk[self.offset..end].copy_from_slice(self.bytes);
+        Cell { key: Bytes::copy_from_slice(self.key), value: chunk.into() }
+    }
+}
 
 fn key_of(offset: usize) -> [u8; 4] {
     (offset as u32).to_be_bytes()
@@ -57,13 +76,12 @@ impl<P: Pages> Collection<P> {
             let (start, piece) = (offset % CHUNK_BYTES, rest.len().min(CHUNK_BYTES - offset % CHUNK_BYTES));
             let (key, piece) = (key_of(offset - start), rest.split_off(..piece).unwrap_or_default());
             offset += piece.len();
-            let mut chunk = self.get(&key)?.map(Vec::from).unwrap_or_default();
-            if chunk.is_empty() && !rest.is_empty() && piece == &[0; CHUNK_BYTES][..piece.len()] {
+            let (chunk, patch) = (self.get(&key)?, Patch { key: &key, offset: start, bytes: piece });
+            if chunk.is_none() && !rest.is_empty() && piece == &[0; CHUNK_BYTES][..piece.len()] {
                 continue;
             }
-            chunk.resize(chunk.len().max(start + piece.len()), 0);
-            chunk[start..start + piece.len()].copy_from_slice(piece);
-            self.set(Bytes::copy_from_slice(&key), chunk.into())?;
+            let whole = || Edit::Put(Target::Key, patch.applied_to(chunk));
+            self.edit(ELEMENTS, if self.has_format_17 { Edit::Patch(patch) } else { whole() })?;
         }
         Ok(())
     }

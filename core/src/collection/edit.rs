@@ -9,6 +9,7 @@
 //! 4  remove a key: key; only in entries from before format 16
 //! 5  a change that may be buffered; since format 16
 //! 6  add a member to both tables of a sorted set: score and member, as one string; since format 17
+//! 7  overwrite bytes of a chunk of a bitmap: key | offset number | bytes; since format 17
 //! ```
 
 use std::ops::Range;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::bitmap::{CHUNK_BYTES, Patch};
 use super::change::Change;
 use super::fields::{Fields, put_number, put_string};
 use super::head::Head;
@@ -35,6 +37,7 @@ const REMOVE: u8 = 3;
 const REMOVE_KEY: u8 = 4;
 const CHANGE: u8 = 5;
 const SCORED: u8 = 6;
+const PATCH: u8 = 7;
 
 pub(super) enum Edit<'a> {
     Put(Target, Cell),
@@ -43,6 +46,7 @@ pub(super) enum Edit<'a> {
     Change(Change<'a>),
     /// A score with its member behind it.
     Scored(Bytes),
+    Patch(Patch<'a>),
 }
 
 impl<'a> Edit<'a> {
@@ -55,6 +59,7 @@ impl<'a> Edit<'a> {
             Edit::RemoveKey(_) => REMOVE_KEY,
             Edit::Change(_) => CHANGE,
             Edit::Scored(_) => SCORED,
+            Edit::Patch(_) => PATCH,
         };
         out.reserve(64);
         out.push(TABLES_MAX * kind + table as u8);
@@ -70,6 +75,11 @@ impl<'a> Edit<'a> {
             Edit::RemoveKey(key) => put_string(key, out),
             Edit::Change(change) => change.encode(out),
             Edit::Scored(element) => put_string(element, out),
+            Edit::Patch(Patch { key, offset, bytes }) => {
+                put_string(key, out);
+                put_number(*offset as u64, out);
+                put_string(bytes, out);
+            }
         }
     }
 
@@ -90,6 +100,12 @@ impl<'a> Edit<'a> {
                 element if element.len() < SCORE_BYTES => return Err(DecodeError("a member without a score")),
                 element => return Ok((table, Edit::Scored(edits.slice_ref(element)))),
             },
+            PATCH => {
+                let (key, offset, bytes) = (input.string()?, input.number()? as usize, input.string()?);
+                let fits = offset.saturating_add(bytes.len()) <= CHUNK_BYTES;
+                let patch = fits.then_some((table, Edit::Patch(Patch { key, offset, bytes })));
+                return patch.ok_or(DecodeError("bytes outside of their chunk"));
+            }
             _ => return Err(DecodeError("unknown kind of edit")),
         };
         Ok((table, Edit::Put(target, Cell { key, value: edits.slice_ref(input.string()?) })))
@@ -98,7 +114,7 @@ impl<'a> Edit<'a> {
     /// Returns how many cells its table must have.
     fn count_min(&self) -> u64 {
         match self {
-            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) | Edit::Change(_) | Edit::Scored(_) => 0,
+            Edit::Put(Target::Key, _) | Edit::RemoveKey(_) | Edit::Change(_) | Edit::Scored(_) | Edit::Patch(_) => 0,
             Edit::Put(Target::Before(rank), _) => *rank,
             Edit::Put(Target::At(rank), _) => rank + 1,
             Edit::Remove(ranks) => ranks.end,
@@ -131,6 +147,10 @@ impl Head {
                 root.remove(editor, rank..rank + u64::from(value.is_some()))?;
             }
             Edit::Change(change) => root.change(editor, change)?,
+            Edit::Patch(patch) => {
+                let chunk = patch.applied_to(root.find(pages, patch.key)?.1);
+                return self.apply(pages, table, Edit::Put(Target::Key, chunk), unused);
+            }
             Edit::Scored(element) => {
                 let score = Cell { key: element.slice(SCORE_BYTES..), value: element.slice(..SCORE_BYTES) };
                 self.apply(pages, SCORES, Edit::Put(Target::Key, score), unused)?;

@@ -245,7 +245,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("BITPOS bits:sparse 1", ""),
     ("BITOP XOR new value:1*7000", "of BITOP"),
     ("BITOP NOT new bits:sparse", "of BITOP"),
-    ("BITFIELD value:few SET,u8,1#000,1*1700", "writes more than"),
+    ("BITFIELD value:few SET,u8,1#000,1*1700", ""),
     ("BITFIELD_RO bits:sparse GET,i64,1#00000*2000", ""),
 ];
 
