@@ -126,13 +126,15 @@ pub const TRANSACTION_READ_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of the values of the keys that a transaction compares, each as often as it is
 /// named. It is above what a task reads.
 pub const COMPARED_BYTES_MAX: usize = 128 << 20;
-/// The maximum number of keys that the transaction of a keyspace removes, and that a lease loses in
-/// one version.
+/// The maximum number of keys that a lease loses in one version. Before format 17, it also limited those
+/// that the transaction of a keyspace removes.
 pub const REMOVED_KEYS_MAX: usize = 16_384;
 /// The maximum size of these keys with their values.
 pub const REMOVED_BYTES_MAX: usize = 32 << 20;
+/// The maximum number of keys that the transaction of a keyspace removes.
+pub const CHANGED_KEYS_MAX: usize = 250_000;
 /// The maximum number of events of one version that the watcher of a keyspace can get.
-pub const EVENTS_PER_VERSION_MAX: usize = 65_536;
+pub const EVENTS_PER_VERSION_MAX: usize = 1 << 18;
 /// The maximum size of these events.
 pub const EVENT_BYTES_PER_VERSION_MAX: usize = 256 << 20;
 /// The maximum number of leases of a keyspace.

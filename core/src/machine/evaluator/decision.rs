@@ -127,12 +127,23 @@ pub(super) fn visit_keys(
     read_bytes: &mut usize,
     visit: &mut dyn FnMut(Bytes, StoredRecord) -> Result<bool, Error>,
 ) -> Result<(), Failure> {
+    visit_keys_within(state, range, order, (read_bytes, TRANSACTION_READ_BYTES_MAX), visit)
+}
+
+/// Like [`visit_keys`], with another maximum for `read_bytes`.
+pub(super) fn visit_keys_within(
+    state: State,
+    range: &KeyRange,
+    order: Order,
+    (read_bytes, read_bytes_max): (&mut usize, usize),
+    visit: &mut dyn FnMut(Bytes, StoredRecord) -> Result<bool, Error>,
+) -> Result<(), Failure> {
     // Most visitors want few keys.
     let (mut rest, mut wanted) = (Some(range.clone()), 4);
     while let Some(range) = rest {
         let span = state.span_or_key(&range, order, wanted)?;
         *read_bytes += span.cost;
-        if *read_bytes > TRANSACTION_READ_BYTES_MAX {
+        if *read_bytes > read_bytes_max {
             return Err(Refusal::TooManyKeys.error().into());
         }
         for (key, record) in span.records {

@@ -37,6 +37,8 @@ struct Running<'a> {
     batch: RunningBatch<'a>,
     collections: OpenCollections,
     read_bytes: usize,
+    /// What large removals have read.
+    removal_read_bytes: usize,
     removed_keys: usize,
     removed_bytes: usize,
 }
@@ -73,7 +75,15 @@ impl Applier<'_> {
         }
         let batch = self.start_batch(target);
         let read_bytes = effort.read_bytes;
-        let mut running = Running { target, batch, collections, read_bytes, removed_keys: 0, removed_bytes: 0 };
+        let mut running = Running {
+            target,
+            batch,
+            collections,
+            read_bytes,
+            removal_read_bytes: 0,
+            removed_keys: 0,
+            removed_bytes: 0,
+        };
         let branch = self.apply_path(&mut running, path).inspect_err(|_| self.roll_back())?;
         if running.batch.reply_bytes > reply_bytes_max {
             self.roll_back();

@@ -3,10 +3,13 @@
 use bytes::Bytes;
 
 use super::Running;
-use super::decision::visit_keys;
+use super::decision::{visit_keys, visit_keys_within};
 use crate::error::Error;
 use crate::knobs::Knob;
-use crate::limits::{REMOVED_BYTES_MAX, REMOVED_KEYS_MAX, REPLY_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
+use crate::limits::{
+    CHANGED_KEYS_MAX, HISTORY_WRITE_BYTES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX, REPLY_BYTES_MAX,
+    TRANSACTION_READ_BYTES_MAX,
+};
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::Order;
 use crate::machine::keyspace::Allowance;
@@ -17,6 +20,31 @@ use crate::operation::{KeyValue, RangeRead, TransactionResult};
 
 /// The size of a result in a reply, without its entries.
 const RESULT_BYTES: usize = 32;
+
+/// How much the ranges of one transaction may remove.
+struct RemovalLimits {
+    keys: usize,
+    bytes: usize,
+    /// How often the size of a key counts. Unlike values, keys stay in memory until the write ends.
+    key_weight: usize,
+    read_bytes: usize,
+}
+
+impl RemovalLimits {
+    /// Before format 17, and for a removal that keeps the values in memory to return them.
+    const SMALL: RemovalLimits = RemovalLimits {
+        keys: REMOVED_KEYS_MAX,
+        bytes: REMOVED_BYTES_MAX,
+        key_weight: 1,
+        read_bytes: TRANSACTION_READ_BYTES_MAX,
+    };
+    const LARGE: RemovalLimits = RemovalLimits {
+        keys: CHANGED_KEYS_MAX,
+        bytes: HISTORY_WRITE_BYTES_MAX as usize,
+        key_weight: 4,
+        read_bytes: 2 * HISTORY_WRITE_BYTES_MAX as usize,
+    };
+}
 
 impl Running<'_> {
     fn add_result(&mut self, entries: &[KeyValue]) -> Result<(), Error> {
@@ -84,12 +112,15 @@ impl Applier<'_> {
         with_previous: bool,
     ) -> Result<TransactionResult, Failure> {
         let (target, mut keys, mut previous) = (running.target, Vec::new(), Vec::new());
-        visit_keys(self.current(target), range, Order::default(), &mut running.read_bytes, &mut |key, record| {
+        let (limits, read_bytes) = match self.has_bounds() && !with_previous {
+            true => (RemovalLimits::LARGE, &mut running.removal_read_bytes),
+            false => (RemovalLimits::SMALL, &mut running.read_bytes),
+        };
+        let effort = (read_bytes, limits.read_bytes);
+        visit_keys_within(self.current(target), range, Order::default(), effort, &mut |key, record| {
             running.removed_keys += 1;
-            running.removed_bytes += key.len() + record.value.len();
-            if running.removed_keys > Knob::RemovedKeys.or(REMOVED_KEYS_MAX)
-                || running.removed_bytes > REMOVED_BYTES_MAX
-            {
+            running.removed_bytes += limits.key_weight * key.len() + record.value.len();
+            if running.removed_keys > Knob::RemovedKeys.or(limits.keys) || running.removed_bytes > limits.bytes {
                 return Err(Refusal::TooManyKeys.error());
             }
             keys.push((target.data.key(&key), record.header.expiry_ms));

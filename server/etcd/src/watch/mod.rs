@@ -18,6 +18,7 @@ use drey_core::operation::keyspace::Header;
 use drey_core::{Error, Version};
 use drey_etcd_api::{WatchCreateRequest, WatchRequest, WatchResponse};
 use drey_io::runtime::{self, Sleep};
+use drey_service::budgets::budget::Permit;
 use drey_service::keyspace::Batch;
 use drey_service::rpc::TIMEOUT_DEFAULT_MS;
 use drey_service::{Call, Outgoing, TimeSlice};
@@ -39,12 +40,17 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const CATCHING_UP_MAX: usize = 8;
 /// The most ids of compacted watchers that stay in use until the client cancels them.
 const COMPACTED_MAX: usize = 1_024;
+/// So many watchers count as one watch of their client, because they need no call of their own. With the
+/// default settings, a client then has three quarters of the reads that may wait at a shard.
+const WATCHERS_PER_WATCH: usize = 48;
 
 pub(crate) struct WatchStream {
     context: StreamContext,
     /// None after the client has closed its side.
     requests: Option<stream::BoxedLocal<Served<WatchRequest>>>,
     slots: BTreeMap<i64, Slot>,
+    /// See [`WATCHERS_PER_WATCH`].
+    watches: Vec<Permit>,
     compacted: VecDeque<i64>,
     next_id: i64,
     reads: FuturesUnordered<Abortable<future::BoxedLocal<Read>>>,
@@ -88,6 +94,7 @@ impl Responder for WatchStream {
             context,
             requests: Some(requests),
             slots: BTreeMap::new(),
+            watches: Vec::new(),
             compacted: VecDeque::new(),
             next_id: 0,
             reads: FuturesUnordered::new(),
@@ -159,6 +166,7 @@ impl WatchStream {
         } else if let Some(cancel) = request.cancel_request.filter(|cancel| self.is_used(cancel.watch_id)) {
             self.compacted.retain(|id| *id != cancel.watch_id);
             self.slots.remove(&cancel.watch_id).inspect(|slot| slot.abort.abort());
+            self.count_watchers(self.slots.len())?;
             self.read_position(ReadMode::Local).await?;
             self.send(WatchResponse { canceled: true, ..self.response(cancel.watch_id, self.position.version) });
         } else if request.progress_request.is_some() && !self.slots.is_empty() && self.compacted.is_empty() {
@@ -206,13 +214,25 @@ impl WatchStream {
             0 => self.position.version.next(),
             start => requests::version(start),
         };
-        let reader = match self.context.keyspace().watch(range, from, request.prev_kv) {
+        let counted = self.count_watchers(self.slots.len() + 1);
+        let reader = match counted.and_then(|()| self.context.keyspace().watch_in_stream(range, from, request.prev_kv))
+        {
             Ok(reader) => reader,
             Err(error) => return Ok(Err(format!("drey: {error}"))),
         };
         let id = if request.watch_id == 0 { self.take_id() } else { request.watch_id };
         self.launch(Watcher::new(id, reader, &request));
         Ok(Ok(id))
+    }
+
+    /// Counts this many watchers among the watches of the client.
+    fn count_watchers(&mut self, watchers: usize) -> Result<(), Error> {
+        let needed = watchers.div_ceil(WATCHERS_PER_WATCH);
+        self.watches.truncate(needed);
+        if self.watches.len() < needed {
+            self.watches.push(self.context.call.client().begin_watch()?);
+        }
+        Ok(())
     }
 
     fn take_id(&mut self) -> i64 {

@@ -395,13 +395,14 @@ impl Client {
 
     /// Counts a watch, which lasts as long as the client wants.
     pub fn begin_watch(&self) -> Result<Permit, Error> {
-        self.begin_watch_with(0)
+        self.begin_watch_with(1, 0)
     }
 
-    /// Like [`Client::begin_watch`], for a watch that keeps this many bytes of its request.
-    pub(crate) fn begin_watch_with(&self, bytes: usize) -> Result<Permit, Error> {
+    /// Like [`Client::begin_watch`], for a watch that keeps this many bytes of its request, and takes
+    /// so many `places` among those of its client.
+    pub(crate) fn begin_watch_with(&self, places: usize, bytes: usize) -> Result<Permit, Error> {
         let limit = &self.limits().client_watches;
-        let own = self.counts.watches.try_take(1);
+        let own = self.counts.watches.try_take(places as _);
         let own = own.ok_or_else(|| refuse(limit, "watches of this client are in progress", "end some of them"))?;
         Ok(own.with_held([self.hold(Resource::Watches, 1)?, self.hold(Resource::HeldBytes, WATCH_BYTES + bytes)?]))
     }

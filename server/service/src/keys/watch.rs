@@ -45,7 +45,7 @@ pub async fn watch<B: Backend>(
     watch: Watch,
 ) -> Result<(ChangesWithCall<B>, ChangeStream<B>), Error> {
     watch.range.check()?;
-    let (permit, range) = begin(call, &watch.range)?;
+    let (permit, range) = begin(call, &watch.range, 1)?;
     let (bucket, watch) = (BucketName::new(bucket.as_str().to_owned())?, Watch { range, ..watch });
     let end_ms = call.end_ms();
     let mut watcher = Watcher::new(bucket, watch, call.groups());
@@ -73,10 +73,10 @@ pub async fn watch<B: Backend>(
 
 /// Counts a watch of a range, and returns a copy of the range. The buffer in which that arrived may be
 /// much larger.
-pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange) -> Result<(Permit, KeyRange), Error> {
+pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange, places: usize) -> Result<(Permit, KeyRange), Error> {
     let bytes = [&range.start, &range.end].into_iter().flatten().map(Bytes::len).sum::<usize>();
     // The read that waits at the shard has an encoded copy, and a decoded one.
-    let permit = call.client().begin_watch_with(3 * bytes)?;
+    let permit = call.client().begin_watch_with(places, 3 * bytes)?;
     let copy = |bound: &Option<Bytes>| bound.as_deref().map(Bytes::copy_from_slice);
     Ok((permit, KeyRange { start: copy(&range.start), end: copy(&range.end) }))
 }

@@ -53,8 +53,18 @@ pub struct Batch {
 impl Keyspace<'_> {
     /// Creates a watcher, which counts as one of its client's.
     pub fn watch(self, range: KeyRange, from: Version, with_previous: bool) -> Result<Watcher, Error> {
+        self.watcher(range, from, with_previous, 1)
+    }
+
+    /// Creates one of the many watchers of a stream. Only its memory is counted here.
+    #[doc(hidden)]
+    pub fn watch_in_stream(self, range: KeyRange, from: Version, with_previous: bool) -> Result<Watcher, Error> {
+        self.watcher(range, from, with_previous, 0)
+    }
+
+    fn watcher(self, range: KeyRange, from: Version, with_previous: bool, places: usize) -> Result<Watcher, Error> {
         range.check()?;
-        let (permit, range) = crate::keys::watch::begin(self.call, &range)?;
+        let (permit, range) = crate::keys::watch::begin(self.call, &range, places)?;
         let mut read = EventsRead::default();
         (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
         (read.watcher, read.bytes_max) = (WATCHERS.fetch_add(1, Relaxed), SMALL_REPLY_BYTES_MAX);

@@ -81,6 +81,15 @@ fn a_large_lease_ends_in_several_versions_and_a_large_range_is_not_deleted() {
 }
 
 #[test]
+fn since_format_17_a_large_range_is_deleted_in_one_version() {
+    let mut replica = Replica { format: FORMAT_WITH_BOUNDS, ..Replica::keyspace() };
+    replica.fill(0..REMOVED_KEYS_MAX + 5, 0);
+    let (all, before) = (TransactionOp::Remove { range: KeyRange::default(), with_previous: false }, replica.version());
+    replica.run_ops(vec![all]).unwrap();
+    assert_eq!((replica.count(), replica.version()), (0, before + 1));
+}
+
+#[test]
 fn other_writes_take_keys_from_their_lease_and_are_events() {
     let mut replica = Replica::keyspace();
     replica.change(KeyspaceWrite::Grant { id: 7, ttl_ms: 1_000 }).unwrap();
