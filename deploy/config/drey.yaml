@@ -166,7 +166,7 @@
 #memory: "2GiB"
 
 # Time limit of a Redis script that a client sends to this node; from 100ms to 1m
-#max-script-time: "2s"
+#max-script-time: "5s"
 
 # Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
 #redis-advertise: "10.0.0.1:9000"

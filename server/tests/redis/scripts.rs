@@ -58,7 +58,7 @@ fn an_endless_script_is_stopped_and_writes_nothing() {
         other.check("DEL b", ":1");
     }
     for (client, script) in clients.iter_mut().zip(ENDLESS) {
-        assert_eq!(client.line(), "-ERR the script was stopped: it may run for 2 seconds", "{script}");
+        assert_eq!(client.line(), "-ERR the script was stopped: it may run for 5 seconds", "{script}");
     }
     other.check("GET a", "$-1");
 }
@@ -85,7 +85,7 @@ fn the_time_limit_also_applies_without_a_loop() {
         eval_long(client, &format!("{LONG} {script}"));
     }
     for (client, script) in clients.iter_mut().zip(&scripts) {
-        assert_eq!(client.line(), "-ERR the script was stopped: it may run for 2 seconds", "{script:.100}");
+        assert_eq!(client.line(), "-ERR the script was stopped: it may run for 5 seconds", "{script:.100}");
     }
 }
 

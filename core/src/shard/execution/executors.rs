@@ -29,8 +29,8 @@ use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
 use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
 
-/// The longest time for which a fence holds writes.
-const FENCE_MS_MAX: u64 = 3_000;
+/// The longest time for which a fence holds writes. A script of Redis may take 5 s.
+const FENCE_MS_MAX: u64 = 6_000;
 /// How far ahead a round may run. Its fence lasts a little longer.
 const LEAD_MS_MAX: u64 = FENCE_MS_MAX - PRECAUTION_MS_MAX;
 /// The number of rounds that have a fence after one has needed it. All but the first have a short one.

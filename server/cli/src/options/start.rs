@@ -192,7 +192,7 @@ fn max_script_time_option() -> Arg {
         .env("DREY_MAX_SCRIPT_TIME")
         .hide_env_values(true)
         .value_name("TIME")
-        .default_value("2s")
+        .default_value("5s")
         .value_parser(parse_script_time)
         .help("Time limit of a Redis script that a client sends to this node; from 100ms to 1m")
 }

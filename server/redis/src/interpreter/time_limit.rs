@@ -4,10 +4,12 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_service::internal::SCRIPT_TIME_DEFAULT;
 
 /// A command that runs for longer gives way to the node's other work.
 const QUICK_MAX: Duration = Duration::from_secs(1);
+
+/// The limits of transactions and calls leave room for a script of this length.
+const ROOM_FOR_SCRIPT: Duration = Duration::from_secs(2);
 
 thread_local! {
     static CURRENT: Cell<Option<TimeLimit>> = const { Cell::new(None) };
@@ -45,10 +47,10 @@ impl TimeLimit {
     }
 }
 
-/// Returns the time that scripts get beyond the default. The limits around a script grow by as much,
+/// Returns the time that scripts get beyond that room. The limits around a script grow by as much,
 /// or they would end it first.
 pub(crate) fn extra_time(script_time_limit: Duration) -> Duration {
-    script_time_limit.saturating_sub(SCRIPT_TIME_DEFAULT)
+    script_time_limit.saturating_sub(ROOM_FOR_SCRIPT)
 }
 
 /// Fails if the time of this thread's command is up.

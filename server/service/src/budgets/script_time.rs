@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Budgets, Client};
 
 /// The time limit of a script, unless an operator sets another.
-pub const SCRIPT_TIME_DEFAULT: Duration = Duration::from_secs(2);
+pub const SCRIPT_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
 /// The highest time limit that an operator can set. A script holds up the tasks of its bucket.
 pub const SCRIPT_TIME_MAX: Duration = Duration::from_secs(60);
