@@ -117,6 +117,7 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::memory::MemoryPlan;
+    pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
 

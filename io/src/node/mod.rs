@@ -3,6 +3,7 @@
 
 mod founding;
 pub(crate) mod handle;
+pub(crate) mod key_counts;
 pub(crate) mod maintenance;
 pub(crate) mod program;
 pub(crate) mod quorum_error;

@@ -23,6 +23,7 @@ use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
 use crate::metrics::{BucketSizes, ExecutorMetrics};
 use crate::net::admission::Admissions;
+use crate::node::key_counts::KeyCounts;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::peers::founders::AwaitedFounders;
@@ -94,6 +95,7 @@ pub(crate) struct Shared {
     pub sessions: Arc<Sessions>,
     /// Each archive that is being read or written holds a clone, which counts it.
     pub archives: Archives,
+    pub key_counts: KeyCounts,
     pub extension: OnceLock<&'static dyn Extension>,
     pub task_pool: Arc<TaskPool>,
 }

@@ -34,6 +34,7 @@ use crate::net::admission::Admissions;
 use crate::net::listener::{BoundListener, Listener};
 use crate::net::open_files;
 use crate::net::resolve::reachable_at;
+use crate::node::key_counts::KeyCounts;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::peers::founders::{AwaitedFounders, FoundingQuorum};
@@ -135,6 +136,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         extension: OnceLock::new(),
         task_pool: Arc::default(),
         archives: Archives::default(),
+        key_counts: KeyCounts::default(),
         is_new,
         identity,
     };

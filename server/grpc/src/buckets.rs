@@ -8,6 +8,7 @@ use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, HistoryInfo};
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
+use drey_service::internal::counts::{self, KeyCount};
 use drey_service::{Call, history, json};
 
 use crate::convert;
@@ -19,7 +20,7 @@ pub(crate) async fn create(call: &Call, request: CreateBucketRequest) -> Result<
     let (info, created) =
         buckets::create_with_history(call, name.into(), convert::write_id(id), options, history_ms).await?;
     let history = history::after_creation(call, &info, created, history_ms).await;
-    Ok(CreateBucketResponse { bucket: Some(bucket((info, history))), created })
+    Ok(CreateBucketResponse { bucket: Some(bucket(counts::of_bucket(call, &info).await, (info, history))), created })
 }
 
 /// `Buckets.Drop`.
@@ -32,21 +33,23 @@ pub(crate) async fn drop(call: &Call, request: DropBucketRequest) -> Result<Drop
 /// `Buckets.Describe`.
 pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Result<Bucket, Error> {
     let name = BucketName::new(request.name)?;
-    Ok(bucket((buckets::describe(call, name.clone()).await?, history::describe(call, name).await?)))
+    let info = buckets::describe(call, name.clone()).await?;
+    Ok(bucket(counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)))
 }
 
 /// `Buckets.List`.
 pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<ListBucketsResponse, Error> {
-    let found = history::describe_all(call, buckets::list(call, &request.prefix).await?).await?;
-    Ok(ListBucketsResponse { buckets: found.into_iter().map(bucket).collect() })
+    let found = counts::list(call, &request.prefix).await?.into_iter();
+    Ok(ListBucketsResponse { buckets: found.map(|(count, described)| bucket(count, described)).collect() })
 }
 
-fn bucket((info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
+fn bucket(count: KeyCount, (info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
     Bucket {
         name: info.name.as_str().to_owned(),
         group: info.group.0,
-        keys_estimate: info.keys_estimate,
-        bytes_estimate: info.bytes_estimate,
+        keys_estimate: count.keys,
+        bytes_estimate: count.bytes,
+        is_lower_bound: count.is_lower_bound,
         default_ttl_ms: info.default_ttl_ms,
         max_bytes: info.max_bytes,
         created_ms: info.created_ms,

@@ -73,5 +73,5 @@ pub mod internal {
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
     pub use crate::collections::message_of_entry;
-    pub use crate::keys::{kv, scan, search, watch};
+    pub use crate::keys::{counts, kv, scan, search, watch};
 }

@@ -131,6 +131,37 @@ fn a_backup_and_a_restart_keep_functions_and_the_times_of_fields() {
 }
 
 #[test]
+fn the_keys_of_a_large_bucket_are_counted() {
+    let (cluster, mut client) = single();
+    for part in 0..6 {
+        let fill = format!("for i = 1, 2000 do redis.call('SET', '{part}:' .. i, 'v', 'EX', 1000 * {part} + 1000) end");
+        run_all(&mut client, &[&format!("EVAL \"{fill}\" 0")]);
+    }
+    run_all(&mut client, &["SET stays 1"]);
+    assert_eq!(client.request("DBSIZE"), ":12001");
+    let began = std::time::Instant::now();
+    // Until the node's scan has ended, it says that it has a lower bound.
+    let info = loop {
+        match client.request("INFO keyspace") {
+            info if info.contains("lower_bounds:db0") => assert!(began.elapsed() < TIMEOUT),
+            info => break info,
+        }
+    };
+    assert!(info.contains("db0:keys=12001,expires=12000,avg_ttl=3"), "{info}");
+    assert!(drey(&cluster, "ls").done().text().contains("\"keys_estimate\":12001,"));
+    run_all(&mut client, &["FLUSHDB", "SET one 1"]);
+    assert!(client.request("INFO keyspace").contains("db0:keys=1,expires=0,avg_ttl=0"));
+}
+
+#[test]
+fn a_transaction_counts_the_bits_that_it_sets_and_not_their_chunks() {
+    let (_cluster, mut client) = single();
+    let script = "for i = 1, 3500 do redis.call('SETBIT', 'filter', i * 104729 % 958506, 1) end";
+    run_all(&mut client, &[&format!("EVAL \"{script}\" 0")]);
+    assert_eq!(client.request("BITCOUNT filter"), ":3500");
+}
+
+#[test]
 fn an_import_needs_all_parts_of_a_collection() {
     let ((cluster, mut client), file) = (single(), tempfile::NamedTempFile::new().unwrap());
     let import = |positions: &[u64]| {

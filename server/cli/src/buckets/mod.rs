@@ -13,7 +13,6 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_client::proto::{Bucket, CreateBucketRequest};
 use drey_client::{Code, Error};
-use drey_core::limits::KEYS_COUNTED_MAX;
 use drey_service::json::history::History;
 use drey_service::text::numbers::format_bytes;
 use drey_service::text::{duration, moment};
@@ -119,6 +118,8 @@ struct BucketLine<'a> {
     group: u32,
     keys_estimate: u64,
     bytes_estimate: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_lower_bound: Option<bool>,
     created_ms: u64,
     created_version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,6 +139,7 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             group: bucket.group,
             keys_estimate: bucket.keys_estimate,
             bytes_estimate: bucket.bytes_estimate,
+            is_lower_bound: bucket.is_lower_bound.then_some(true),
             created_ms: bucket.created_ms,
             created_version: bucket.created_version,
             default_ttl_ms: bucket.default_ttl_ms,
@@ -220,13 +222,11 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
         return Ok(());
     }
     let row = |bucket: &Bucket| {
+        let about = if bucket.is_lower_bound { "over " } else { "~" };
         vec![
             bucket.name.clone(),
-            match bucket.keys_estimate {
-                many if many >= KEYS_COUNTED_MAX as u64 => format!("over {many}"),
-                few => format!("~{few}"),
-            },
-            format!("~{}", format_bytes(bucket.bytes_estimate)),
+            format!("{about}{}", bucket.keys_estimate),
+            format!("{about}{}", format_bytes(bucket.bytes_estimate)),
             bucket.max_bytes.map_or("-".to_owned(), format_bytes),
             bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
             bucket.group.to_string(),

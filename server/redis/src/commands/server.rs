@@ -119,7 +119,7 @@ pub(super) static COMMANDS: &[Command] = &[
     session("MOVE", "key bucket", "1.0.0", "Moves a string to another bucket, unless the key exists there.")
         .with_keys(Keys::First(1)),
     session("INFO", "[section ...]", "1.0.0", "Describes the server."),
-    session("DBSIZE", "", "1.0.0", "Returns how many keys the bucket has; beyond 10,000, a lower bound."),
+    session("DBSIZE", "", "1.0.0", "Returns how many keys the bucket has. It scans them all."),
     session(
         "SCAN",
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use drey_core::operation::BucketInfo;
 use drey_io::NodeStatus;
+use drey_service::internal::counts::{self, KeyCount};
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice, buckets, status};
 
@@ -23,9 +23,9 @@ pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> 
     };
     let node = status::status(call).await?;
     // Only the numbers of keys need a quorum.
-    let keyspace = if wants("keyspace") { buckets::list(call, "d").await.unwrap_or_default() } else { Vec::new() };
+    let keyspace = if wants("keyspace") { keyspace(call).await } else { Vec::new() };
     let mut text = String::new();
-    for (name, fields) in describe(&node, mode, clients::counts(), &keyspace) {
+    for (name, fields) in describe(&node, mode, clients::counts(), keyspace) {
         if wants(name) {
             // Writing to a string does not fail.
             let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });
@@ -37,20 +37,33 @@ pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> 
     Ok(Value::Text(text))
 }
 
+/// Returns the fields of the section `Keyspace`. A further one names the databases whose numbers are too low.
+async fn keyspace(call: &Call) -> Vec<(String, String)> {
+    let mut databases = buckets::list(call, "d").await.unwrap_or_default();
+    // The other buckets of the list only matter for how far it has counted.
+    for other in databases.iter_mut().filter(|bucket| database_of(&bucket.name) < 0) {
+        other.keys_estimate = 0;
+    }
+    let (mut fields, mut estimated) = (Vec::new(), Vec::new());
+    let counted = databases.iter().zip(counts::of_list(call, &databases, true).await);
+    for (bucket, KeyCount { keys, expiring, ttl_sum_ms, is_lower_bound, .. }) in counted.filter(|(_, it)| it.keys > 0) {
+        let (name, average_ms) = (format!("db{}", database_of(&bucket.name)), ttl_sum_ms / u128::from(expiring.max(1)));
+        estimated.extend(is_lower_bound.then(|| name.clone()));
+        fields.push((name, format!("keys={keys},expires={expiring},avg_ttl={average_ms}")));
+    }
+    fields.extend((!estimated.is_empty()).then(|| ("lower_bounds".to_owned(), estimated.join(" "))));
+    fields
+}
+
 type Section = (&'static str, Vec<(String, String)>);
 
-fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: &[BucketInfo]) -> Vec<Section> {
+fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: Vec<(String, String)>) -> Vec<Section> {
     let section = |name, fields: &[(&str, &dyn std::fmt::Display)]| {
         (name, fields.iter().map(|(field, value)| ((*field).to_owned(), value.to_string())).collect())
     };
     let address = node.members.iter().find(|member| member.id == node.node).map(|member| member.address.as_str());
     let port = address.and_then(|address| address.rsplit_once(':')).map_or("0", |(_, port)| port);
     let memory = node.memory_bytes;
-    let keys = keyspace.iter().filter_map(|bucket| {
-        let database = u8::try_from(database_of(&bucket.name)).ok()?;
-        let keys = bucket.keys_estimate;
-        (keys > 0).then(|| (format!("db{database}"), format!("keys={keys},expires=0,avg_ttl=0")))
-    });
     let (seconds, days) = (node.uptime_ms / 1_000, node.uptime_ms / 86_400_000);
     let [user, system] = drey_io::metrics::cpu_times().map(|time| format!("{:.6}", time.as_secs_f64()));
     let memory_human = format!("{:.2}M", memory as f64 / f64::from(1 << 20));
@@ -106,7 +119,7 @@ fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: &[BucketInf
         section("Replication", &[("role", &"master"), ("connected_slaves", &0)]),
         section("CPU", &[("used_cpu_sys", &system), ("used_cpu_user", &user)]),
         section("Cluster", &[("cluster_enabled", &u8::from(mode == Mode::Cluster))]),
-        ("Keyspace", keys.collect()),
+        ("Keyspace", keyspace),
     ]
 }
 

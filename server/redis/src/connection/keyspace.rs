@@ -6,10 +6,10 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
+use drey_service::Call;
 use drey_service::budgets::Resource;
 use drey_service::internal::scan::{Scan, scan};
-use drey_service::internal::{kv, wrong_reply};
-use drey_service::{Call, buckets};
+use drey_service::internal::{counts, kv, wrong_reply};
 use futures_lite::StreamExt;
 
 use crate::commands::cursors;
@@ -118,8 +118,8 @@ fn random_between(lowest: &Bytes, highest: &Bytes) -> Bytes {
 
 /// `DBSIZE`.
 pub(crate) async fn size(call: &Call, bucket: &BucketName) -> Result<Value, Refusal> {
-    match buckets::describe(call, bucket.clone()).await {
-        Ok(info) => Ok(Value::Integer(info.keys_estimate as i64)),
+    match counts::exact(call, bucket.clone()).await {
+        Ok(keys) => Ok(Value::Integer(keys as i64)),
         Err(error) => or_empty(bucket, error, Value::Integer(0)),
     }
 }

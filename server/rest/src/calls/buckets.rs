@@ -4,9 +4,10 @@ use std::borrow::Cow;
 
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, HistoryInfo};
+use drey_core::operation::BucketInfo;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
+use drey_service::internal::counts::{self, Described, KeyCount};
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
 use drey_service::{Call, history};
@@ -84,9 +85,12 @@ pub(crate) struct Bucket {
     name: String,
     /// The Raft group that replicates the bucket.
     group: u32,
-    /// The number of keys. For large buckets, the real number is higher.
+    /// The number of keys. That of a large bucket may be some minutes old.
     keys_estimate: u64,
     bytes_estimate: u64,
+    /// The node has not counted all keys, so there may be more keys and bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_lower_bound: Option<bool>,
     /// The time to live of keys that are written without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     default_ttl_ms: Option<u64>,
@@ -100,13 +104,14 @@ pub(crate) struct Bucket {
     history: Option<History>,
 }
 
-impl From<(BucketInfo, Option<HistoryInfo>)> for Bucket {
-    fn from((info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
+impl From<(KeyCount, Described)> for Bucket {
+    fn from((count, (info, history)): (KeyCount, Described)) -> Bucket {
         Bucket {
             name: info.name.as_str().to_owned(),
             group: info.group.0,
-            keys_estimate: info.keys_estimate,
-            bytes_estimate: info.bytes_estimate,
+            keys_estimate: count.keys,
+            bytes_estimate: count.bytes,
+            is_lower_bound: count.is_lower_bound.then_some(true),
             default_ttl_ms: info.default_ttl_ms,
             max_bytes: info.max_bytes,
             created_ms: info.created_ms,
@@ -131,7 +136,7 @@ pub(crate) struct Buckets {
 }
 
 pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<WithData<Json<Buckets>>, Refusal> {
-    let found = history::describe_all(call, buckets::list(call, &input.query.prefix).await?).await?;
+    let found = counts::list(call, &input.query.prefix).await?;
     let data_bytes = found.len() * size_of::<BucketInfo>();
     Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(Bucket::from).collect() })))
 }
@@ -185,12 +190,13 @@ pub(crate) async fn create(
         return Err(Error::ConditionFailed.into());
     }
     let history = history::after_creation(call, &info, is_new, history_ms).await;
-    Ok(Created { is_new, body: (info, history).into() })
+    Ok(Created { is_new, body: (counts::of_bucket(call, &info).await, (info, history)).into() })
 }
 
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
     let name = input.path.bucket.0;
-    Ok(Json((buckets::describe(call, name.clone()).await?, history::describe(call, name).await?).into()))
+    let info = buckets::describe(call, name.clone()).await?;
+    Ok(Json((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)).into()))
 }
 
 /// The condition of a drop.

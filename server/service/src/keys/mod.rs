@@ -1,5 +1,6 @@
 //! The calls on keys, which work alike for all protocols.
 
+pub mod counts;
 pub mod kv;
 pub mod scan;
 pub mod search;

@@ -29,15 +29,16 @@ export function showBuckets(main, signal) {
 
 function table(buckets) {
   if (!buckets.length) return h("p", { class: "empty" }, "There is no bucket that you may read.");
-  const row = ({ name, keys_estimate, bytes_estimate, default_ttl_ms, max_bytes }) =>
+  const row = ({ name, keys_estimate, bytes_estimate, is_lower_bound, default_ttl_ms, max_bytes }) =>
     h(
       "tr",
       { "data-key": name },
       h("td", {}, h("a", { class: "name", href: `#/data/${name}` }, name)),
-      h("td", { class: "number" }, counted(keys_estimate, "key")),
+      h("td", { class: "number" }, is_lower_bound && "over ", counted(keys_estimate, "key")),
       h(
         "td",
         { class: "number" },
+        is_lower_bound && "over ",
         bytes(bytes_estimate),
         max_bytes && h("span", { class: "note" }, ` of ${bytes(max_bytes)}`),
       ),

@@ -1,0 +1,78 @@
+//! The numbers of keys in buckets. The description of a bucket counts only its first keys, so a large one needs
+//! a scan.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use drey_core::Error;
+use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
+use drey_core::name::BucketName;
+use drey_core::operation::{BucketInfo, HistoryInfo};
+pub use drey_io::internal::KeyCount;
+use drey_io::internal::recent_count;
+use futures_lite::StreamExt;
+
+use super::scan::{Scan, scan};
+use crate::{Backend, Call, buckets, history};
+
+/// How long a call waits for the scans that it has begun.
+const WAIT: Duration = Duration::from_millis(500);
+
+/// Counts the keys of one moment. It takes as long as a scan of the bucket.
+pub async fn exact(call: &Call, bucket: BucketName) -> Result<u64, Error> {
+    let pages = scan(call, bucket, Scan { keys_only: true, ..Scan::default() }).await?;
+    pages.map(|page| page.map(|(page, _)| page.entries.len() as u64)).try_fold(0, |sum, keys| Ok(sum + keys)).await
+}
+
+/// A bucket with its history.
+pub type Described = (BucketInfo, Option<HistoryInfo>);
+
+/// Lists the buckets whose names have a prefix.
+pub async fn list(call: &Call, prefix: &str) -> Result<Vec<(KeyCount, Described)>, Error> {
+    let listed = buckets::list(call, prefix).await?;
+    let names = listed.iter().map(|bucket| bucket.name.clone());
+    let mut counts: BTreeMap<_, _> = names.zip(of_list(call, &listed, false).await).collect();
+    let described = history::describe_all(call, listed).await?.into_iter();
+    Ok(described.map(|described| (counts.remove(&described.0.name).unwrap_or_default(), described)).collect())
+}
+
+/// Returns the count of a bucket that was described alone. Those of large buckets may be some minutes old.
+pub async fn of_bucket(call: &Call, bucket: &BucketInfo) -> KeyCount {
+    count(call, bucket, Some(1), false, Instant::now() + WAIT).await
+}
+
+/// Like [`of_bucket`], for a list of buckets. Only `with_times` counts the keys that expire in each.
+pub async fn of_list(call: &Call, buckets: &[BucketInfo], with_times: bool) -> Vec<KeyCount> {
+    // The buckets of a group share the limits of its list, also those that the caller may not see.
+    let mut shares = BTreeMap::new();
+    if call.is_open() || call.is_administrator() {
+        buckets.iter().for_each(|bucket| *shares.entry(bucket.group).or_default() += 1);
+    }
+    let (deadline, mut counts) = (Instant::now() + WAIT, Vec::with_capacity(buckets.len()));
+    for bucket in buckets {
+        counts.push(count(call, bucket, shares.get(&bucket.group).copied(), with_times, deadline).await);
+    }
+    counts
+}
+
+async fn count(
+    call: &Call,
+    bucket: &BucketInfo,
+    share: Option<usize>,
+    with_times: bool,
+    deadline: Instant,
+) -> KeyCount {
+    let (keys, bytes) = (bucket.keys_estimate, bucket.bytes_estimate);
+    // Expired keys use up the limits too, so a description may end before it has counted so many.
+    let is_far_below = |count: u64, max: usize| share.is_some_and(|share| count < (max / share / 2) as u64);
+    let is_whole = keys == 0 || (is_far_below(keys, KEYS_COUNTED_MAX) && is_far_below(bytes, BYTES_COUNTED_MAX));
+    let scanned = match call.backend().node() {
+        Ok(node) if !is_whole || (with_times && keys > 0) => recent_count(node, bucket, is_whole, deadline).await,
+        _ => None,
+    };
+    match scanned {
+        Some(scanned) if is_whole => KeyCount { keys, bytes, expiring: scanned.expiring.min(keys), ..scanned },
+        Some(scanned) => KeyCount { keys: scanned.keys.max(keys), bytes: scanned.bytes.max(bytes), ..scanned },
+        None => KeyCount { keys, bytes, is_lower_bound: !is_whole, ..KeyCount::default() },
+    }
+}
