@@ -19,8 +19,8 @@ ON_FUNCTIONS = [
     ["FUNCTION", "LOAD", WRITER], ["FUNCTION", "LOAD", WRITER], *CALLS, ["FUNCTION", "LIST"], ["FUNCTION", "STATS"],
     ["FUNCTION", "LOAD", WRITER.replace("library", "other")], ["FUNCTION", "LOAD", "#!lua name=a\nreturn 1"],
     ["FUNCTION", "LOAD", "#!lua\n"], ["FUNCTION", "LOAD", WRITER.replace("lua", "go")], ["FUNCTION", "KILL"],
-    ["FUNCTION", "DELETE", "library"], ["FUNCTION", "DELETE", "library"], ["FUNCTION", "LOAD", "REPLACE", READER], *CALLS,
-    ["FUNCTION", "LIST", "LIBRARYNAME", "L*", "WITHCODE"], ["FUNCTION", "LIST", "LIBRARYNAME", "x"],
+    ["FUNCTION", "DELETE", "library"], ["FUNCTION", "DELETE", "library"], ["FUNCTION", "LOAD", "REPLACE", READER],
+    *CALLS, ["FUNCTION", "LIST", "LIBRARYNAME", "L*", "WITHCODE"], ["FUNCTION", "LIST", "LIBRARYNAME", "x"],
     ["FUNCTION", "LIST", "x"], ["FUNCTION", "FLUSH", "x"], ["FUNCTION", "RESTORE", "junk"], ["FLUSHALL"], *CALLS,
 ]
 

@@ -32,8 +32,10 @@ pub(crate) fn describe(arguments: &[Bytes]) -> Result<Value, Refusal> {
         }
         b"INFO" => Ok(Value::Array(named.iter().map(|found| found.map_or(Value::Null, Command::info)).collect())),
         b"LIST" => list(names),
-        b"GETKEYS" => keys(names, |_, key| key),
-        b"GETKEYSANDFLAGS" => keys(names, |command, key| Value::Array(vec![key, command.key_flags()])),
+        b"GETKEYS" => keys(names, |_, _, key| key),
+        b"GETKEYSANDFLAGS" => {
+            keys(names, |command, place, key| Value::Array(vec![key, command.key_flags(Some(place))]))
+        }
         _ => Err(Refusal::unknown_subcommand("COMMAND", subcommand)),
     }
 }
@@ -62,9 +64,13 @@ fn list(filter: &[Bytes]) -> Result<Value, Refusal> {
     }
 }
 
-fn keys(request: &[Bytes], describe: impl Fn(&Command, Value) -> Value) -> Result<Value, Refusal> {
+fn keys(request: &[Bytes], describe: impl Fn(&Command, usize, Value) -> Value) -> Result<Value, Refusal> {
     let Invocation { command, arguments } = invocation(request)?;
-    let keys: Vec<_> = command.keys(arguments).map(|key| describe(command, Value::Bytes(key.clone()))).collect();
+    let keys: Vec<_> = command
+        .keys(arguments)
+        .enumerate()
+        .map(|(place, key)| describe(command, place, Value::Bytes(key.clone())))
+        .collect();
     // A script without keys is sent to any node.
     if keys.is_empty() && !matches!(command.action, super::Action::Script) {
         return Err(Refusal::new("ERR The command has no key arguments"));

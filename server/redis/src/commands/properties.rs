@@ -55,7 +55,7 @@ impl Command {
             Value::Integer(step),
             Value::Set(self.categories().map(|category| Value::Status(format!("@{category}"))).collect()),
             Value::Set(Vec::new()),
-            Value::Set(specs.iter().map(|spec| spec.describe(self.key_flags())).collect()),
+            Value::Set(specs.iter().map(|spec| spec.describe(self.key_flags(None))).collect()),
             Value::Set(Vec::new()),
         ])
     }
@@ -103,10 +103,13 @@ impl Command {
         categories.into_iter().filter(|(_, is_set)| *is_set).map(|(category, _)| category)
     }
 
-    /// Returns what the command may do to any of its keys.
-    pub(super) fn key_flags(&self) -> Value {
+    /// Returns what the command may do to the key at this place among its keys, or to any of them.
+    pub(super) fn key_flags(&self, place: Option<usize>) -> Value {
+        let moves = matches!(self.name, "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" | "SMOVE");
         let flags: &[&'static str] = match self.group() {
             "pubsub" => &["not_key"],
+            _ if moves && place == Some(0) => &["RW", "access", "delete"],
+            _ if moves && place == Some(1) => &["RW", "insert"],
             _ if self.only_reads() || self.name == "WATCH" => &["RO", "access"],
             _ if matches!(self.name, "MSET" | "SETEX" | "PSETEX") => &["OW", "update"],
             _ if matches!(self.name, "DEL" | "UNLINK") => &["RM", "delete"],
