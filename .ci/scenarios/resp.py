@@ -14,7 +14,7 @@ class Connection:
         return self.pipeline([words])[0]
 
     def pipeline(self, commands):
-        data = b""
+        data = bytearray()
         for words in commands:
             strings = [word if isinstance(word, bytes) else str(word).encode() for word in words]
             data += b"*%d\r\n" % len(strings) + b"".join(b"$%d\r\n%s\r\n" % (len(one), one) for one in strings)

@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::error::Error;
-use crate::limits::HISTORY_PER_BOUND;
+use crate::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, HISTORY_PER_BOUND};
 use crate::machine::{BucketBound, BucketBounds};
 use crate::mutation::{Mutation, is_on};
 use crate::name::Key;
 use crate::operation::typed::{Command, SpaceNeeded, Write};
 use crate::operation::{BatchOp, LimitStatus};
+use crate::small_limits;
 use crate::types::NodeId;
 
 /// How often a node with low disk space reports it to the leaders that it follows.
@@ -230,8 +231,19 @@ pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<()
         bytes if bytes > *max_bytes => Err(Error::QuotaExceeded(format!(
             "a key and its value have {bytes} bytes, and bucket {bucket:?} has space for {max_bytes} (max_bytes)"
         ))),
+        _ if command.encoded_len() as u64 > (*max_bytes).max(ENTRY_BYTES_MAX as u64) => {
+            Err(Error::QuotaExceeded(format!(
+                "the write has {} bytes, and bucket {bucket:?} has space for {max_bytes} (max_bytes)",
+                command.encoded_len()
+            )))
+        }
         _ => Ok(()),
     }
+}
+
+/// Returns about the largest write that a bucket with this bound accepts.
+pub(crate) fn write_bytes_max(max_bytes: u64) -> u64 {
+    max_bytes.clamp(small_limits::BATCH_BYTES_MAX as u64, BATCH_BYTES_MAX as u64)
 }
 
 /// Returns the size of the largest key and value that a write sets.

@@ -75,6 +75,7 @@ pub mod recovery;
 mod released;
 mod replica;
 mod shard;
+mod small_limits;
 pub mod storage_jobs;
 pub mod store;
 pub mod system;
@@ -113,8 +114,14 @@ pub mod internal {
     pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
+    pub use crate::storage_jobs::long_jobs::Pause;
     pub use crate::storage_jobs::reader::Started;
     pub use crate::wire::envelope::{Body, Envelope};
+
+    /// The limits before format 17.
+    pub mod small_limits {
+        pub use crate::small_limits::*;
+    }
 }
 
 // Former paths, which programs may still use.

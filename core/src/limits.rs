@@ -10,9 +10,8 @@ pub const BUCKET_NAME_BYTES_MAX: usize = 128;
 /// The maximum number of buckets in a group.
 pub const BUCKETS_PER_GROUP_MAX: usize = 4096;
 /// The largest value, in bytes.
-pub const VALUE_BYTES_MAX: usize = 3 << 19;
-/// The largest value before format 14. It still limits the result of an append, because members of
-/// all versions must agree on that.
+pub const VALUE_BYTES_MAX: usize = 16 << 20;
+/// The largest value before format 14, and the largest result of an append before format 17.
 pub const FORMER_VALUE_BYTES_MAX: usize = 1 << 20;
 /// The longest time to live, in milliseconds: 100 years of 365 days.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
@@ -35,9 +34,11 @@ pub const GRANTS_MAX: usize = 16;
 /// The maximum size of all identities together. Every node keeps them in memory.
 pub const IDENTITIES_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of operations in a batch.
-pub const BATCH_OPS_MAX: usize = 4096;
-/// The maximum size of the keys and values in a batch, and of an encoded command, in bytes.
-pub const BATCH_BYTES_MAX: usize = 2 << 20;
+pub const BATCH_OPS_MAX: usize = 250_000;
+/// The maximum size of the keys and values in a batch, a transaction or a script, in bytes.
+pub const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of an encoded command. It has room for the headers of the largest batch.
+pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + BATCH_BYTES_MAX / 2;
 /// The maximum size of the values that one batch or transaction stores. An append, or a new time to
 /// live, stores the whole value again.
 pub const WRITE_STORED_BYTES_MAX: usize = 64 << 20;
@@ -49,16 +50,20 @@ pub const ENTRY_REPLY_BYTES_MAX: usize = 64 << 20;
 pub const APPLIED_REPLY_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of ranges that one batch deletes.
 pub const BATCH_RANGES_MAX: usize = 4;
-/// The maximum number of keys that one range delete removes, unless it empties a bucket.
-pub const DELETE_RANGE_KEYS_MAX: usize = 10_000;
-/// The maximum size of the keys and values that one range delete removes, unless it empties a
-/// bucket.
-pub const DELETE_RANGE_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of keys that the range deletes of one write remove, unless it empties a bucket.
+pub const DELETE_RANGE_KEYS_MAX: usize = BATCH_OPS_MAX;
+/// The maximum size of these keys with their values.
+pub const DELETE_RANGE_BYTES_MAX: usize = 128 << 20;
+/// The number of keys in one step of a range delete in steps.
+pub const DELETE_STEP_KEYS_MAX: usize = 10_000;
+/// The maximum size of these keys with their values.
+pub const DELETE_STEP_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of keys in a `GetMany`.
 pub const GET_MANY_KEYS_MAX: usize = 4096;
-/// The maximum size of the entries in the answer to a batch or `GetMany`, in bytes. It fits into a
-/// gRPC message of the default size.
-pub const REPLY_BYTES_MAX: usize = 3 << 20;
+/// The maximum size of the entries in the answer to a batch or `GetMany`, in bytes.
+pub const REPLY_BYTES_MAX: usize = BATCH_BYTES_MAX;
+/// The largest reply that a session keeps for a repeated write. It has room for any one value.
+pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// The maximum size of the keys and values in a page of a scan, in bytes. A single entry may be
 /// larger.
 pub const SCAN_PAGE_BYTES_MAX: usize = 256 << 10;
@@ -84,17 +89,17 @@ pub const VIEW_IDLE_MS_MIN: u64 = 1_000;
 /// The maximum number of unanswered requests of a shard, without those that wait for a change.
 pub const REQUESTS_PENDING_MAX: usize = 16_384;
 /// The largest program of a task, in bytes.
-pub const TASK_BYTES_MAX: usize = 8 << 20;
+pub const TASK_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The maximum size of the keys and values that a task reads.
-pub const TASK_READ_BYTES_MAX: usize = 64 << 20;
+pub const TASK_READ_BYTES_MAX: usize = 128 << 20;
 /// The maximum size of the unanswered tasks that a shard has received from its clients.
-pub const TASKS_PENDING_BYTES_MAX: usize = 128 << 20;
+pub const TASKS_PENDING_BYTES_MAX: usize = 2 * TASK_BYTES_MAX;
 /// The maximum number of watches of a shard that wait for a change.
 pub const WATCHES_WAITING_MAX: usize = 65_536;
 /// The maximum size of the changes that are kept for watchers while entries are applied together.
 /// Small writes can change much: a batch can append to a large value thousands of times. Above the
 /// limit, watchers learn that changes are missing.
-pub const CHANGES_APPLIED_BYTES_MAX: usize = 64 << 20;
+pub const CHANGES_APPLIED_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 /// The maximum number of recent changes that one read examines, so that other reads do not wait.
 pub const CHANGES_EXAMINED_MAX: usize = 20_000;
 /// The shortest time for which a bucket keeps its history, in milliseconds.
@@ -131,8 +136,6 @@ pub const COMPARED_BYTES_MAX: usize = 128 << 20;
 pub const REMOVED_KEYS_MAX: usize = 16_384;
 /// The maximum size of these keys with their values.
 pub const REMOVED_BYTES_MAX: usize = 32 << 20;
-/// The maximum number of keys that the transaction of a keyspace removes.
-pub const CHANGED_KEYS_MAX: usize = 250_000;
 /// The maximum number of events of one version that the watcher of a keyspace can get.
 pub const EVENTS_PER_VERSION_MAX: usize = 1 << 18;
 /// The maximum size of these events.
@@ -161,8 +164,8 @@ pub const IDEMPOTENCY_KEYS_MAX: usize = 10_000;
 /// the oldest of the tenant that has most.
 pub const IDEMPOTENCY_REPLY_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of the commands in a Raft entry. A turn with more commands makes several
-/// entries.
-pub const ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
+/// entries, and a larger command travels in pieces.
+pub const ENTRY_BYTES_MAX: usize = (2 << 20) + (64 << 10);
 /// The maximum size of a group's uncommitted entries. Above it, the leader refuses writes.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of a group's committed entries that are not applied. Above it, a leader refuses
@@ -214,11 +217,11 @@ pub const ELEMENTS_PER_COMMAND_MAX: u64 = 250_000;
 /// The maximum size of the pages of collections that a task reads, together with its keys and values.
 pub const TASK_PAGE_BYTES_MAX: usize = 128 << 20;
 
-/// The maximum size of the reply to a task, such as a whole collection. It fits into a frame.
-pub const TASK_REPLY_BYTES_MAX: usize = 15 << 20;
+/// The maximum size of the reply to a task, such as a whole collection, with the headers of its protocol.
+pub const TASK_REPLY_BYTES_MAX: usize = REPLY_BYTES_MAX + REPLY_BYTES_MAX / 8;
 
 /// The maximum number of comparisons and changes of a task that uses collections.
-pub const EDITS_MAX: usize = 1 << 16;
+pub const EDITS_MAX: usize = 4 * BATCH_OPS_MAX;
 
 /// The most blocked clients that an executor wakes, each once for each of its keys. Others poll.
 pub const WAITERS_MAX: usize = 1 << 16;

@@ -86,6 +86,7 @@ mutations! {
     TurnsIgnored = 141, "a blocked client takes the element that is kept for an earlier one";
     WaitersNotWoken = 142, "a push wakes no blocked client";
     BufferNotRead = 144, "a read of elements ignores the changes that wait in a link";
+    LargeWriteHalved = 145, "a write that has come in pieces lacks the second half of its operations";
 }
 
 #[cfg(feature = "mutations")]

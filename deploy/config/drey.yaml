@@ -141,11 +141,11 @@
 # Maximum memory for requests per client connection
 #max-request-memory-per-client: "64MiB"
 
-# Maximum size of a request; cannot exceed 4MiB
-#max-request-size: "4MiB"
+# Maximum size of a request; cannot exceed 96MiB, or an eighth of memory
+#max-request-size: "96MiB"
 
 # Maximum total size of large writes in progress. Further large writes wait. With a lower value,
-# small writes are faster beside large ones.
+# small writes are faster beside large ones. Requests above 4MiB have a queue of their own.
 #max-write-queue: "4MiB"
 
 # Maximum memory for replies that clients have not received yet
@@ -154,9 +154,9 @@
 # Maximum memory for replies per client connection
 #max-reply-memory-per-client: "64MiB"
 
-# Maximum size of the reply to a read; cannot exceed 3MiB. Redis commands on collections may return
-# five times as much
-#max-reply-size: "3MiB"
+# Maximum size of the reply to a read; cannot exceed 64MiB, or an eighth of memory. Redis commands
+# on collections may return an eighth more, and five times as much up to 15MiB.
+#max-reply-size: "64MiB"
 
 # Web pages that may call the node from a browser, such as https://example.com; * allows all
 #cors-origin: ["https://example.com"]
@@ -185,3 +185,9 @@
 
 # Address at which clients reach redis-cluster-port (default: that port of the advertised host)
 #redis-cluster-advertise: "10.0.0.1:9000"
+
+# Maximum operations in a transaction of etcd's API; more than 250000 count as that
+#max-txn-ops: 128
+
+# Maximum size of a write through etcd's API; more than 64MiB count as that
+#max-request-bytes: "1536KiB"

@@ -91,7 +91,7 @@ fn invalid_arguments_are_refused() {
         for error in [
             bucket.put("", "x").await.unwrap_err(),
             bucket.put("k".repeat(5_000), "x").await.unwrap_err(),
-            bucket.put("k", vec![0; 2 << 20]).await.unwrap_err(),
+            bucket.put("k", vec![0; 17 << 20]).await.unwrap_err(),
             bucket.put_with_ttl("k", "x", Duration::ZERO).await.unwrap_err(),
             bucket.batch(Batch::new().put("k", "x").delete("")).await.unwrap_err(),
             bucket.txn(Txn::new().when("", Condition::Exists(true))).await.unwrap_err(),
@@ -123,16 +123,29 @@ fn a_scan_reads_one_view_however_long_it_is() {
             count += 1;
         }
         assert_eq!(count, 5_000);
-        // Steps for a range that is too large to be deleted at once.
+        // A step deletes 10,000 keys.
         for part in 0..11 {
             bucket.set_many((0..1_000).map(|number| (format!("{part:02}{number:04}"), ""))).await.unwrap();
         }
-        assert!(matches!(bucket.delete_range("0".."2").await, Err(Error::InvalidArgument(_))));
         let range = KeyRange::new(Some("0".into()), Some("2".into())).unwrap();
         let options = DeleteRangeOptions { in_steps: true, return_keys: false };
         let first = bucket.delete_range_with(range.clone(), options).await.unwrap();
         let second = bucket.delete_range_with(range, options).await.unwrap();
         assert_eq!((first.deleted, first.more, second.deleted, second.more), (Some(10_000), true, Some(1_000), false));
+    });
+}
+
+#[test]
+fn a_range_with_more_than_the_limit_stays() {
+    block_on(async {
+        let db = Node::start(Config::in_memory()).await.unwrap();
+        let (bucket, value) = (db.bucket("default"), bytes::Bytes::from(vec![7; 16 << 20]));
+        for key in 0..8 {
+            bucket.put(format!("k{key}"), value.clone()).await.unwrap();
+        }
+        assert!(matches!(bucket.delete_range("k0".."k8").await, Err(Error::InvalidArgument(_))));
+        assert!(bucket.get("k0", LIN).await.unwrap().unwrap().value == value);
+        assert_eq!(bucket.delete_range("k0".."k7").await.unwrap(), 7);
     });
 }
 

@@ -13,14 +13,14 @@ import health_pb2_grpc as health_grpc
 from python_client import TIMEOUT_S, check, expect_error
 
 KEY_BYTES_MAX = 4096
-VALUE_BYTES_MAX = 3 << 19
-BATCH_OPS_MAX = 4096
+VALUE_BYTES_MAX = 16 << 20
 READY_TIMEOUT_S = 30
 
 
 def connect(address):
     """Returns a channel to a node, and waits until it answers."""
-    channel = grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)])
+    channel = grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0),
+                                                      ("grpc.max_receive_message_length", -1)])
     try:
         grpc.channel_ready_future(channel).result(timeout=READY_TIMEOUT_S)
     except grpc.FutureTimeoutError:
@@ -356,7 +356,7 @@ def check_errors(node, bucket):
         assert node.get(bucket, key).value == value
 
     too_large = (grpc.StatusCode.RESOURCE_EXHAUSTED, "invalid_argument")
-    for name, size, error in [("one byte too many", VALUE_BYTES_MAX + 1, invalid), ("5 MiB", 5 << 20, too_large)]:
+    for name, size, error in [("one byte too many", VALUE_BYTES_MAX + 1, invalid), ("100 MiB", 100 << 20, too_large)]:
         @check(f"Put refuses a value of {name}")
         def _(size=size, error=error):
             expect_error(lambda: node.put(bucket, b"large", b"v" * size), *error)
@@ -382,10 +382,10 @@ def check_errors(node, bucket):
 
     @check("a call fails at its deadline, and the node continues")
     def _():
-        # gRPC rounds short timeouts up, and the node may be faster. The test therefore uses the
-        # largest batch, and several attempts.
+        # gRPC rounds short timeouts up, and the node may be faster. The test therefore uses a
+        # large batch, and several attempts.
         request = drey.BatchRequest(bucket=bucket, ops=[put_op(f"late-{number}".encode(), b"v" * 400)
-                                                        for number in range(BATCH_OPS_MAX)])
+                                                        for number in range(4096)])
         for _ in range(100):
             try:
                 node.kv.Batch(request, timeout=0.001)

@@ -61,8 +61,8 @@ const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 16;
 
 /// The maximum size of a block's payload, with and without compression. Writers make smaller ones:
-/// a page of a scan has at most 256 KiB, or one larger entry.
-const PAYLOAD_BYTES_MAX: usize = 8 << 20;
+/// a page of a scan has about 256 KiB, and one larger entry or element.
+const PAYLOAD_BYTES_MAX: usize = crate::limits::COMMAND_BYTES_MAX;
 
 const UNCOMPRESSED: u8 = 0;
 const LZ4: u8 = 1;

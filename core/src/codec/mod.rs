@@ -22,7 +22,7 @@ pub(crate) use cursor::{Cursor, TRUNCATED, known_flags};
 pub(crate) use macros::{codec, tagged, variants};
 
 /// The longest list. A byte of input can take a hundred bytes of memory.
-pub(crate) const ITEMS_MAX: usize = 1 << 16;
+pub(crate) const ITEMS_MAX: usize = 1 << 20;
 /// The most lists inside each other. It protects the stack.
 const DEPTH_MAX: usize = 32;
 

@@ -27,7 +27,7 @@ use super::tree::{Editor, Target};
 use super::{ELEMENTS, Pages, check_cell};
 use crate::codec::DecodeError;
 use crate::error::Error;
-use crate::limits::MEMBER_BYTES_MAX;
+use crate::limits::{MEMBER_BYTES_MAX, VALUE_BYTES_MAX};
 
 const TABLES_MAX: u8 = 4;
 const SET: u8 = 0;
@@ -137,7 +137,7 @@ impl Head {
         let editor = &mut Editor::new(pages, unused);
         match edit {
             Edit::Put(target, cell) => {
-                check_cell(&cell, MEMBER_BYTES_MAX)?;
+                check_cell(&cell, MEMBER_BYTES_MAX, VALUE_BYTES_MAX)?;
                 let replaced = root.put(editor, target, &cell)?;
                 return root.grow().map(|()| replaced);
             }

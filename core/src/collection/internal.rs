@@ -11,7 +11,7 @@ use super::stream::Id;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, Scored, bitmap, sorted_set};
 
 /// The most bytes of elements that a command holds at once. No reply or write has more.
-pub const HELD_BYTES_MAX: usize = 40 << 20;
+pub const HELD_BYTES_MAX: usize = crate::limits::TASK_REPLY_BYTES_MAX;
 /// Comparing or copying so many bytes counts as a step.
 const BYTES_PER_STEP: usize = 4 << 10;
 

@@ -42,6 +42,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, ELEMENTS_PER_COMMAND_MAX, MEMBER_BYTES_MAX, VALUE_BYTES_MAX};
 pub use crate::machine::Failure;
+use crate::small_limits;
 use change::Change;
 use edit::Edit;
 use field_expiry::Clock;
@@ -239,6 +240,10 @@ impl<P: Pages> Collection<P> {
         if self.has_format_17 { MEMBER_BYTES_MAX } else { FORMER_MEMBER_BYTES_MAX }
     }
 
+    fn value_bytes_max(&self) -> usize {
+        if self.has_format_17 { VALUE_BYTES_MAX } else { small_limits::VALUE_BYTES_MAX }
+    }
+
     fn root(&self, table: usize) -> &Page {
         &self.head.tables[table]
     }
@@ -310,15 +315,16 @@ impl<P: Pages> Collection<P> {
     }
 
     fn edit(&mut self, table: usize, edit: Edit) -> Result<Option<Bytes>> {
+        if let Edit::Put(_, cell) = &edit {
+            check_cell(cell, self.member_bytes_max(), self.value_bytes_max())?;
+        }
         edit.encode(table, &mut self.edits);
         if self.edits.len() > self.edit_bytes_max {
             return Err(Error::invalid(format!(
-                "the command writes more than {BATCH_BYTES_MAX} bytes: use fewer elements, or a smaller range"
+                "the command writes more than {} bytes: use fewer elements, or a smaller range",
+                self.edit_bytes_max
             ))
             .into());
-        }
-        if let Edit::Put(_, cell) = &edit {
-            check_cell(cell, self.member_bytes_max())?;
         }
         self.head.apply(&self.pages, table, edit, &mut self.unused)
     }
@@ -349,7 +355,7 @@ fn check_size(what: &str, bytes: &[u8], max: usize) -> Result<()> {
     }
 }
 
-fn check_cell(Cell { key, value }: &Cell, member_bytes_max: usize) -> Result<()> {
+fn check_cell(Cell { key, value }: &Cell, member_bytes_max: usize, value_bytes_max: usize) -> Result<()> {
     // A key can have a score or an id beside its member.
-    check_size("name", key, member_bytes_max + 64).and(check_size("element", value, VALUE_BYTES_MAX))
+    check_size("name", key, member_bytes_max + 64).and(check_size("element", value, value_bytes_max))
 }

@@ -1,4 +1,4 @@
-//! Runs the tasks of a round, as many as fit into one write.
+//! Runs the tasks of a round, as many as fit into one entry. A larger task gets a round of its own.
 
 use std::sync::Arc;
 
@@ -11,19 +11,21 @@ use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::knobs::Knob;
-use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_OPS_MAX, FORMER_VALUE_BYTES_MAX, TASK_READ_BYTES_MAX, TASK_REPLY_BYTES_MAX,
-};
+use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt};
 use crate::name::BucketName;
 use crate::operation::typed::Write;
 use crate::operation::{Condition, Owner, WriteId};
+use crate::small_limits::{self, BATCH_BYTES_MAX, BATCH_OPS_MAX};
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::{GroupId, NodeId, Term};
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// The maximum number of tasks in a round.
 const TASKS_MAX: usize = 1_024;
+/// A round takes no further task once it has read so much.
+const READ_BYTES_ENOUGH: usize = 16 << 20;
 /// A smaller round does not repay its sync.
 const BALANCED_TASKS_MIN: usize = 16;
 /// The most bytes that a step or a comparison has in the log, in addition to its size.
@@ -185,7 +187,8 @@ impl FinishedRound {
         overlay: &mut Overlay,
         interpreter: &mut dyn Interpreter,
     ) -> Result<(), StoreError> {
-        let mut read_bytes = 0;
+        let (mut read_bytes, has_pieces) = (0, overlay.format >= FORMAT_WITH_BOUNDS);
+        let reply_bytes_max = if has_pieces { TASK_REPLY_BYTES_MAX } else { small_limits::TASK_REPLY_BYTES_MAX };
         while let Some(queued) = self.rest.pop() {
             let is_first = self.ran.is_empty();
             if queued.is_alone && !is_first {
@@ -195,7 +198,8 @@ impl FinishedRound {
             overlay.begin_task(&queued.task);
             let outcome = interpreter.run(&queued.task, overlay);
             let reads = overlay.take_reads();
-            let outcome = reads.failure.transpose()?.map_or_else(|| within_limit(outcome), Outcome::Failed);
+            let outcome =
+                reads.failure.transpose()?.map_or_else(|| within_limit(outcome, reply_bytes_max), Outcome::Failed);
             let Outcome::Replied(reply) = &outcome else {
                 let is_untouched = outcome == Outcome::Unsupported && overlay.is_untouched_by_task();
                 self.ran.push((queued, outcome));
@@ -220,10 +224,11 @@ impl FinishedRound {
             // A task without effects can run again.
             if let Some(id) = queued.id.filter(|_| !steps.is_empty()) {
                 let has_room = fits || bytes + STEP_HEADER_BYTES * count <= BATCH_BYTES_MAX;
-                write.receipts.push(Receipt {
-                    id,
-                    reply: (has_room && reply.len() <= FORMER_VALUE_BYTES_MAX).then(|| reply.clone()),
-                });
+                let is_kept = match has_pieces {
+                    true => reply.len() <= KEPT_REPLY_BYTES_MAX,
+                    false => has_room && reply.len() <= FORMER_VALUE_BYTES_MAX,
+                };
+                write.receipts.push(Receipt { id, reply: is_kept.then(|| reply.clone()) });
             }
             write.edits.compare.extend(compare);
             write.edits.steps.extend(steps);
@@ -233,7 +238,7 @@ impl FinishedRound {
             write.first_expiry_ms = write.first_expiry_ms.into_iter().chain(reads.first_expiry_ms).min();
             write.bytes += bytes;
             read_bytes += reads.bytes;
-            let is_last = !fits || queued.is_alone || read_bytes > TASK_READ_BYTES_MAX / 4;
+            let is_last = !fits || queued.is_alone || read_bytes > READ_BYTES_ENOUGH;
             self.ran.push((queued, outcome));
             if is_last || self.ran.len() >= size.0 || !interpreter.has_time() {
                 break;
@@ -243,10 +248,10 @@ impl FinishedRound {
     }
 }
 
-fn within_limit(outcome: Outcome) -> Outcome {
+fn within_limit(outcome: Outcome, bytes_max: usize) -> Outcome {
     match outcome {
-        Outcome::Replied(reply) | Outcome::Stopped(reply) if reply.len() > TASK_REPLY_BYTES_MAX => {
-            let why = format!("the reply has {} bytes; the maximum is {TASK_REPLY_BYTES_MAX}", reply.len());
+        Outcome::Replied(reply) | Outcome::Stopped(reply) if reply.len() > bytes_max => {
+            let why = format!("the reply has {} bytes; the maximum is {bytes_max}", reply.len());
             Outcome::Failed(Error::invalid(why))
         }
         outcome => outcome,

@@ -160,6 +160,10 @@ impl Source {
         self.shared.meter.begin_command(time_check);
     }
 
+    pub(super) fn held_bytes(&self) -> usize {
+        self.reads.bytes + locked(&self.shared.pages).bytes_of_task
+    }
+
     pub(super) fn meter(&self) -> &Meter {
         &self.shared.meter
     }
@@ -266,6 +270,9 @@ impl Source {
                 // The page has walked over large values or expired keys, which takes time.
                 reads.count(SCAN_PAGE_READ_BYTES_MAX / 4)?;
             }
+            let mut pages = locked(&self.shared.pages);
+            pages.other_bytes_of_task = reads.bytes;
+            reads.check(Ok(pages.check_memory()))?;
             entries.extend(page);
             if end != ScanEnd::More {
                 return Ok(entries);

@@ -3,6 +3,7 @@
 //! decides what the contents mean together.
 
 use crate::machine::entry::EntryCommands;
+use crate::machine::pieces::Piece;
 use crate::raft::{Configuration, describe_change};
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{ClusterId, GroupId, NodeId};
@@ -161,9 +162,13 @@ fn emit_entry(what: &str, entry: &LogEntry, emit: &mut dyn FnMut(String)) {
         Err(error) => return emit(format!("{head}: {error}")),
     };
     let clock = commands.stamp.clock_ms;
-    match commands.remaining() {
-        0 => emit(format!("{head}: the clock shows {clock} ms")),
-        count => emit(format!("{head}: {}, the clock shows {clock} ms", counted(count, "command"))),
+    match (commands.remaining(), &commands.piece) {
+        (_, Some(Piece { offset, is_last, bytes })) => {
+            let which = if *is_last { "the last" } else { "a" };
+            emit(format!("{head}: {which} piece of a large write, {} bytes from {offset} on", bytes.len()));
+        }
+        (0, None) => emit(format!("{head}: the clock shows {clock} ms")),
+        (count, None) => emit(format!("{head}: {}, the clock shows {clock} ms", counted(count, "command"))),
     }
     while let Some(command) = commands.next_command() {
         emit(command.map_or_else(|error| format!("  {error}"), |command| format!("  {command}")));

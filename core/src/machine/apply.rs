@@ -6,13 +6,16 @@ use bytes::Bytes;
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::knobs::Knob;
-use crate::limits::{COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP};
+use crate::limits::{
+    COMPACTED_PER_ENTRY, COMPACTED_PER_STAMP, EXPIRED_PER_ENTRY, EXPIRED_PER_STAMP, IDEMPOTENCY_REPLY_BYTES_MAX,
+    KEPT_REPLY_BYTES_MAX,
+};
 use crate::machine::applier::{Applier, Failure};
 use crate::machine::entry::{EntryCommands, format_of};
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::Recorder;
 use crate::machine::keys;
-use crate::machine::pending::{Access, MemoryBounds, UndoLog};
+use crate::machine::pending::{Access, MemoryBounds, UndoLog, Writable};
 use crate::machine::record::damaged;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
@@ -24,12 +27,14 @@ use crate::operation::typed::{Command, Reply, Write};
 use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::LogIndex;
-use crate::wire::format::FORMAT_OLDEST;
+use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 
 /// For so many bytes of its commands, an entry removes one more page of garbage.
 const COMMAND_BYTES_PER_PAGE: usize = 128;
 /// And for so many, one more expired field. The edits that give a field its deadline are longer.
 const COMMAND_BYTES_PER_FIELD: usize = 20;
+
+const REPLY_NOT_KEPT: &str = "the write was applied, but its reply was too large to be kept for a second attempt";
 
 /// The replies to each entry that wanted them: one for each of its commands.
 pub(crate) type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
@@ -60,9 +65,9 @@ impl Machine {
 
     /// Like [`Machine::apply`], but writes to the store itself, in as many batches as the memory
     /// requires. After a crash, [`Machine::recover`] finds the state after a whole entry.
-    pub(crate) fn apply_to<S: Store>(
+    pub(crate) fn apply_to(
         &mut self,
-        store: &mut S,
+        store: &mut dyn Writable,
         entries: &[Committed],
         bounds: &MemoryBounds,
     ) -> Result<Replies, StoreError> {
@@ -128,10 +133,13 @@ impl Applier<'_> {
         self.index = entry.index;
         self.term = entry.term;
         self.format = format_of(&entry.commands);
-        self.recorder = Recorder::of_entry(entry.commands.len());
         self.replies.begin_entry();
-        let answers = self.apply_entry(entry)?;
-        self.keep_changes(entry.commands.len());
+        if entry.term != self.machine.meta.term {
+            self.discard_pieces();
+        }
+        let mut entry_bytes = entry.commands.len();
+        let answers = self.apply_entry(entry, &mut entry_bytes)?;
+        self.keep_changes(entry_bytes);
         self.machine.meta.applied = entry.index;
         self.machine.meta.term = entry.term;
         if let Some(configuration) = &entry.configuration {
@@ -150,8 +158,12 @@ impl Applier<'_> {
         }
     }
 
-    /// Returns the replies, if the entry wants them.
-    fn apply_entry(&mut self, entry: &Committed) -> Result<Vec<Result<Reply, Error>>, StoreError> {
+    /// Returns the replies, if the entry wants them. A last piece sets `entry_bytes` to the size of its command.
+    fn apply_entry(
+        &mut self,
+        entry: &Committed,
+        entry_bytes: &mut usize,
+    ) -> Result<Vec<Result<Reply, Error>>, StoreError> {
         let (known, format) = (self.machine.format, self.format);
         if format > known {
             // If this replica skipped the entry, it would differ from those that can read it.
@@ -164,6 +176,16 @@ impl Applier<'_> {
             Ok(commands) => commands,
             Err(error) => return Ok(vec![Err(unreadable(error))]),
         };
+        let is_last_piece = commands.piece.as_ref().is_some_and(|piece| piece.is_last);
+        match commands.piece.take().map(|piece| Failure::split(self.add_piece(piece))).transpose()? {
+            Some(Ok(Some(command))) => {
+                *entry_bytes = command.len();
+                commands.complete(command);
+            }
+            Some(Err(error)) => return Ok(vec![Err(error)]),
+            Some(Ok(None)) | None => {}
+        }
+        self.recorder = Recorder::of_entry(*entry_bytes);
         if commands.epoch > self.machine.epoch() {
             let mut writes = WriteSet::default();
             self.machine.enter_epoch(commands.epoch, &mut writes);
@@ -192,7 +214,9 @@ impl Applier<'_> {
         // Bounded buckets are an exception: some earlier programs created them in entries of any
         // format.
         let is_misplaced = |command: &Command| {
-            command.format() > format.max(FORMAT_OLDEST) && !matches!(command.write, Write::CreateBucket { .. })
+            format < FORMAT
+                && command.format() > format.max(FORMAT_OLDEST)
+                && !matches!(command.write, Write::CreateBucket { .. })
         };
         while let Some(command) = commands.next_command() {
             let answer = match command {
@@ -200,7 +224,10 @@ impl Applier<'_> {
                 Ok(command) if is_misplaced(&command) => {
                     Err(unreadable(DecodeError("it came with a later format than its entry")))
                 }
-                Ok(command) => {
+                Ok(mut command) => {
+                    if is_last_piece && is_on(Mutation::LargeWriteHalved) {
+                        halve(&mut command.write);
+                    }
                     let answer = match commands.receipts.as_slice() {
                         [] => self.apply_command(&command)?,
                         receipts => self.apply_round(&command, receipts)?,
@@ -217,12 +244,15 @@ impl Applier<'_> {
             self.spill_if_full();
         }
         // Expired fields go faster than the commands can add any.
-        let swept = if commands.is_fenced { 0 } else { expired + entry.commands.len() / COMMAND_BYTES_PER_FIELD };
+        let swept = if commands.is_fenced { 0 } else { expired + *entry_bytes / COMMAND_BYTES_PER_FIELD };
         self.sweep_hashes(due_hashes, swept)?;
         // Garbage goes faster than the commands can make pages.
-        self.remove_garbage(compacted + entry.commands.len() / COMMAND_BYTES_PER_PAGE)?;
+        self.remove_garbage(compacted + *entry_bytes / COMMAND_BYTES_PER_PAGE)?;
         self.write_histories();
         self.compact_histories(compacted.max(2 * self.recorder.count))?;
+        if is_last_piece {
+            self.discard_pieces();
+        }
         Ok(answers)
     }
 
@@ -267,7 +297,7 @@ impl Applier<'_> {
             }
             Lookup::New if self.must_wait(command) => self.apply_write(command),
             Lookup::New => {
-                let (answer, bytes) = self.apply_to_keep(command)?;
+                let (answer, bytes) = self.apply_to_keep(command, KEPT_REPLY_BYTES_MAX)?;
                 self.machine.sessions.keep_reply(id, bytes, entry, &mut self.writes);
                 Ok(answer)
             }
@@ -291,19 +321,28 @@ impl Applier<'_> {
             None => {}
         }
         let entry = self.applied_entry();
-        let (answer, bytes) = self.apply_to_keep(command)?;
+        let (answer, bytes) = self.apply_to_keep(command, IDEMPOTENCY_REPLY_BYTES_MAX / 2)?;
         self.machine.idempotency.keep_reply(id, tenant, bytes, entry, &mut self.writes);
         Ok(answer)
     }
 
-    /// Applies a write. Returns its reply, and the bytes that all replicas keep of it.
-    fn apply_to_keep(&mut self, command: &Command) -> Result<(Result<Reply, Error>, Bytes), StoreError> {
+    /// Applies a write. Returns its reply, and the bytes that all replicas keep of it. They keep an error
+    /// in place of a reply above `bytes_max`, which would push out those of others.
+    fn apply_to_keep(
+        &mut self,
+        command: &Command,
+        bytes_max: usize,
+    ) -> Result<(Result<Reply, Error>, Bytes), StoreError> {
         let mut answer = self.apply_write(command)?;
         if !self.has_bounds() {
             answer.iter_mut().for_each(Reply::for_older_member);
         }
         let mut bytes = Vec::new();
         reply::encode(&answer, &mut bytes);
+        if bytes.len() > bytes_max && self.has_bounds() {
+            bytes = Vec::new();
+            reply::encode(&Err(Error::DataLoss(REPLY_NOT_KEPT.into())), &mut bytes);
+        }
         Ok((answer, bytes.into()))
     }
 
@@ -316,6 +355,13 @@ impl Applier<'_> {
         let kept = KeptReply::decode(self.find_kept(&store_key)?);
         let answer = kept.and_then(|kept| Ok((kept.request, reply::decode(kept.reply)?)));
         answer.map(Some).map_err(|error| damaged(&store_key, error))
+    }
+}
+
+/// The effect of [`Mutation::LargeWriteHalved`].
+fn halve(write: &mut Write) {
+    if let Write::Batch { ops } | Write::Txn { success: ops, .. } = write {
+        ops.truncate(ops.len().div_ceil(2));
     }
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::machine::history::{History, Past};
 use crate::machine::keys::{
     KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_REPLACED, KIND_SESSION, StoreRange,
+    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
 use crate::machine::state::Machine;
@@ -59,6 +59,8 @@ impl Machine {
         for kind in [KIND_BUCKET, KIND_HISTORY, KIND_MEMBERS, KIND_SESSION, KIND_FORMER_NAMES, KIND_DROPPED] {
             audit.take_range(generation.kind_range(kind));
         }
+        let pieces = audit.take_range(generation.kind_range(KIND_PIECE)).len();
+        audit.ensure(pieces == 0, || format!("{pieces} pieces of an abandoned write remain"));
         for (name, bucket) in self.buckets.iter() {
             self.audit_bucket(reader, name, bucket, &mut audit)?;
         }

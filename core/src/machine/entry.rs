@@ -15,13 +15,15 @@
 //! From format 17 on, each entry has the cluster's format, whatever its commands are. It selects
 //! the rules by which the entry is applied. The highest bit of `count` is then set if the entry ends
 //! an outage: a time in which the group could take no writes. The next bit is set while a round of the group
-//! has a fence.
+//! has a fence, and the third if a command may take long to apply. With the fourth, the entry has one of the
+//! `machine::pieces` in place of commands.
 
 use bytes::Bytes;
 
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
 #[cfg(doc)]
 use crate::limits::ENTRY_BYTES_MAX;
+use crate::machine::pieces::Piece;
 use crate::machine::receipts::{self, Receipt};
 use crate::machine::writes::{is_of_collections, is_put};
 use crate::operation::typed::Command;
@@ -40,6 +42,9 @@ const COUNTED_SINCE_AT: usize = WALLS_AHEAD_AT + 8;
 const COUNT_AT: usize = COUNTED_SINCE_AT + 8;
 const ENDS_OUTAGE: u32 = 1 << 31;
 const IS_FENCED: u32 = 1 << 30;
+const IS_LONG: u32 = 1 << 29;
+const IS_PIECE: u32 = 1 << 28;
+const FLAGS: u32 = ENDS_OUTAGE | IS_FENCED | IS_LONG | IS_PIECE;
 /// The length of an entry before its first command.
 pub const ENTRY_HEADER_BYTES: usize = COUNT_AT + 4;
 /// The length of the header of each command.
@@ -81,16 +86,17 @@ impl EntryBuilder {
         EntryBuilder { bytes, count: 0, flags: 0 }
     }
 
+    pub(crate) fn of_piece(piece: &Piece) -> EntryBuilder {
+        let mut entry = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS).with_flag(IS_PIECE);
+        piece.put(&mut entry.bytes);
+        if piece.is_last { entry.long() } else { entry }
+    }
+
     pub(crate) fn push_with_receipts(&mut self, command: &Command, receipts: &[Receipt]) {
-        let at = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; COMMAND_HEADER_BYTES]);
+        put_command(command, receipts, &mut self.bytes);
         if !receipts.is_empty() {
-            receipts::encode(receipts, &mut self.bytes);
             self.bytes[0] = self.bytes[0].max(FORMAT_WITH_TASKS as u8);
         }
-        command.encode(&mut self.bytes);
-        let len = (self.bytes.len() - at - COMMAND_HEADER_BYTES) as u32;
-        self.bytes[at..at + COMMAND_HEADER_BYTES].copy_from_slice(&len.to_le_bytes());
         self.bytes[0] = self.bytes[0].max(command.format() as u8);
         self.count += 1;
     }
@@ -129,10 +135,13 @@ impl EntryBuilder {
         self.with_flag(IS_FENCED)
     }
 
+    /// Returns this entry as one that may take long to apply, if its format can say so.
+    pub(crate) fn long(self) -> EntryBuilder {
+        self.with_flag(IS_LONG)
+    }
+
     fn with_flag(mut self, flag: u32) -> EntryBuilder {
-        if u16::from(self.bytes[0]) >= FORMAT_WITH_BOUNDS {
-            self.flags |= flag;
-        }
+        self.flags |= flag;
         self
     }
 
@@ -142,16 +151,35 @@ impl EntryBuilder {
         self.bytes[CLOCK_AT..WALLS_AHEAD_AT].copy_from_slice(&stamp.clock_ms.to_le_bytes());
         self.bytes[WALLS_AHEAD_AT..COUNTED_SINCE_AT].copy_from_slice(&stamp.walls_ahead_ms.to_le_bytes());
         self.bytes[COUNTED_SINCE_AT..COUNT_AT].copy_from_slice(&stamp.counted_since.0.to_le_bytes());
-        self.bytes[COUNT_AT..ENTRY_HEADER_BYTES].copy_from_slice(&(self.count | self.flags).to_le_bytes());
+        let flags = if u16::from(self.bytes[0]) >= FORMAT_WITH_BOUNDS { self.flags } else { 0 };
+        self.bytes[COUNT_AT..ENTRY_HEADER_BYTES].copy_from_slice(&(self.count | flags).to_le_bytes());
         // The log keeps the entry in memory, and allocators do not shrink a block that is half used.
         self.bytes.as_slice().to_vec()
     }
+}
+
+/// Appends a command with its length and its receipts.
+pub(crate) fn put_command(command: &Command, receipts: &[Receipt], out: &mut Vec<u8>) {
+    let at = out.len();
+    out.extend_from_slice(&[0; COMMAND_HEADER_BYTES]);
+    if !receipts.is_empty() {
+        receipts::encode(receipts, out);
+    }
+    command.encode(out);
+    let len = (out.len() - at - COMMAND_HEADER_BYTES) as u32;
+    out[at..at + COMMAND_HEADER_BYTES].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Returns the cluster's format that a reader of this payload must know. 0: every program can read
 /// it.
 pub(crate) fn format_of(payload: &[u8]) -> u16 {
     payload.first().copied().filter(|format| *format > FORMAT).unwrap_or_default().into()
+}
+
+/// Returns whether the leader has said that an entry may take long to apply.
+pub(crate) fn is_long(payload: &[u8]) -> bool {
+    let count = payload.get(COUNT_AT..).and_then(<[u8]>::first_chunk).map_or(0, |count| u32::from_le_bytes(*count));
+    format_of(payload) >= FORMAT_WITH_BOUNDS && count & IS_LONG != 0
 }
 
 /// Returns the stamp of an entry's payload without reading the commands. None if it has no stamp.
@@ -177,6 +205,7 @@ pub struct EntryCommands {
     /// Whether the entry is the first after an outage.
     pub(super) ends_outage: bool,
     pub(super) is_fenced: bool,
+    pub(crate) piece: Option<Piece>,
     /// Those of the last command.
     pub(super) receipts: Vec<Receipt>,
     format: u8,
@@ -194,6 +223,7 @@ impl EntryCommands {
                 stamp: Stamp::default(),
                 ends_outage: false,
                 is_fenced: false,
+                piece: None,
                 receipts,
                 format: FORMAT,
                 input,
@@ -208,15 +238,26 @@ impl EntryCommands {
         let walls_ahead_ms = if format > FORMAT_WITHOUT_STAMP { input.u64()?.cast_signed() } else { 0 };
         let counted_since = Term(if format > FORMAT_WITHOUT_TERM { input.u64()? } else { 0 });
         let (stamp, count) = (Stamp { clock_ms, walls_ahead_ms, counted_since }, input.u32()?);
-        let flags = if u16::from(format) >= FORMAT_WITH_BOUNDS { count & (ENDS_OUTAGE | IS_FENCED) } else { 0 };
+        let flags = if u16::from(format) >= FORMAT_WITH_BOUNDS { count & FLAGS } else { 0 };
         let (ends_outage, is_fenced, remaining) = (flags & ENDS_OUTAGE != 0, flags & IS_FENCED != 0, count - flags);
-        if remaining as usize > input.remaining() / COMMAND_HEADER_BYTES {
+        let piece = (flags & IS_PIECE != 0).then(|| Piece::take(&mut input, 0)).transpose()?;
+        if remaining as usize > input.remaining() / COMMAND_HEADER_BYTES || (piece.is_some() && remaining > 0) {
             return Err(DecodeError("an entry with a bad count of commands"));
         }
         if remaining == 0 && input.remaining() > 0 {
             return Err(DecodeError("an entry with bytes behind its end"));
         }
-        Ok(EntryCommands { epoch, stamp, ends_outage, is_fenced, receipts, format, input, remaining })
+        Ok(EntryCommands { epoch, stamp, ends_outage, is_fenced, piece, receipts, format, input, remaining })
+    }
+
+    /// Makes the command that an entry's piece has completed its only one. `command` has its length in front.
+    pub(super) fn complete(&mut self, command: Bytes) {
+        (self.input, self.remaining) = (Cursor::new(command), 1);
+    }
+
+    /// Returns whether the entry has neither a command nor a piece of one.
+    pub(crate) fn is_bare(&self) -> bool {
+        self.remaining == 0 && self.piece.is_none()
     }
 
     /// Returns whether a command changes collections. It decodes none.
@@ -228,7 +269,9 @@ impl EntryCommands {
     /// Returns whether all commands are puts that pass a test. It decodes no other write.
     pub(crate) fn are_puts(mut self, test: impl Fn(&Command) -> bool) -> bool {
         let passes = |bytes: Bytes| is_put(&bytes) && Command::decode(bytes).is_ok_and(|command| test(&command));
-        (0..self.remaining).all(|_| self.command_bytes().is_ok_and(passes)) && self.input.remaining() == 0
+        self.piece.is_none()
+            && (0..self.remaining).all(|_| self.command_bytes().is_ok_and(passes))
+            && self.input.remaining() == 0
     }
 
     /// Returns how many commands are left.

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! optional  present u8: 0 or 1 | [number u64]
-//! keys      count u16 | count x (key length u16 | key)
+//! count     u16, or from 65,535 on: ff ff | u32
+//! keys      count | count x (key length u16 | key)
 //! bucket    name length u8 | name | group u32 | keys estimate u64 | bytes estimate u64
 //!           | optional default ttl | optional max bytes | created ms u64 | created version u64
 //! ```
@@ -96,7 +97,7 @@ pub(super) fn take_optional(input: &mut Cursor) -> Result<Option<u64>, DecodeErr
 }
 
 pub(super) fn put_keys(keys: &[Bytes], out: &mut Vec<u8>) {
-    out.put_u16_le(u16::try_from(keys.len()).expect("as many as a range may have"));
+    put_count(keys.len(), |bytes| out.put_slice(bytes));
     for key in keys {
         out.put_u16_le(u16::try_from(key.len()).expect("keys are short"));
         out.put_slice(key);
@@ -139,12 +140,23 @@ pub(super) fn take_bucket_info(input: &mut Cursor) -> Result<BucketInfo, DecodeE
     })
 }
 
+pub(super) fn put_count(count: usize, mut put: impl FnMut(&[u8])) {
+    let short = u16::try_from(count).unwrap_or(u16::MAX);
+    put(&short.to_le_bytes());
+    if short == u16::MAX {
+        put(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
+    }
+}
+
 /// Reads the count of items that have at least `bytes_min` bytes each. A count that the remaining
 /// bytes cannot hold is refused, so that it allocates nothing.
 pub(super) fn take_count(input: &mut Cursor, max: usize, bytes_min: usize) -> Result<usize, DecodeError> {
-    let count = usize::from(input.u16()?);
-    if count > max || count * bytes_min > input.remaining() {
-        return Err(DecodeError("a bad count in an answer"));
+    let (least, count) = match input.u16()? {
+        u16::MAX => (usize::from(u16::MAX), input.u32()? as usize),
+        count => (0, usize::from(count)),
+    };
+    if !(least..=max).contains(&count) || count * bytes_min > input.remaining() {
+        return Err(DecodeError("a list of a bad length"));
     }
     Ok(count)
 }

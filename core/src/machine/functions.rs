@@ -10,13 +10,13 @@ use bytes::Bytes;
 
 use crate::codec::DecodeError;
 use crate::error::Error;
-use crate::limits::VALUE_BYTES_MAX;
 use crate::machine::applier::{Applier, Failure, Outcome};
 use crate::machine::keys::KIND_FUNCTIONS;
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::{Catalog, Machine};
 use crate::name::BucketName;
 use crate::operation::typed::{Entry, Reply};
+use crate::small_limits::VALUE_BYTES_MAX;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 

@@ -17,6 +17,7 @@
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
 //! 01 | group | generation | 't'                         the names of former keyspaces
+//! 01 | group | generation | 'w' | offset                a piece of a large write, see `machine::pieces`
 //! 01 | group | generation | 'x' | data version | …      the pages of collections, see `machine::collections`
 //! 02 | group                                            the amount of divergent data: see `storage_jobs::divergent_data`
 //! 02 | group | 'b' | bucket name                        a bucket with divergent data
@@ -71,6 +72,8 @@ pub const KIND_MEMBERS: u8 = b'm';
 pub const KIND_DROPPED: u8 = b'p';
 /// The kind of the records of sessions and of their replies.
 pub const KIND_SESSION: u8 = b's';
+/// The kind of a staged piece of a large write.
+pub(crate) const KIND_PIECE: u8 = b'w';
 /// The kind of the pages of collections.
 pub const KIND_HEAP: u8 = b'x';
 
@@ -254,6 +257,11 @@ impl Generation {
     /// Returns the range of the records of one kind with this data version, or of this history.
     pub(crate) fn numbered_range(&self, kind: u8, number: Version) -> StoreRange {
         self.0.byte(kind).number(number.0).range()
+    }
+
+    /// Returns the key of a staged piece.
+    pub(crate) fn piece(&self, offset: u32) -> Bytes {
+        self.0.byte(KIND_PIECE).number(offset.into()).joined(&[]).into()
     }
 
     /// Returns the key of the members' record.

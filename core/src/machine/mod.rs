@@ -17,6 +17,7 @@
 //! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
 //! - `collections` stores the pages of collections, and removes unused ones.
+//! - `pieces` stages the parts of a large command until the last one has come.
 //! - `history` keeps and reads the past of buckets.
 //! - `read` and `scan` answer reads.
 //! - `feed` has the changes for watchers.
@@ -46,6 +47,7 @@ pub mod keys;
 mod keyspace;
 mod next_expiry;
 mod pending;
+pub(crate) mod pieces;
 mod purge;
 mod quorum_loss;
 mod read;
@@ -73,13 +75,14 @@ pub use sizes::{BucketBound, BucketBounds};
 pub use state::Machine;
 
 pub use applier::Failure;
+pub(crate) use apply::Replies as TypedReplies;
 pub(crate) use collections::{ElementScan, StoredPages, check_heap_record, visit_parts};
 pub(crate) use feed::{RecentChange, Watch};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use functions::check_functions_record;
 pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};
 pub(crate) use keyspace::check_lease_record;
-pub(crate) use pending::MemoryBounds;
+pub(crate) use pending::{MemoryBounds, Writable};
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;

@@ -16,6 +16,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::BucketInfo;
 use crate::operation::typed::{Entry, Reply};
+use crate::small_limits;
 use crate::store::{Read, StoreError};
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
@@ -69,7 +70,7 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
+    pub(crate) fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: Wanted, clock_ms: u64) -> Answer {
         let data = match self.data_of(bucket) {
             Ok(data) => data,
             Err(error) => return Ok(Err(error)),
@@ -199,9 +200,12 @@ fn read_record(reader: &dyn Read, store_key: &[u8]) -> Result<Option<ValueRecord
         .transpose()
 }
 
-/// Reads several keys, within the limits of one reply.
+/// The keys of a read, and the size above which it gets [`Reply::TooLarge`].
+pub(crate) type Wanted<'a> = (&'a [Key], Option<usize>);
+
+/// Reads several keys, within the limits of one reply. It stops when it holds much more than is wanted.
 pub(super) fn read_entries(
-    keys: &[Key],
+    (keys, bytes_max): Wanted,
     read: &impl Fn(&Key) -> Result<Option<Entry>, StoreError>,
 ) -> Result<Vec<Option<Entry>>, Failure> {
     let count = keys.len();
@@ -217,6 +221,9 @@ pub(super) fn read_entries(
             return Err(Error::invalid(why).into());
         }
         entries.push(entry);
+        if bytes_max.is_some_and(|max| bytes > max.max(small_limits::REPLY_BYTES_MAX)) {
+            break;
+        }
     }
     Ok(entries)
 }

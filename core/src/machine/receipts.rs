@@ -7,11 +7,10 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::Applier;
 use crate::machine::apply::Answer;
-use crate::machine::fields::take_value;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
 use crate::mutation::{Mutation, is_on};
@@ -28,7 +27,7 @@ const REPLY_LOST: &str = "the commands were applied, but their reply was too lar
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
     pub id: WriteId,
-    /// None if it does not fit into the entry.
+    /// None if it is too large to be kept.
     pub reply: Option<Bytes>,
 }
 
@@ -56,7 +55,7 @@ pub(super) fn split_off(bytes: Bytes) -> Result<(Vec<Receipt>, Bytes), DecodeErr
     }
     let (mut input, mut receipts) = (Cursor::new(bytes.slice(1..)), Vec::new());
     for _ in 0..input.u16()? {
-        let (id, has_reply, reply) = (take_id(&mut input)?, input.bool()?, take_value(&mut input)?);
+        let (id, has_reply, reply) = (take_id(&mut input)?, input.bool()?, Bytes::take(&mut input, 0)?);
         receipts.push(Receipt { id, reply: has_reply.then_some(reply) });
     }
     Ok((receipts, input.into_rest()))

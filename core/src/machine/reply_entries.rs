@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Codec, Cursor, DecodeError};
 use crate::limits::KEY_BYTES_MAX;
-use crate::machine::fields::{put_optional, take_optional, take_value};
+use crate::machine::fields::{put_optional, take_optional};
 use crate::operation::Entry as PlainEntry;
 use crate::operation::typed::{Content, Entry, Reply};
 use crate::types::Version;
@@ -73,8 +73,8 @@ pub(super) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeErro
         return Err(DecodeError("a key of a bad length"));
     }
     let key = input.take(key_len)?;
-    // Without a key, it is a whole reply or a part of an export, which can have many values.
-    let value = if key.is_empty() { Bytes::take(input, 0)? } else { take_value(input)? };
+    // It can also be a whole reply or a part of an export, which can have many values.
+    let value = Bytes::take(input, 0)?;
     let content = Content::guess(&key, &value);
     if is_value && content != Content::Collection {
         return Err(DecodeError("an entry has a flag that it does not need"));

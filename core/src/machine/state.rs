@@ -15,11 +15,12 @@ use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
-    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_REPLACED, KIND_SESSION, StoreRange,
+    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_REPLACED, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
 use crate::machine::pending::UndoLog;
+use crate::machine::pieces::StagedPieces;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
@@ -66,6 +67,7 @@ pub struct Machine {
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
+    pub(super) pieces: StagedPieces,
 }
 
 /// How far the purge has come.
@@ -101,6 +103,7 @@ impl Machine {
             key_counts: KeyCounts::default(),
             former_names: None,
             with_functions: BTreeSet::new(),
+            pieces: StagedPieces::default(),
             dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
@@ -200,6 +203,7 @@ impl Machine {
         self.due = NextExpiries::load(reader, self.generation(), created)?;
         self.load_heaps(reader)?;
         self.load_functions(reader)?;
+        self.load_pieces(reader)?;
         self.load_members(reader)
     }
 
@@ -318,7 +322,7 @@ impl Machine {
         former.chain([bucket.data_version()])
     }
 
-    /// Returns the ranges of the store with the keys of all buckets and with their histories.
+    /// Returns the ranges of the store with all that belongs to buckets: keys, histories, and staged pieces.
     pub(super) fn bucket_ranges(&self) -> Vec<StoreRange> {
         let (generation, mut ranges) = (self.generation(), Vec::new());
         for data_version in self.buckets.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
@@ -333,6 +337,7 @@ impl Machine {
         ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
+        ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges
     }
 
@@ -381,6 +386,7 @@ impl Machine {
         self.key_counts = KeyCounts::default();
         self.former_names = None;
         self.with_functions.clear();
+        self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
         let mut writes = WriteSet::default();

@@ -18,6 +18,7 @@ impl Machine {
             ("the histories", self.histories == stored.histories),
             ("the former keyspaces", self.former_names == stored.former_names),
             ("the buckets with functions", self.with_functions == stored.with_functions),
+            ("the staged pieces", self.pieces == stored.pieces),
             ("the dropped buckets", self.dropped == stored.dropped),
             ("the heaps", self.heaps == stored.heaps),
             ("the sessions", self.sessions == stored.sessions),

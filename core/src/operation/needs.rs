@@ -4,11 +4,12 @@
 use super::BatchOp;
 use super::keyspace::{ImportStep, KeyspaceWrite};
 use super::typed::{Operation, ReadOp, Write};
-use crate::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::name::BucketName;
+use crate::small_limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::system::Permission;
 
-/// The maximum size of a key with its value.
+/// The size of a key with a large value.
 const ENTRY_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX;
 /// The cost of the search for a missing key, as the size of a reply that takes as long.
 const MISSING_KEY_BYTES: usize = 256;
@@ -120,7 +121,8 @@ impl Write {
         }
     }
 
-    /// A write is applied whatever the size of its reply is, so the largest possible values count.
+    /// A write is applied whatever the size of its reply is, so large values count. The reply with a still
+    /// larger one needs further memory when it has come.
     fn reply_bytes_max(&self) -> usize {
         use KeyspaceWrite as Of;
         let of_ops = |ops: &[BatchOp]| {

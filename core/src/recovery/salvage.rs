@@ -77,7 +77,7 @@ pub fn replay<S: Store>(store: &mut S, machine: &mut Machine, log: &GroupLog, no
     let committed = if alone && !changes { log.last() } else { log.hard_state.commit.max(machine.applied()) };
     // Members that stop together leave the first entries of a new leader, which hold no data.
     let mut uncommitted = log.entries.iter().filter(|entry| entry.index > committed && entry.kind == NORMAL);
-    let is_whole = uncommitted.all(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.remaining() == 0));
+    let is_whole = uncommitted.all(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.is_bare()));
     match apply_up_to(store, machine, log, committed) {
         Err((index, error)) => Replayed::Failed(index, error),
         Ok(()) if is_whole => Replayed::Whole,

@@ -42,7 +42,7 @@ impl Machine {
 
     /// Reads several keys, in the order of `keys`. `clock_ms` is as in [`Machine::get`].
     pub fn get_many(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
-        self.catalog().get_many(reader, bucket, keys, clock_ms).map(Convert::convert)
+        self.catalog().get_many(reader, bucket, (keys, None), clock_ms).map(Convert::convert)
     }
 
     /// Describes the buckets whose names begin with `prefix`. They share the limits of counting
@@ -74,7 +74,7 @@ impl Scan {
 
 impl EntryBuilder {
     /// Returns whether the entry stays within [`ENTRY_BYTES_MAX`] with this command. An empty entry
-    /// has space for any valid command.
+    /// has space for any command that needs no format above 16.
     pub fn fits(&self, command: &Command) -> bool {
         self.len() + COMMAND_HEADER_BYTES + command.encoded_len() <= ENTRY_BYTES_MAX
     }

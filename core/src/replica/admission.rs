@@ -8,7 +8,8 @@ use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::machine::BucketBounds;
 use crate::machine::receipts::Receipt;
 use crate::operation::typed::Command;
-use crate::replica::proposals::Waiter;
+use crate::replica::large_writes::Accepted;
+use crate::replica::proposals::{Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
 
 /// The conditions for accepting a write, and the numbers of refusals.
@@ -32,14 +33,15 @@ impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
     pub(crate) fn write(&mut self, command: &Command, waiter: Waiter, turn: &mut Turn) {
         match self.admit(command, &[], turn) {
-            Ok(()) => self.write_admitted(command, &[], waiter),
+            Ok(()) => self.write_admitted((command, &[], waiter), None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
     }
 
-    /// Accepts a write that [`Replica::admit`] has just allowed.
-    pub(crate) fn write_admitted(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
-        self.proposals.push(command, receipts, waiter);
+    /// Accepts a write that [`Replica::admit`] has just allowed. With `stamp_ms`, it takes effect at that time
+    /// since the last turn.
+    pub(crate) fn write_admitted(&mut self, write: Accepted, stamp_ms: Option<u64>, turn: &Turn) {
+        self.proposals.push(write, stamp_ms, turn.cluster_format);
     }
 
     /// Fails if the leader must refuse a write.
@@ -47,9 +49,12 @@ impl Replica {
         if !self.raft.is_leader() || self.reachability.leads_alone() || self.health.is_wrong() {
             return Err(Error::NoLeader);
         }
-        if !self.proposals.fits(command, receipts) {
+        if !can_be_split(command, turn.cluster_format) && !self.proposals.fits(command, receipts) {
             let bytes = command.encoded_len();
             return Err(Error::invalid(format!("the write has {bytes} bytes, more than fit into a log segment")));
+        }
+        if self.proposals.has_no_room_for(command, receipts) {
+            return Err(Error::Overloaded(format!("too many large writes are waiting in group {}", self.group)));
         }
         let unapplied_bytes = self.store.unapplied_bytes();
         if unapplied_bytes + self.proposals.gathered_bytes() > UNAPPLIED_BYTES_MAX {

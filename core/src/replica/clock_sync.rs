@@ -215,7 +215,7 @@ impl Replica {
         let applied = self.applied_index();
         let has_leftovers = due_ms <= stamped_ms;
         let is_under_way = self.stamps.last_bare > applied || (self.stamps.last > applied && !has_leftovers);
-        if (due_ms > stamp.clock_ms && !resumes) || is_under_way {
+        if (due_ms > stamp.clock_ms && !resumes) || is_under_way || self.is_clock_held() {
             return;
         }
         // If Raft refuses the entry, the next turn tries again.

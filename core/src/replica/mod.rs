@@ -30,6 +30,7 @@ mod admission;
 mod apply;
 mod clock_sync;
 mod group_clock;
+mod large_writes;
 mod leader_loss;
 mod leadership_transfer;
 mod membership;

@@ -4,13 +4,25 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
+use crate::knobs::Knob;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
+use crate::machine::pieces::PIECE_HEADER_BYTES;
 use crate::machine::receipts::{self, Receipt};
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::{Command, Reply};
+use crate::name::BucketName;
+use crate::operation::typed::{Command, Reply, Write};
 use crate::raft::ProposeError;
+use crate::replica::clock_sync::EntryHeader;
+use crate::replica::large_writes::{Accepted, Held, LargeWrites};
 use crate::replica::{Replica, Turn};
 use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term};
+use crate::wire::format::FORMAT_WITH_BOUNDS;
+
+/// The size of a piece of a large write. A larger record would slow the store's reads of the keys before it.
+const PIECE_BYTES: usize = 128 << 10;
+/// The size of a group's large writes above which the leader accepts no further ones.
+const LARGE_WRITES_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 
 /// The requester of a write or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +46,7 @@ pub(super) struct Proposals {
     pub logged_format: u16,
     /// Entries to propose at the end of the turn. New writes go to the last one.
     gathered: VecDeque<GatheredEntry>,
+    large: LargeWrites,
     /// Entries that wait for their commit.
     proposed: VecDeque<ProposedEntry>,
     /// Committed entries that wait until they are applied.
@@ -47,6 +60,7 @@ struct GatheredEntry {
     entry: EntryBuilder,
     waiters: Vec<Waiter>,
     deletes_ranges: bool,
+    is_long: bool,
     /// The time at which its only write takes effect, if that is not the time of its proposal.
     stamp_ms: Option<u64>,
 }
@@ -57,29 +71,60 @@ struct ProposedEntry {
     waiters: Vec<Waiter>,
 }
 
+fn bytes_in_entry(command: &Command, receipts: &[Receipt]) -> usize {
+    COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts)
+}
+
+/// Returns whether a write may be proposed in pieces.
+pub(super) fn can_be_split(command: &Command, cluster_format: u16) -> bool {
+    cluster_format >= FORMAT_WITH_BOUNDS && !matches!(command.write, Write::System(_))
+}
+
 impl Proposals {
     /// `entry_bytes_max` limits the size of an entry.
     pub(super) fn new(entry_bytes_max: usize, logged_format: u16) -> Proposals {
-        let (gathered, proposed, applying) = Default::default();
-        Proposals { entry_bytes_max, logged_format, gathered, proposed, applying, handed_over_until_ms: None }
+        let (gathered, large, proposed, applying) = Default::default();
+        Proposals { entry_bytes_max, logged_format, gathered, large, proposed, applying, handed_over_until_ms: None }
     }
 
     /// Returns whether no requester waits for a write.
     pub(super) fn is_idle(&self) -> bool {
         self.gathered.iter().all(|gathered| gathered.waiters.is_empty())
+            && self.large.is_idle()
             && self.proposed.is_empty()
             && self.applying.is_empty()
     }
 
     /// Returns whether an entry can hold the write.
     pub(super) fn fits(&self, command: &Command, receipts: &[Receipt]) -> bool {
-        ENTRY_HEADER_BYTES + COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts)
-            <= self.entry_bytes_max
+        ENTRY_HEADER_BYTES + bytes_in_entry(command, receipts) <= self.entry_bytes_max
+    }
+
+    /// Returns whether a write of this size is proposed in pieces.
+    fn is_large(&self, command: &Command, bytes: usize, cluster_format: u16) -> bool {
+        bytes > Knob::PieceBytes.or(self.entry_bytes_max - ENTRY_HEADER_BYTES) && can_be_split(command, cluster_format)
+    }
+
+    /// Returns whether a write would wait behind too many large ones.
+    pub(super) fn has_no_room_for(&self, command: &Command, receipts: &[Receipt]) -> bool {
+        self.large.bytes() > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(command) || !self.fits(command, receipts))
+    }
+
+    /// Adds a write. With `stamp_ms`, its time has come since the last turn.
+    pub(super) fn push(&mut self, write: Accepted, stamp_ms: Option<u64>, cluster_format: u16) {
+        let (command, receipts, _) = write;
+        let bytes = bytes_in_entry(command, receipts);
+        match stamp_ms {
+            _ if self.large.holds_up(command) || self.is_large(command, bytes, cluster_format) => {
+                self.large.push(write, bytes, stamp_ms);
+            }
+            Some(stamp_ms) => self.gather_at(stamp_ms, write),
+            None => self.gather(write, bytes),
+        }
     }
 
     /// Adds a write to the next entry, or to another one if that is full.
-    pub(super) fn push(&mut self, command: &Command, receipts: &[Receipt], waiter: Waiter) {
-        let bytes = COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts);
+    fn gather(&mut self, (command, receipts, waiter): Accepted, bytes: usize) {
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
         let deletes_ranges = command.deletes_ranges();
         let is_full = |gathered: &GatheredEntry| {
@@ -93,15 +138,16 @@ impl Proposals {
         let last = self.gathered.back_mut().expect("just made");
         last.entry.push_with_receipts(command, receipts);
         last.deletes_ranges |= deletes_ranges;
+        last.is_long |= command.may_take_long();
         last.waiters.push(waiter);
     }
 
-    /// Adds a write whose time has come since the last turn. Its entry precedes those with later stamps.
-    fn push_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
+    /// Gives a write an entry that precedes those with later stamps.
+    fn gather_at(&mut self, stamp_ms: u64, (command, receipts, waiter): Accepted) {
         let mut entry = EntryBuilder::new();
         entry.push_with_receipts(command, receipts);
         let place = self.gathered.partition_point(|other| other.stamp_ms.is_some_and(|other_ms| other_ms <= stamp_ms));
-        let gathered = GatheredEntry { entry, waiters: vec![waiter], deletes_ranges: false, stamp_ms: Some(stamp_ms) };
+        let gathered = GatheredEntry { entry, waiters: vec![waiter], stamp_ms: Some(stamp_ms), ..Default::default() };
         self.gathered.insert(place, gathered);
     }
 
@@ -119,7 +165,8 @@ impl Proposals {
     ) {
         for gathered in self.gathered.drain(..) {
             let waiters = gathered.waiters;
-            match propose(gathered.entry, gathered.stamp_ms) {
+            let entry = if gathered.is_long { gathered.entry.long() } else { gathered.entry };
+            match propose(entry, gathered.stamp_ms) {
                 Ok((term, index)) => self.proposed.push_back(ProposedEntry { index, term, waiters }),
                 Err(error) => answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone())))),
             }
@@ -152,7 +199,7 @@ impl Proposals {
     /// wait for that until `handed_over_until_ms`.
     pub(super) fn lose_leadership(&mut self, handed_over_until_ms: Option<u64>, answers: &mut Vec<Answer>) {
         let gathered = self.gathered.drain(..).flat_map(|gathered| gathered.waiters);
-        answers.extend(gathered.map(|waiter| (waiter, Err(Error::NoLeader))));
+        answers.extend(gathered.chain(self.large.abandon()).map(|waiter| (waiter, Err(Error::NoLeader))));
         self.handed_over_until_ms = handed_over_until_ms;
         if handed_over_until_ms.is_none() {
             self.give_up(answers);
@@ -174,23 +221,55 @@ impl Proposals {
 }
 
 impl Replica {
-    /// Like [`Replica::write_admitted`], for a write that takes effect at a time since the last turn.
-    pub(crate) fn write_admitted_at(&mut self, stamp_ms: u64, command: &Command, receipts: &[Receipt], waiter: Waiter) {
-        self.proposals.push_at(stamp_ms, command, receipts, waiter);
+    /// Returns the index up to which the log has all accepted writes of a bucket, once they are proposed.
+    pub(crate) fn index_of_accepted_writes(&self, bucket: &BucketName) -> Option<LogIndex> {
+        (self.proposals.gathered.is_empty() && !self.proposals.large.has(bucket)).then(|| self.raft.last_index())
     }
 
-    /// Returns the index up to which the log has all accepted writes, once they are proposed.
-    pub(crate) fn index_of_accepted_writes(&self) -> Option<LogIndex> {
-        self.proposals.gathered.is_empty().then(|| self.raft.last_index())
+    /// Returns whether only the pieces of a large write may be proposed.
+    pub(super) fn is_clock_held(&self) -> bool {
+        self.proposals.large.stamp_ms().is_some()
     }
 
     /// Proposes the writes of this turn. They wait while the group's clock is not settled, because
     /// each entry needs a stamp.
     pub(super) fn propose(&mut self, turn: &mut Turn) {
-        if self.proposals.gathered.is_empty() {
+        if self.proposals.gathered.is_empty() && self.proposals.large.is_idle() {
             return;
         }
         let Some(header) = self.entry_header(turn) else { return };
+        // The writes that were held behind a large one come before the next large one.
+        loop {
+            if !self.is_clock_held() {
+                self.propose_gathered(header, turn);
+            }
+            if !self.propose_pieces(header, turn) {
+                break;
+            }
+        }
+    }
+
+    /// Returns whether the last piece of a write was proposed.
+    fn propose_pieces(&mut self, header: EntryHeader, turn: &Turn) -> bool {
+        let (applied, proposals) = (self.applied_index(), &mut self.proposals);
+        let room = proposals.entry_bytes_max - ENTRY_HEADER_BYTES - PIECE_HEADER_BYTES;
+        while let Some(piece) = proposals.large.next_piece(Knob::PieceBytes.or(PIECE_BYTES).min(room), applied) {
+            let payload = header.not_after(proposals.large.stamp_ms()).payload(EntryBuilder::of_piece(&piece));
+            // If Raft refuses it, a later turn tries again.
+            let Ok((term, index)) = self.raft.propose(payload) else { break };
+            self.stamps.proposed(index);
+            if let Some((waiter, held)) = proposals.large.proposed(&piece, index) {
+                proposals.proposed.push_back(ProposedEntry { index, term, waiters: vec![waiter] });
+                for Held { command, receipts, waiter } in held {
+                    proposals.push((&command, &receipts, waiter), None, turn.cluster_format);
+                }
+                return true;
+            }
+        }
+        false
+    }
+
+    fn propose_gathered(&mut self, header: EntryHeader, turn: &mut Turn) {
         let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
         let propose = |entry, stamp_ms| match raft.propose(header.not_after(stamp_ms).payload(entry)) {
             Ok((term, index)) => {

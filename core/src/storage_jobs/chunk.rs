@@ -12,7 +12,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{Cursor, DecodeError};
-use crate::limits::{BATCH_OPS_MAX, MEMBER_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEPT_REPLY_BYTES_MAX, MEMBER_BYTES_MAX};
 use crate::machine::Meta;
 use crate::machine::entry::Stamp;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
@@ -23,12 +23,10 @@ const MAGIC: &[u8; 4] = b"DSNP";
 const FORMAT: u8 = 3;
 const FLAGS_AT: usize = 5;
 const LAST: u8 = 1;
-/// The largest record is a reply that a session keeps: entries, and a header for each result of a
-/// batch.
-const RECORD_VALUE_BYTES_MAX: usize = REPLY_BYTES_MAX + 64 * BATCH_OPS_MAX;
-const _: () = assert!(RECORD_VALUE_BYTES_MAX > VALUE_BYTES_MAX + 1 + 8 + 8);
-// A page with long separators has at most three links, and the first has none.
-const _: () = assert!(RECORD_VALUE_BYTES_MAX > 2 * MEMBER_BYTES_MAX + (4 << 10));
+/// The largest record is the head of a collection. It has up to four roots. A root with long separators
+/// has at most three links, and the first has none.
+pub(crate) const RECORD_VALUE_BYTES_MAX: usize = 4 * 2 * MEMBER_BYTES_MAX + (1 << 20);
+const _: () = assert!(RECORD_VALUE_BYTES_MAX > 2 * KEPT_REPLY_BYTES_MAX);
 
 /// A chunk that is being built.
 pub(super) struct ChunkBuilder {

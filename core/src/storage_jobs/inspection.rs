@@ -29,7 +29,8 @@ impl<S: Store> AtRest for StorageWorker<S> {
             reader: _,
             // These have a fixed size, or an entry for each group.
             bounds: _,
-            changes_bytes_max: _,
+            changes_budget: _,
+            paused: _,
             memory: _,
             epoch: _,
             is_broken: _,

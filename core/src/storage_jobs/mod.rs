@@ -17,11 +17,13 @@
 //! - `divergent_data` keeps what a replica has and its leader does not.
 
 mod background;
+mod changes_budget;
 mod chunk;
 mod divergent_data;
 mod inline;
 pub(crate) mod inspection;
 pub(crate) mod job;
+pub(crate) mod long_jobs;
 mod preparation;
 pub(crate) mod reader;
 mod scans;
@@ -38,7 +40,7 @@ mod worker;
 use bytes::Bytes;
 
 pub use background::BackgroundRead;
-pub(crate) use chunk::is_chunk_of;
+pub(crate) use chunk::{RECORD_VALUE_BYTES_MAX, is_chunk_of};
 pub use divergent_data::{DivergentData, visit_divergent_data};
 pub use preparation::Preparation;
 pub use reader::{FinishedRead, Reader, SlowRead};

@@ -227,13 +227,15 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
             catalog.get(store, bucket, key, clock_ms)?
         }
         ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-            catalog.get_many(store, bucket, keys, clock_ms)?
+            catalog.get_many(store, bucket, (keys, read.bytes_max()), clock_ms)?
         }
         ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
         ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
         ReadOp::Members => catalog.read_members(),
-        ReadOp::GetAt { bucket, keys, at, .. } => Failure::split(catalog.get_at(store, bucket, keys, *at, clock_ms))?,
+        ReadOp::GetAt { bucket, keys, at, .. } => {
+            Failure::split(catalog.get_at(store, bucket, (keys, read.bytes_max()), *at, clock_ms))?
+        }
         ReadOp::KeyHistory { bucket, key, before, limit, .. } => {
             Failure::split(catalog.key_history(store, bucket, key, (*before, *limit), clock_ms))?
         }

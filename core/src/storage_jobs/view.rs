@@ -82,7 +82,10 @@ impl<S: Store> StorageWorker<S> {
     }
 
     fn view_of(&self, store: Box<dyn Read + Send + Sync>) -> StateView {
-        StateView { groups: self.machines.values().map(Machine::catalog).collect(), store }
+        let mut groups: Vec<Catalog> = self.machines.values().map(Machine::catalog).collect();
+        let Some(paused) = &self.paused else { return StateView { groups, store } };
+        groups.insert(groups.partition_point(|other| other.group < paused.catalog.group), paused.catalog.clone());
+        StateView { groups, store: paused.beside(store) }
     }
 }
 

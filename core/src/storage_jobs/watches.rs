@@ -14,6 +14,7 @@ use crate::name::BucketName;
 use crate::operation::keyspace::{KeyspaceRead, Outcome};
 use crate::operation::typed::{ReadOp, Reply};
 use crate::storage_jobs::waiting::Watches;
+use crate::system::Members;
 use crate::types::{Ticket, Version};
 
 /// A group before some entries were applied.
@@ -21,6 +22,9 @@ pub(super) struct Before {
     version: Version,
     buckets: Arc<BTreeMap<BucketName, Bucket>>,
     histories: Arc<Histories>,
+    pub members: Option<Arc<Members>>,
+    /// The memory of its recent changes.
+    pub changes_bytes: usize,
 }
 
 impl Before {
@@ -29,6 +33,8 @@ impl Before {
             version: machine.version(),
             buckets: Arc::clone(machine.shared_buckets()),
             histories: Arc::clone(machine.histories()),
+            members: machine.members().cloned(),
+            changes_bytes: machine.recent_changes().bytes(),
         }
     }
 

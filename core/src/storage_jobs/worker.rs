@@ -13,13 +13,15 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 
 use crate::knobs::Knob;
-use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, keys};
+use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, TypedReplies as Replies, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
+use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
+use crate::storage_jobs::long_jobs::PausedGroup;
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::waiting::Watches;
@@ -27,9 +29,6 @@ use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged};
 use crate::store::{Store, StoreError, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
-
-/// The memory for recent changes, unless [`StorageWorker::with_changes_bytes_max`] changes it.
-const CHANGES_BYTES_DEFAULT: usize = 16 << 20;
 
 /// The approximate number of bytes that one job counts. Other jobs wait meanwhile.
 const COUNTED_BYTES_PER_JOB: usize = 256 << 10;
@@ -39,8 +38,9 @@ pub struct StorageWorker<S: Store> {
     pub(super) store: S,
     pub(super) machines: BTreeMap<GroupId, Machine>,
     pub(super) watches: Watches,
-    /// The memory for recent changes of all groups.
-    pub(super) changes_bytes_max: usize,
+    pub(super) changes_budget: ChangesBudget,
+    /// The group of a long job that has paused. `machines` lacks it.
+    pub(super) paused: Option<PausedGroup>,
     pub(super) memory: MemoryBounds,
     /// For a caller that has no reader of its own.
     pub(super) reader: Reader,
@@ -67,7 +67,8 @@ impl<S: Store> StorageWorker<S> {
             store,
             machines: machines.into_iter().map(|machine| (machine.group(), machine)).collect(),
             watches: Watches::default(),
-            changes_bytes_max: CHANGES_BYTES_DEFAULT,
+            changes_budget: ChangesBudget::default(),
+            paused: None,
             memory: MemoryBounds::default(),
             reader: Reader::new(epoch),
             epoch,
@@ -83,7 +84,7 @@ impl<S: Store> StorageWorker<S> {
     /// Limits the memory for recent changes, which watchers read.
     #[must_use]
     pub fn with_changes_bytes_max(self, bytes: usize) -> StorageWorker<S> {
-        StorageWorker { changes_bytes_max: bytes, ..self }
+        StorageWorker { changes_budget: ChangesBudget::of(bytes), ..self }
     }
 
     /// Lets the worker hold `lock` while it applies an entry that reads much. If the workers of a
@@ -117,6 +118,8 @@ impl<S: Store> StorageWorker<S> {
     pub fn maintain(&mut self) -> Result<(), StoreError> {
         // Their entries may never be committed.
         self.machines.values_mut().for_each(Machine::forget_prepared);
+        self.changes_budget.grow_older();
+        self.changes_budget.shrink(&mut self.machines);
         self.guarded(|worker| worker.store.maintain())
     }
 
@@ -126,7 +129,10 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Does work unless earlier work has failed or panicked.
-    fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    pub(super) fn guarded<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         if std::mem::replace(&mut self.is_broken, true) {
             return Err(StoreError::Failed("an earlier job has failed".to_owned()));
         }
@@ -256,14 +262,30 @@ impl<S: Store> StorageWorker<S> {
         let Some(machine) = self.machines.get_mut(&group) else {
             return Err(StoreError::Failed(format!("group {group} is not on this shard")));
         };
-        let (members_before, position_before) = (machine.members().cloned(), Before::of(machine));
+        let before = Before::of(machine);
         let replies = machine.apply_to(&mut self.store, entries, &self.memory)?;
+        self.report_applied(group, &before, replies)
+    }
+
+    pub(super) fn report_applied(
+        &mut self,
+        group: GroupId,
+        before: &Before,
+        replies: Replies,
+    ) -> Result<StorageDone, StoreError> {
+        let Some(machine) = self.machines.get_mut(&group) else {
+            return Err(StoreError::Failed(format!("group {group} is not on this shard")));
+        };
         let (index, purge, clock) =
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
         let bounds = changed_bounds(machine, &mut self.bounds);
-        let members = machine.members().cloned().filter(|members| members_before.as_ref() != Some(members));
-        let watched = self.watches.answer_changed(machine, &position_before);
-        self.shrink_recent_changes();
+        let members = machine.members().cloned().filter(|members| before.members.as_ref() != Some(members));
+        let is_watched = self.watches.has(group) || self.changes_budget.was_read_lately(group);
+        let watched = self.watches.answer_changed(machine, before);
+        if is_watched {
+            self.changes_budget.make_room_for(machine.recent_changes().bytes().saturating_sub(before.changes_bytes));
+        }
+        self.changes_budget.shrink(&mut self.machines);
         Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members })
     }
 
@@ -279,7 +301,10 @@ impl<S: Store> StorageWorker<S> {
         for (ticket, read) in reads {
             match read {
                 read if read.needs_worker() => match self.machines.get_mut(&group) {
-                    Some(machine) => self.watches.read(machine, ticket, read, clock_ms, &mut results),
+                    Some(machine) => {
+                        self.changes_budget.note_read(group);
+                        self.watches.read(machine, ticket, read, clock_ms, &mut results);
+                    }
                     None => return Err(StoreError::Failed(format!("group {group} is not on this shard"))),
                 },
                 read => {
@@ -294,19 +319,6 @@ impl<S: Store> StorageWorker<S> {
         }
         self.close_idle_views(now_ms);
         Ok(self.reader.report(results))
-    }
-
-    /// Forgets the oldest changes of the groups that have most of them, if there are too many.
-    fn shrink_recent_changes(&mut self) {
-        let all = self.machines.values_mut().flat_map(Machine::all_recent_changes);
-        let mut excess = all.map(|recent| recent.bytes()).sum::<usize>().saturating_sub(self.changes_bytes_max);
-        while excess > 0 {
-            let all = self.machines.values_mut().flat_map(Machine::all_recent_changes);
-            let Some(largest) = all.max_by_key(|recent| recent.bytes()) else { break };
-            let bytes = largest.bytes();
-            largest.shrink(bytes.saturating_sub(excess));
-            excess = excess.saturating_sub(bytes);
-        }
     }
 
     fn persist(&mut self) -> Result<StorageDone, StoreError> {

@@ -96,6 +96,12 @@ pub trait Store: Read + Send + 'static {
         false
     }
 
+    /// Returns whether a large batch should wait for the engine's background work, so that small ones need not.
+    #[doc(hidden)]
+    fn is_congested(&mut self) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
     /// The former name of [`Read::get_from_memory`].
     #[doc(hidden)]
     fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {

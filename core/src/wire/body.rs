@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::Notice;
-use super::format::{FORMAT_OLDEST, FORMAT_WITH_TASKS};
-use super::read;
+use super::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_TASKS};
+use super::{fragments, read};
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::codec::DecodeError;
 use crate::disk_space::DiskSpaceLevel;
@@ -62,6 +62,7 @@ pub(super) fn since(kind: u8) -> u16 {
         DISK_SPACE => 3,
         SCRUB | SCRUBBED | DIFFERS => 4,
         READ => 5,
+        fragments::KIND => FORMAT_WITH_BOUNDS,
         _ if Notice::has_kind(kind) => FORMAT_WITH_TASKS,
         _ => FORMAT_OLDEST,
     }

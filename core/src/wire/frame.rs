@@ -14,6 +14,7 @@ use thiserror::Error;
 use super::Notice;
 use super::body;
 use super::format::FORMAT;
+use super::fragments::{self, Assembly, Fragmenter};
 pub use crate::released::{encode, encode_envelope};
 
 use crate::limits::FRAME_BYTES_MAX;
@@ -62,6 +63,10 @@ pub(super) fn encode_notice(notice: &Notice, out: &mut Vec<u8>) {
     encode_part(notice.group_and_kind(), |out| notice.encode(out), out);
 }
 
+pub(super) fn put_fragment(fragmenter: &mut Fragmenter, out: &mut Vec<u8>) {
+    encode_part((GroupId(0), fragments::KIND), |out| fragmenter.put_next(out), out);
+}
+
 fn encode_part((group, kind): (GroupId, u8), encode_body: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
     out.extend_from_slice(&group.0.to_le_bytes());
     out.push(kind);
@@ -107,6 +112,7 @@ pub struct FrameReader {
     format: u16,
     link: u64,
     sequence: u64,
+    assembly: Assembly,
 }
 
 impl Default for FrameReader {
@@ -118,7 +124,7 @@ impl Default for FrameReader {
 impl FrameReader {
     /// Creates a reader for a link of this format. It refuses messages that need a later one.
     pub fn of(format: u16) -> FrameReader {
-        FrameReader { format, link: 0, sequence: 0 }
+        FrameReader { format, link: 0, sequence: 0, assembly: Assembly::default() }
     }
 
     /// Reads a complete frame with its header, and appends its notices. None: it arrived twice or late,
@@ -136,7 +142,11 @@ impl FrameReader {
         if (link, sequence) <= (self.link, self.sequence) {
             return Ok(None);
         }
-        let envelopes = envelopes(frame.slice(HEADER_BYTES..), self.format, notices)?;
+        if (link, sequence.wrapping_sub(1)) != (self.link, self.sequence) {
+            // The lost frames may have had the end of one message, and the beginning of another.
+            self.assembly = Assembly::default();
+        }
+        let envelopes = envelopes(frame.slice(HEADER_BYTES..), self.format, Some(&mut self.assembly), notices)?;
         (self.link, self.sequence) = (link, sequence);
         Ok(Some(envelopes))
     }
@@ -146,7 +156,13 @@ impl FrameReader {
 /// or more, however few it has in the frame. No member sends that many.
 const ELEMENTS_MAX: usize = 1 << 18;
 
-fn envelopes(mut rest: Bytes, format: u16, notices: &mut Vec<Notice>) -> Result<Vec<Envelope>, FrameError> {
+/// Reads the content of a frame, or without an `assembly`, the message that fragments have brought.
+fn envelopes(
+    mut rest: Bytes,
+    format: u16,
+    mut assembly: Option<&mut Assembly>,
+    notices: &mut Vec<Notice>,
+) -> Result<Vec<Envelope>, FrameError> {
     let (is_large, mut elements) = (rest.len() > ELEMENTS_MAX, 0);
     let mut envelopes = Vec::new();
     while rest.has_remaining() {
@@ -167,6 +183,13 @@ fn envelopes(mut rest: Bytes, format: u16, notices: &mut Vec<Notice>) -> Result<
             if elements > ELEMENTS_MAX {
                 return Err(FrameError("too many envelopes or entries"));
             }
+        }
+        if kind == fragments::KIND {
+            let assembly = assembly.take().ok_or(FrameError("a fragment that has no frame of its own"))?;
+            if let Some(message) = assembly.add(rest.split_to(length))? {
+                envelopes.extend(self::envelopes(message, format, None, notices)?);
+            }
+            continue;
         }
         if Notice::has_kind(kind) {
             notices.push(Notice::decode(group, kind, rest.split_to(length)).map_err(|error| FrameError(error.0))?);

@@ -5,6 +5,7 @@ pub mod address_rotation;
 mod body;
 pub(crate) mod envelope;
 pub mod format;
+mod fragments;
 pub mod frame;
 pub mod handshake;
 pub mod known_peers;

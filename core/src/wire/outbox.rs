@@ -2,10 +2,14 @@
 //! Envelopes that exceed the limit are lost, and so are all envelopes while there is no link. Raft
 //! tolerates that. When a link breaks, everything that waits for it is lost too.
 
-use super::format::FORMAT_WITH_TASKS;
+use bytes::Bytes;
+
+use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_TASKS};
+use super::fragments::{self, Fragmenter};
 use super::read::READ_BYTES_MAX;
 use super::{Notice, body, frame};
-use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX, REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
+use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
+use crate::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::wire::envelope::{Body, Envelope};
 
 /// The maximum size of the waiting frames, in bytes.
@@ -13,8 +17,8 @@ pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
 /// A frame that is longer accepts no more envelopes.
 const FRAME_BYTES_FULL: usize = 4 << 20;
 
-// A frame that still accepts envelopes may get the largest ones: a read, an entry, or the reply to
-// a forwarded request.
+// A frame that still accepts envelopes may get the largest ones that need no fragments: a read, an
+// entry, or the reply to a forwarded request.
 const _: () = assert!(FRAME_BYTES_FULL + READ_BYTES_MAX + ENTRY_BYTES_MAX + REPLY_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_FULL + TASK_BYTES_MAX + (1 << 20) < FRAME_BYTES_MAX);
 // A larger reply begins a frame.
@@ -43,6 +47,7 @@ pub struct Outbox {
     open: Option<frame::OpenFrame>,
     /// Whether the last frame has notices. They share no frame with entries.
     has_notices: bool,
+    fragmenter: Fragmenter,
 }
 
 impl Default for Outbox {
@@ -54,7 +59,8 @@ impl Default for Outbox {
 impl Outbox {
     /// Creates an outbox that accepts envelopes while at most `bytes_max` bytes wait.
     pub fn bounded(bytes_max: usize) -> Outbox {
-        Outbox { bytes_max, link: None, sequence: 0, bytes: Vec::new(), open: None, has_notices: false }
+        let (bytes, fragmenter) = Default::default();
+        Outbox { bytes_max, link: None, sequence: 0, bytes, open: None, has_notices: false, fragmenter }
     }
 
     /// A new link is up, with this number and this format. Its frames are counted from 1.
@@ -66,7 +72,7 @@ impl Outbox {
     /// The link broke.
     pub fn down(&mut self) {
         (self.link, self.sequence, self.open) = (None, 0, None);
-        self.bytes = Vec::new();
+        (self.bytes, self.fragmenter) = Default::default();
     }
 
     /// Whether there is a link.
@@ -74,9 +80,15 @@ impl Outbox {
         self.link.is_some()
     }
 
-    /// The size of the waiting frames, in bytes.
+    /// The size of the waiting frames, in bytes. Of large messages, only the next fragment counts.
     pub fn waiting_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.fragmenter.next_bytes()
+    }
+
+    /// Returns whether a large message is not sent completely.
+    #[doc(hidden)]
+    pub fn has_fragments(&self) -> bool {
+        self.fragmenter.next_bytes() > 0
     }
 
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
@@ -90,14 +102,19 @@ impl Outbox {
         self.has_notices = false;
         let start = self.bytes.len();
         frame::put_envelope(envelope, &mut self.bytes);
+        // The messages of Raft are bounded, and keep their order.
+        if !matches!(envelope.body, Body::Raft(_))
+            && let Some(message) = self.take_if_large(start)?
+        {
+            return Ok((self.sequence, self.fragmenter.push(message).ok_or(SendError::Full)?));
+        }
         if is_alone {
             self.close();
         }
         Ok((self.sequence, &self.bytes[start..]))
     }
 
-    /// Adds a notice, whose content has at most [`TASK_BYTES_MAX`] unless it is the reply to a task.
-    /// Notices leave half of the outbox to the messages of Raft.
+    /// Adds a notice. Notices leave half of the outbox to the messages of Raft.
     pub fn push_notice(&mut self, notice: &Notice) -> Result<(), SendError> {
         if self.bytes.len() > self.bytes_max / 2 {
             return Err(SendError::Full);
@@ -105,8 +122,30 @@ impl Outbox {
         let is_large = matches!(notice, Notice::Task(message) if message.reply_bytes() > TASK_BYTES_MAX);
         self.open_frame(FORMAT_WITH_TASKS, !self.has_notices || is_large)?;
         self.has_notices = true;
+        let start = self.bytes.len();
         frame::encode_notice(notice, &mut self.bytes);
-        Ok(())
+        match self.take_if_large(start)? {
+            Some(message) => self.fragmenter.push(message).map(drop).ok_or(SendError::Full),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes the last message, which begins at `start`, out of its frame if it needs fragments. Fails if
+    /// the link has none, and the frame is too large.
+    fn take_if_large(&mut self, start: usize) -> Result<Option<Bytes>, SendError> {
+        if !fragments::are_needed_for(self.bytes.len() - start) {
+            return Ok(None);
+        }
+        if self.link.is_some_and(|(_, format)| format >= FORMAT_WITH_BOUNDS) {
+            let others = self.bytes[..start].to_vec();
+            let whole = std::mem::replace(&mut self.bytes, others).into_boxed_slice();
+            return Ok(Some(Bytes::from(whole).slice(start..)));
+        }
+        if self.open.as_ref().is_some_and(|open| self.bytes.len() - open.start() > FRAME_BYTES_MAX) {
+            self.bytes.truncate(start);
+            return Err(SendError::Unreadable);
+        }
+        Ok(None)
     }
 
     /// Makes sure that there is a frame for a message of this format.
@@ -127,9 +166,16 @@ impl Outbox {
         Ok(())
     }
 
-    /// Moves the waiting frames into `out`, and reuses its memory for the next ones.
+    /// Moves the waiting frames into `out`, and reuses its memory for the next ones. Large messages take
+    /// several calls, until [`Outbox::waiting_bytes`] is 0.
     pub fn take(&mut self, out: &mut Vec<u8>) {
         self.close();
+        if let Some((link, _)) = self.link.filter(|_| self.has_fragments()) {
+            self.sequence += 1;
+            let open = frame::begin(link, self.sequence, &mut self.bytes);
+            frame::put_fragment(&mut self.fragmenter, &mut self.bytes);
+            frame::finish(open, &mut self.bytes);
+        }
         out.clear();
         // Frees the memory that a burst has needed.
         out.shrink_to(FRAME_BYTES_FULL);
@@ -146,8 +192,6 @@ impl Outbox {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::disk_space::DiskSpaceLevel;
     use crate::storage_jobs::SnapshotMeta;
@@ -205,6 +249,34 @@ mod tests {
         outbox.take(&mut bytes);
         let read: Vec<_> = frames(bytes.into()).into_iter().map(|frame| reader.read(frame).unwrap().unwrap()).collect();
         assert_eq!(read, [vec![envelope(1), envelope(2)], vec![chunk], vec![envelope(3), envelope(4)]]);
+    }
+
+    #[test]
+    fn other_messages_go_between_the_fragments_of_a_large_one() {
+        let chunk = |transfer| {
+            let (meta, data) = (SnapshotMeta::default(), vec![transfer as u8; FRAME_BYTES_MAX].into());
+            Envelope { group: GroupId(2), body: Body::SnapshotChunk { transfer, meta, chunk: 0, last: false, data } }
+        };
+        let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
+        outbox.up(5, FORMAT - 1);
+        assert_eq!(outbox.push(&chunk(0)).map(drop), Err(SendError::Unreadable));
+        outbox.up(6, FORMAT);
+        (1..=3).for_each(|transfer| _ = outbox.push(&chunk(transfer)).unwrap());
+        let (mut large, mut turn) = (Vec::new(), 0);
+        while outbox.waiting_bytes() > 0 {
+            turn += 1;
+            outbox.push(&envelope(turn)).unwrap();
+            outbox.take(&mut bytes);
+            assert!(bytes.len() < 1 << 20);
+            // As many are lost as one message has.
+            if !(10..43).contains(&turn) {
+                let mut read =
+                    frames(bytes.clone().into()).into_iter().flat_map(|it| reader.read(it).unwrap().unwrap());
+                assert_eq!(read.next(), Some(envelope(turn)));
+                large.extend(read);
+            }
+        }
+        assert!(large == [chunk(3)]);
     }
 
     #[test]

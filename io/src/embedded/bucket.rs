@@ -51,7 +51,7 @@ impl Bucket {
     /// Reads several keys from one view of the bucket, in the order asked.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for more than 4,096 keys or 3 MiB.
+    /// [`Error::InvalidArgument`] for more than 4,096 keys or 64 MiB.
     pub async fn get_many<K: IntoBytes>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -172,7 +172,7 @@ impl Bucket {
     /// Writes several keys, all or none. Returns the version of the write.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for more than 4,096 keys or 2 MiB.
+    /// [`Error::InvalidArgument`] for more than 250,000 keys or 64 MiB.
     pub async fn set_many<K: IntoBytes, V: IntoBytes>(
         &self,
         pairs: impl IntoIterator<Item = (K, V)>,
@@ -215,7 +215,7 @@ impl Bucket {
     /// Deletes several keys, all at once. Returns how many existed.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for more than 4,096 keys.
+    /// [`Error::InvalidArgument`] for more than 250,000 keys.
     pub async fn delete_many<K: IntoBytes>(&self, keys: impl IntoIterator<Item = K>) -> Result<u64, Error> {
         let batch = keys.into_iter().fold(Batch::new(), Batch::delete);
         self.batch(batch).await.map(|reply| reply.results.iter().map(|result| result.affected).sum())
@@ -232,7 +232,7 @@ impl Bucket {
     /// Deletes the keys of a range, all at once. Returns how many there were.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for more than 10,000 keys or 64 MiB: use
+    /// [`Error::InvalidArgument`] for more than 250,000 keys or 128 MiB: use
     /// [`Bucket::delete_range_with`] in steps, or [`Bucket::delete_all`].
     pub async fn delete_range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<u64, Error> {
         self.delete_counted(key_range(&range)?).await
@@ -303,7 +303,7 @@ impl Bucket {
     /// Applies operations together, or none of them.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for more than 4,096 operations or 2 MiB.
+    /// [`Error::InvalidArgument`] for more than 250,000 operations or 64 MiB.
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, Error> {
         let ops = batch.into_ops()?;
         match self.write(Write::Batch { ops }).await? {

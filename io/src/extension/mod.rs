@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
 use drey_core::internal::Reply;
-use drey_core::limits::TASK_BYTES_MAX;
+use drey_core::internal::small_limits::TASK_BYTES_MAX;
 use drey_core::operation::Owner;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};

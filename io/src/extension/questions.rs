@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use drey_core::NodeId;
-use drey_core::limits::TASK_BYTES_MAX;
+use drey_core::internal::small_limits::TASK_BYTES_MAX;
 use drey_core::wire::Notice;
 
 use crate::node::shared::Shared;

@@ -77,6 +77,16 @@ impl MemoryPlan {
         self.budget / 12
     }
 
+    /// Returns the size of the largest request, and of the largest reply. One of each may exceed its part.
+    pub fn message_size(self) -> u64 {
+        self.budget / 8
+    }
+
+    /// Returns the size of the very large writes that a node begins at once. A larger one runs alone.
+    pub fn oversized_bytes(self) -> u64 {
+        (self.budget / 32).min(32 << 20)
+    }
+
     /// Returns the part for the programs of tasks that wait or run.
     pub fn task_bytes(self) -> u64 {
         self.budget / 32

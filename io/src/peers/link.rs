@@ -320,6 +320,11 @@ async fn send_frames(link: &PeerLink, stream: Stream) -> String {
         if let Err(error) = written.await {
             break error.to_string();
         }
+        if link.outbox.borrow().has_fragments() {
+            link.urgency.set(Urgency::Now);
+            link.wake.notify();
+            runtime::yield_now().await;
+        }
     }
 }
 

@@ -13,5 +13,6 @@ pub(crate) mod published;
 pub(crate) mod reads;
 mod spool_file;
 pub(crate) mod storage_jobs;
+mod storage_requests;
 pub(crate) mod storage_thread;
 mod waiting;

@@ -1,6 +1,6 @@
 //! The thread of a shard's store, so that the executor never waits for a disk.
 //!
-//! The jobs run in order. All jobs that are completed while the executor is busy are reported in
+//! The jobs of a group run in order. All jobs that are completed while the executor is busy are reported in
 //! one message, because waking the executor costs more than a small job. The thread publishes a
 //! view after each job that changes the state, and leaves all long reads to the [`ReadPool`].
 
@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::{StorageDone, StorageJob};
+use drey_core::internal::{Pause, StorageDone, StorageJob};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{Store, StoreError};
@@ -20,6 +20,7 @@ use super::mail::Mail;
 use super::published::Published;
 use super::reads::Reads;
 use super::storage_jobs::{InlineWorker, StorageJobs, Stored, ToThread};
+use super::storage_requests::Requests;
 use crate::files::positions::PositionsFile;
 use crate::metrics::ExecutorMetrics;
 use crate::read_pool::{ClientId, Job, Lane, ReadPool};
@@ -37,6 +38,8 @@ const MAINTAIN_EVERY_MS: u64 = 5_000;
 const RENEW_EVERY_MS: u64 = 50;
 /// The estimated time of a job up to which a read may have to wait for its end.
 const PAUSE_US_MAX: usize = 100;
+/// How long a long job rests before it tries again to get its turn.
+const PAUSED_WAIT: Duration = Duration::from_millis(2);
 /// How long keys are fetched for writes after the applier has waited for the disk.
 const PREFETCH_FOR_MS: u64 = 1_000;
 
@@ -65,7 +68,7 @@ pub(crate) fn start<S: Store<View: Sync>>(
     let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
     let (sender, requests) = mpsc::channel();
     let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads, copies);
-    let thread = threads::spawn(name, move || storage.serve(&requests))?;
+    let thread = threads::spawn(name, move || storage.serve(Requests::new(requests)))?;
     Ok((of_shard, thread))
 }
 
@@ -79,7 +82,7 @@ struct Storage<S: Store> {
 }
 
 impl<S: Store<View: Sync>> Storage<S> {
-    fn serve(&self, requests: &mpsc::Receiver<ToThread>) {
+    fn serve(&self, mut requests: Requests) {
         // All shards maintain at the same time, because an engine may need all their views closed.
         let next_maintenance_ms = || (runtime::now().mono_ms + 1).next_multiple_of(MAINTAIN_EVERY_MS);
         let mut maintain_at_ms = next_maintenance_ms();
@@ -87,8 +90,8 @@ impl<S: Store<View: Sync>> Storage<S> {
             let left_ms = maintain_at_ms.checked_sub(runtime::now().mono_ms).filter(|left_ms| *left_ms > 0);
             let left_ms =
                 left_ms.map(|left_ms| if self.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
-            let is_heard = match left_ms.map(|left_ms| requests.recv_timeout(Duration::from_millis(left_ms))) {
-                Some(Ok(first)) => self.answer(std::iter::once(first).chain(requests.try_iter())),
+            let is_heard = match left_ms.map(|left_ms| requests.wait(Duration::from_millis(left_ms))) {
+                Some(Ok(first)) => self.answer(first, &mut requests),
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
                 Some(Err(RecvTimeoutError::Timeout)) => {
                     // With the lock, the shard cannot publish a newer view meanwhile.
@@ -117,30 +120,57 @@ impl<S: Store<View: Sync>> Storage<S> {
     }
 
     /// Does the requests that wait. Returns whether the shard still listens.
-    fn answer(&self, requests: impl Iterator<Item = ToThread>) -> bool {
+    fn answer(&self, first: ToThread, requests: &mut Requests) -> bool {
         let (mut finished, mut count, mut other) = (Vec::new(), 0, None);
-        for request in requests.take(DONE_PER_MESSAGE_MAX) {
-            let ToThread::Job(job) = request else {
-                other = Some(request);
-                break;
-            };
-            finished.extend(self.run(job));
+        for request in std::iter::once(first).chain(&mut *requests).take(DONE_PER_MESSAGE_MAX) {
+            match request {
+                ToThread::Job(job) if !job.is_long() => finished.extend(self.run(job)),
+                request => {
+                    other = Some(request);
+                    break;
+                }
+            }
             count += 1;
         }
         let is_heard = count == 0 || self.report(Stored::Jobs(finished, count));
         match other.filter(|_| is_heard) {
-            Some(ToThread::Publish) => return self.report(self.publish()),
+            Some(ToThread::Publish) => return self.report(self.publish(&self.worker())),
+            Some(ToThread::Job(job)) => return self.report(Stored::Jobs(vec![self.run_long(job, requests)], 1)),
             // The job that applies the entry meets the same panic, and reports it.
             Some(ToThread::Prepare(entry)) => drop(without_panic(|| self.worker().prepare(entry))),
             Some(ToThread::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
-            Some(ToThread::Job(_)) | None => {}
+            None => {}
         }
         is_heard
     }
 
-    fn publish(&self) -> Stored {
+    /// Does a long job. In its pauses, it answers the requests that need not wait for its end.
+    fn run_long(&self, job: StorageJob, requests: &mut Requests) -> StorageDone {
+        let (began, mut overtaking) = (Instant::now(), requests.overtaking(job.group()));
+        let mut between = |worker: &mut StorageWorker<S>, pause: Pause| {
+            let wait = if pause == Pause::Wait { PAUSED_WAIT } else { Duration::ZERO };
+            for request in overtaking.take(wait) {
+                // If the shard has ended, the long job's report finds that out.
+                self.report(match request {
+                    ToThread::Job(job) => {
+                        let (began, done) = (Instant::now(), worker.perform(job));
+                        Stored::Jobs(vec![self.finish(Ok(self.renew_view(worker, done)), began)], 1)
+                    }
+                    _ => self.publish(worker),
+                });
+            }
+        };
+        let done = without_panic(|| {
+            let mut worker = self.worker();
+            let done = worker.perform_with_pauses(job, &mut between);
+            self.renew_view(&worker, done)
+        });
+        self.finish(done, began)
+    }
+
+    fn publish(&self, worker: &StorageWorker<S>) -> Stored {
         let failed = || StoreError::Failed("an earlier job has failed".to_owned());
-        let published = without_panic(|| self.worker().view().map(|view| self.published.publish(view)));
+        let published = without_panic(|| worker.view().map(|view| self.published.publish(view)));
         match published.and_then(|published| published.ok_or_else(failed)) {
             Ok(latest) => Stored::View(latest),
             Err(error) => Stored::Jobs(vec![StorageDone::Failed(error)], 1),

@@ -11,6 +11,7 @@ use crate::memory::MemoryPlan;
 
 /// The store of a node. Each shard gets a handle of it; with the engine memory, each has its own
 /// store.
+#[expect(clippy::large_enum_variant, reason = "a node has one")]
 pub(crate) enum AnyStore {
     Lsm(LsmStore),
     Btree(BtreeStore),

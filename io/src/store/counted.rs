@@ -118,6 +118,10 @@ impl<S: Store> Store for Counted<S> {
         self.inner.writes_at_once()
     }
 
+    fn is_congested(&mut self) -> Result<bool, StoreError> {
+        self.inner.is_congested()
+    }
+
     fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.get_from_memory(key)
     }

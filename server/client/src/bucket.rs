@@ -179,8 +179,8 @@ impl Bucket {
         self.client.write(&self.name, request, Stubs::delete).await
     }
 
-    /// Deletes all keys of a range, or none. Returns their number. A range can have at most 10,000
-    /// keys and 64 MiB: see [`Bucket::delete_range_in_steps`] for larger ones.
+    /// Deletes all keys of a range, or none. Returns their number. A range can have at most 250,000
+    /// keys and 128 MiB: see [`Bucket::delete_range_in_steps`] for larger ones.
     ///
     /// # Errors
     /// [`Code::InvalidArgument`] if the range is too large; otherwise as [`Bucket::put`].

@@ -3,7 +3,7 @@
 //! An empty element of a list takes two bytes in a message, and about a hundred in memory. So the
 //! limit on the size of a message alone would allow gigabytes.
 
-use crate::proto::ListBucketsResponse;
+use crate::proto::{KeyHistoryResponse, ScanChunk};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use std::any::TypeId;
@@ -12,10 +12,11 @@ use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
-/// The most steps in which a reply is decoded. A field takes two or three. The largest replies of a
-/// node take a quarter of this, except for the list of all buckets.
-const STEPS_MAX: usize = 2 << 20;
-const BUCKET_LIST_STEPS_MAX: usize = 8 << 20;
+/// The most steps in which a reply is decoded. A field takes two or three. The list of all buckets, and
+/// the changes of the largest write, take most of this.
+const STEPS_MAX: usize = 8 << 20;
+/// The same for a page of entries. The largest of a node takes a quarter of this.
+const PAGE_STEPS_MAX: usize = 2 << 20;
 
 /// The codec of the generated stubs.
 pub(crate) struct Codec<Request, Reply>(PhantomData<(Request, Reply)>);
@@ -46,8 +47,8 @@ impl<Request, Reply: Message + Default + 'static> Decoder for Codec<Request, Rep
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Reply>, Status> {
-        let is_list = TypeId::of::<Reply>() == TypeId::of::<ListBucketsResponse>();
-        let steps_max = if is_list { BUCKET_LIST_STEPS_MAX } else { STEPS_MAX };
+        let is_page = [TypeId::of::<ScanChunk>(), TypeId::of::<KeyHistoryResponse>()].contains(&TypeId::of::<Reply>());
+        let steps_max = if is_page { PAGE_STEPS_MAX } else { STEPS_MAX };
         // Each step takes a byte or more.
         if message.remaining() < steps_max {
             return Reply::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()));

@@ -28,9 +28,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// stream has a limit of its own.
 const CONNECTION_WINDOW: u32 = i32::MAX as u32;
 
-/// The maximum size of a message from a server. A chunk of a scan can have several values of the
-/// maximum size.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of a message from a server. A watcher gets all changes of a write at once.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// The gRPC stubs for one node. Clones are cheap and share one connection.
 #[derive(Debug, Clone)]

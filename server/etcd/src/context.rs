@@ -74,7 +74,7 @@ pub(crate) fn unary<'a, Q: Request, A: Response>(
     serve: impl AsyncFnOnce(Keyspace, Q) -> Served<A> + 'a,
 ) -> rpc::Response<'a> {
     Box::pin(async move {
-        let (name, request) = (begin(call, &head)?, wire::decode(head.format, request).await?);
+        let (name, request) = (begin(call, &head)?, wire::decode(call, head.format, request).await?);
         let response = serve(Keyspace { call, name: &name }, request).await?;
         Ok(wire::encode(head.format, response, false).await?)
     })

@@ -7,6 +7,7 @@ use drey_etcd_api::{
     RangeResponse, RangeStreamResponse, RequestOp, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
 };
 use drey_service::Outgoing;
+use drey_service::internal::EtcdLimits;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::Code;
 use futures_lite::StreamExt;
@@ -25,7 +26,8 @@ pub(crate) async fn txn(keyspace: Keyspace<'_>, request: TxnRequest) -> Served<T
     let is_serializable = |op: &RequestOp| op.request_range.as_ref().is_some_and(|range| range.serializable);
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     let mode = requests::mode(ops.peek().is_some() && ops.all(is_serializable));
-    let (position, branch) = keyspace.transaction(mode, requests::txn(request)?).await?;
+    let (position, branch) =
+        keyspace.transaction(mode, requests::txn(request, EtcdLimits::of(keyspace.call.client()))?).await?;
     Ok(responses::txn(header(keyspace, position), branch))
 }
 
@@ -38,7 +40,7 @@ async fn apply(keyspace: Keyspace<'_>, op: TransactionOp) -> Served<(Option<Head
 
 pub(crate) async fn put(keyspace: Keyspace<'_>, request: PutRequest) -> Served<PutResponse> {
     let lease = request.lease.cast_unsigned();
-    match apply(keyspace, requests::put(request)?).await {
+    match apply(keyspace, requests::put(request, EtcdLimits::of(keyspace.call.client()))?).await {
         Ok((header, op)) => Ok(PutResponse { header, ..op.response_put.unwrap_or_default() }),
         // Unlike a transaction, a put reports its lease before its key.
         Err(failure) if lease != 0 && failure == KEY_NOT_FOUND.into() => {

@@ -10,6 +10,7 @@ use drey_etcd_api::{
     PutRequest, QueueRequest, UnlockRequest,
 };
 use drey_service::Outgoing;
+use drey_service::internal::EtcdLimits;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
@@ -32,6 +33,7 @@ fn without_code(Failure(status): Failure) -> Failure {
 
 /// Waits for the first place. Returns also the value of its key.
 async fn acquire(keyspace: Keyspace<'_>, request: &QueueRequest) -> Served<(CampaignResponse, Bytes)> {
+    requests::check_size(request.value.len(), EtcdLimits::of(keyspace.call.client()))?;
     let lease = match request.lease {
         0 => keyspace.grant(0, OWN_LEASE_MS).await?.1.id.cast_signed(),
         lease => lease,
@@ -79,7 +81,10 @@ pub(crate) async fn proclaim(
     LeaderRequest { leader, value }: LeaderRequest,
 ) -> Served<HeaderResponse> {
     let put = |it: &LeaderKey| {
-        requests::put(PutRequest { key: it.key.clone(), value, lease: it.lease, ..PutRequest::default() })
+        requests::put(
+            PutRequest { key: it.key.clone(), value, lease: it.lease, ..PutRequest::default() },
+            EtcdLimits::of(keyspace.call.client()),
+        )
     };
     let (response, leads) = as_leader(keyspace, leader, put).await.map_err(without_code)?;
     if leads { Ok(response) } else { Err(Failure::new(Code::Unknown, "election: not leader")) }

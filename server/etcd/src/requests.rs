@@ -1,9 +1,10 @@
 //! Checks the requests on keys, in etcd's order, and translates them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_core::internal::small_limits;
 use drey_core::limits::{BATCH_OPS_MAX, KEY_BOUND_BYTES_MAX, TRANSACTION_DEPTH_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Query, SortField};
@@ -13,6 +14,7 @@ use drey_etcd_api::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortOrder,
     SortTarget, TxnRequest,
 };
+use drey_service::internal::EtcdLimits;
 use prost::Message;
 
 use crate::errors::{
@@ -20,8 +22,10 @@ use crate::errors::{
     VALUE_PROVIDED,
 };
 
-/// The longest list of a transaction, with those of the transactions around it.
-const LIST_ITEMS_MAX: usize = 128;
+/// Returns the most items of a transaction, with all those in it.
+pub(crate) fn items_max(limits: EtcdLimits) -> usize {
+    (32 * limits.txn_ops).clamp(small_limits::BATCH_OPS_MAX, BATCH_OPS_MAX)
+}
 
 /// Returns the keys that a request names. The range is empty if it ends too early.
 pub(crate) fn range(key: Bytes, end: Bytes) -> Served<KeyRange> {
@@ -53,8 +57,8 @@ fn between(min: i64, max: i64) -> RangeInclusive<Version> {
     version(min)..=version(if max == 0 { i64::MAX } else { max })
 }
 
-fn check_size(bytes: usize) -> Served<()> {
-    if bytes > VALUE_BYTES_MAX { Err(TOO_LARGE.into()) } else { Ok(()) }
+pub(crate) fn check_size(bytes: usize, limits: EtcdLimits) -> Served<()> {
+    if bytes > limits.request_bytes { Err(TOO_LARGE.into()) } else { Ok(()) }
 }
 
 pub(crate) fn query(request: RangeRequest) -> Served<Query> {
@@ -75,13 +79,16 @@ pub(crate) fn query(request: RangeRequest) -> Served<Query> {
     Ok(query)
 }
 
-pub(crate) fn put(request: PutRequest) -> Served<TransactionOp> {
+pub(crate) fn put(request: PutRequest, limits: EtcdLimits) -> Served<TransactionOp> {
     let bytes = request.encoded_len();
-    set(request).and_then(|op| check_size(bytes).map(|()| op))
+    set(request).and_then(|op| check_size(bytes, limits).map(|()| op))
 }
 
 fn set(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Served<TransactionOp> {
     let key = self::key(key)?;
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(TOO_LARGE.into());
+    }
     if ignore_value && !value.is_empty() {
         return Err(VALUE_PROVIDED.into());
     }
@@ -96,22 +103,22 @@ pub(crate) fn delete_range(request: DeleteRangeRequest) -> Served<TransactionOp>
     Ok(TransactionOp::Remove { range: range(request.key, request.range_end)?, with_previous: request.prev_kv })
 }
 
-pub(crate) fn txn(request: TxnRequest) -> Served<Transaction> {
+pub(crate) fn txn(request: TxnRequest, limits: EtcdLimits) -> Served<Transaction> {
     let bytes = request.encoded_len();
-    let transaction = transaction(request, LIST_ITEMS_MAX, 1, &mut 0)?;
+    let transaction = transaction(request, limits.txn_ops, 1, &mut items_max(limits))?;
     for ops in [&transaction.success, &transaction.failure] {
         if !matches!(ops[..], [] | [TransactionOp::Set { .. } | TransactionOp::Query(_)]) {
             Written::by(ops)?;
         }
     }
-    check_size(bytes).map(|()| transaction)
+    check_size(bytes, limits).map(|()| transaction)
 }
 
-fn transaction(request: TxnRequest, items_max: usize, depth: usize, items: &mut usize) -> Served<Transaction> {
+fn transaction(request: TxnRequest, list_max: usize, depth: usize, items_left: &mut usize) -> Served<Transaction> {
     let TxnRequest { compare, success, failure } = request;
-    *items += compare.len() + success.len() + failure.len();
-    let left = items_max.checked_sub(compare.len().max(success.len()).max(failure.len()));
-    let left = left.filter(|_| depth <= TRANSACTION_DEPTH_MAX && *items <= BATCH_OPS_MAX).ok_or(TOO_MANY_OPS)?;
+    *items_left = items_left.checked_sub(compare.len() + success.len() + failure.len()).ok_or(TOO_MANY_OPS)?;
+    let left = list_max.checked_sub(compare.len().max(success.len()).max(failure.len()));
+    let left = left.filter(|_| depth <= TRANSACTION_DEPTH_MAX).ok_or(TOO_MANY_OPS)?;
     let compare = compare.into_iter().map(comparison).collect::<Served<_>>()?;
     let mut op = |op| match op {
         RequestOp { request_range: Some(range), request_put: None, request_delete_range: None, request_txn: None } => {
@@ -124,7 +131,7 @@ fn transaction(request: TxnRequest, items_max: usize, depth: usize, items: &mut 
             delete_range(delete)
         }
         RequestOp { request_range: None, request_put: None, request_delete_range: None, request_txn: Some(nested) } => {
-            transaction(nested, left, depth + 1, items).map(TransactionOp::Transaction)
+            transaction(nested, left, depth + 1, items_left).map(TransactionOp::Transaction)
         }
         op if op == RequestOp::default() => Err(KEY_NOT_FOUND.into()),
         _ => Err(Error::invalid("an operation has several requests").into()),
@@ -162,7 +169,8 @@ fn comparison(compare: Compare) -> Served<Comparison> {
 #[derive(Default)]
 struct Written<'a> {
     puts: BTreeSet<&'a Bytes>,
-    deletes: Vec<&'a KeyRange>,
+    /// The starts and ends of the deleted ranges, which are merged where they overlap.
+    deletes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl<'a> Written<'a> {
@@ -173,14 +181,16 @@ impl<'a> Written<'a> {
             let mut own = Written::default();
             match op {
                 TransactionOp::Set { key, .. } => own.puts.extend([key.as_bytes()]),
-                TransactionOp::Remove { range, .. } => own.deletes.push(range),
+                TransactionOp::Remove { range, .. } => {
+                    own.delete(range.start.clone().unwrap_or_default(), range.end.clone())
+                }
                 TransactionOp::Transaction(nested) => {
                     own = Written::by(&nested.success)?;
                     own.add(Written::by(&nested.failure)?);
                 }
                 _ => continue,
             }
-            if !own.puts.is_disjoint(&all.puts) || own.deletes_put_of(&all) || all.deletes_put_of(&own) {
+            if own.puts.iter().any(|key| all.changes(key)) || own.deletes.iter().any(|range| all.has_put_in(range)) {
                 return Err(DUPLICATE_KEY.into());
             }
             all.add(own);
@@ -190,12 +200,35 @@ impl<'a> Written<'a> {
 
     fn add(&mut self, other: Written<'a>) {
         self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
+        other.deletes.into_iter().for_each(|(start, end)| self.delete(start, end));
     }
 
-    fn deletes_put_of(&self, other: &Written) -> bool {
-        let first_from =
-            |range: &KeyRange| other.puts.range::<Bytes, _>(range.start.clone().unwrap_or_default()..).next();
-        self.deletes.iter().any(|range| first_from(range).is_some_and(|key| range.contains(key)))
+    fn delete(&mut self, mut start: Bytes, mut end: Option<Bytes>) {
+        if let Some((earlier, _)) = self.deleted_with(&start) {
+            start = earlier.clone();
+        }
+        while let Some((next, _)) = self.deletes.range(start.clone()..).next()
+            && (is_before(next, end.as_ref()) || *next == start)
+        {
+            let other_end = self.deletes.remove(&next.clone()).flatten();
+            end = end.zip(other_end).map(|(one, other)| one.max(other));
+        }
+        self.deletes.insert(start, end);
     }
+
+    fn deleted_with(&self, key: &Bytes) -> Option<(&Bytes, &Option<Bytes>)> {
+        self.deletes.range::<Bytes, _>(..=key).next_back().filter(|(_, end)| is_before(key, end.as_ref()))
+    }
+
+    fn changes(&self, key: &Bytes) -> bool {
+        self.puts.contains(key) || self.deleted_with(key).is_some()
+    }
+
+    fn has_put_in(&self, (start, end): (&Bytes, &Option<Bytes>)) -> bool {
+        self.puts.range::<Bytes, _>(start..).next().is_some_and(|key| is_before(key, end.as_ref()))
+    }
+}
+
+fn is_before(key: &Bytes, end: Option<&Bytes>) -> bool {
+    end.is_none_or(|end| key < end)
 }

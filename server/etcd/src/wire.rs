@@ -6,10 +6,10 @@ use bytes::{BufMut, Bytes};
 use drey_core::Error;
 use drey_core::limits::{BATCH_OPS_MAX, TRANSACTION_DEPTH_MAX};
 use drey_core::protobuf_fields::contents;
-use drey_etcd_api::TxnRequest;
-use drey_io::mailbox;
-use drey_service::large_json;
+use drey_etcd_api::{PutRequest, TxnRequest};
+use drey_service::internal::{EtcdLimits, USUAL_BYTES_MAX};
 use drey_service::rpc::{Code, Format, Messages};
+use drey_service::{Call, large_json};
 use futures_lite::StreamExt;
 use futures_lite::stream::{self, BoxedLocal};
 use prost::Message;
@@ -17,14 +17,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::errors::{Failure, Served, TOO_LARGE, TOO_MANY_OPS};
+use crate::requests;
 
-/// The most objects and lists in a text of JSON. Each can take hundreds of bytes of memory.
-const JSON_PARTS_MAX: usize = 4 * BATCH_OPS_MAX;
+/// The items of a smaller request take little memory.
+const SMALL_BYTES_MAX: usize = 8 << 10;
 /// The largest text with the requests of a stream. It is kept without a reservation.
 const JSON_STREAM_BYTES_MAX: usize = 64 << 10;
-/// A larger response is encoded on a thread of its own, so that the shard does not wait. The memory
-/// for replies limits the number of these threads.
-const ENCODED_HERE_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) trait Request: Message + Default + DeserializeOwned + 'static {}
 impl<T: Message + Default + DeserializeOwned + 'static> Request for T {}
@@ -33,13 +31,39 @@ pub(crate) trait Response: Message + Serialize + 'static {}
 impl<T: Message + Serialize + 'static> Response for T {}
 
 /// Decodes the only request of a call.
-pub(crate) async fn decode<Q: Request>(format: Format, bytes: Bytes) -> Served<Q> {
+pub(crate) async fn decode<Q: Request>(call: &Call, format: Format, bytes: Bytes) -> Served<Q> {
+    if bytes.len() > SMALL_BYTES_MAX {
+        Box::pin(admit::<Q>(call, format, &bytes)).await?;
+    }
     match format {
         Format::Grpc => from_protobuf(bytes),
         Format::Json => {
-            let first = || from_json(&mut bytes.clone()).map(Option::unwrap_or_default);
-            Box::pin(large_json::process(bytes.len(), first)).await
+            let (len, first) = (bytes.len(), move || from_json(&mut { bytes }).map(Option::unwrap_or_default));
+            Box::pin(large_json::process_any(len, first)).await?
         }
+    }
+}
+
+/// Refuses a request that is far above the limits, or waits for the memory of its items.
+async fn admit<Q: Request>(call: &Call, format: Format, bytes: &[u8]) -> Served<()> {
+    let limits = EtcdLimits::of(call.client());
+    let is_txn = TypeId::of::<Q>() == TypeId::of::<TxnRequest>();
+    if bytes.len() > USUAL_BYTES_MAX && !is_txn && TypeId::of::<Q>() != TypeId::of::<PutRequest>() {
+        return Err(TOO_LARGE.into());
+    }
+    let (mut items, items_max) = (0, requests::items_max(limits));
+    let is_small = match format {
+        Format::Grpc => !is_txn || is_small_txn(bytes, 1, &mut items, items_max),
+        Format::Json => {
+            // Each object can take hundreds of bytes of memory.
+            items = large_json::count_parts(bytes) / 4;
+            items <= items_max
+        }
+    };
+    match is_small {
+        true if is_txn => Ok(call.reserve_items(bytes.len(), 2 * items).await?),
+        true => Ok(()),
+        false => Err(TOO_MANY_OPS.into()),
     }
 }
 
@@ -61,21 +85,22 @@ pub(crate) fn decode_all<Q: Request>(format: Format, parts: Messages<Bytes>) -> 
 }
 
 fn from_protobuf<Q: Request>(bytes: Bytes) -> Served<Q> {
-    if TypeId::of::<Q>() == TypeId::of::<TxnRequest>() && !is_small_txn(&bytes, 1, &mut 0) {
+    // Also a small one can be nested too deeply for the decoder.
+    if TypeId::of::<Q>() == TypeId::of::<TxnRequest>() && !is_small_txn(&bytes, 1, &mut 0, BATCH_OPS_MAX) {
         return Err(TOO_MANY_OPS.into());
     }
     Q::decode(bytes).map_err(|error| Failure::new(Code::Internal, format!("cannot decode the request: {error}")))
 }
 
 /// Checks the nesting of a transaction and counts its items, before they take any memory.
-fn is_small_txn(txn: &[u8], depth: usize, items: &mut usize) -> bool {
+fn is_small_txn(txn: &[u8], depth: usize, items: &mut usize, items_max: usize) -> bool {
     const BRANCHES: [usize; 2] = [2, 3];
     const NESTED: usize = 4;
     depth <= TRANSACTION_DEPTH_MAX
         && contents(txn).all(|(list, item)| {
             *items += 1;
             let mut nested = contents(item).filter(|(field, _)| BRANCHES.contains(&list) && *field == NESTED);
-            *items <= BATCH_OPS_MAX && nested.all(|(_, txn)| is_small_txn(txn, depth + 1, items))
+            *items <= items_max && nested.all(|(_, txn)| is_small_txn(txn, depth + 1, items, items_max))
         })
 }
 
@@ -84,11 +109,6 @@ fn from_json<Q: Request>(text: &mut Bytes) -> Served<Option<Q>> {
     let invalid = |why| Failure::new(Code::InvalidArgument, format!("the request is not the expected JSON: {why}"));
     if text.trim_ascii_start().first().is_some_and(|first| *first != b'{') {
         return Err(invalid("it is no object".to_owned()));
-    }
-    if text.len() > JSON_STREAM_BYTES_MAX
-        && text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() > JSON_PARTS_MAX
-    {
-        return Err(TOO_MANY_OPS.into());
     }
     let mut objects = serde_json::Deserializer::from_slice(text).into_iter();
     let first = objects.next().transpose().map_err(|error| invalid(error.to_string()))?;
@@ -103,19 +123,11 @@ pub(crate) async fn encode<A: Response>(format: Format, response: A, is_streamed
         Format::Grpc => to_protobuf(&response, length),
         Format::Json => to_json(&response, length, is_streamed),
     };
-    if format == Format::Grpc && length <= ENCODED_HERE_BYTES_MAX {
+    if format == Format::Grpc && length <= USUAL_BYTES_MAX {
         return Ok(encode()?);
     }
-    Box::pin(encode_slowly(length, Box::new(encode))).await
-}
-
-async fn encode_slowly(length: usize, encode: Box<dyn FnOnce() -> Result<Bytes, Error> + Send>) -> Served<Bytes> {
-    if length <= ENCODED_HERE_BYTES_MAX {
-        return Ok(large_json::process(length, encode).await?);
-    }
-    let (sender, encoded) = mailbox::reply();
-    drop(std::thread::Builder::new().name("drey-encode".to_owned()).spawn(move || drop(sender.send(encode()))));
-    Ok(encoded.await.map_err(|_| Error::Overloaded("no thread can be started".to_owned()))??)
+    let encode: Box<dyn FnOnce() -> Result<Bytes, Error> + Send> = Box::new(encode);
+    Ok(Box::pin(large_json::process_any(length, encode)).await??)
 }
 
 /// Allocates the buffer of a response. No other block of a node is so large, so a limit on the

@@ -8,7 +8,7 @@ use drey_client::proto::{
 };
 use drey_core::Error;
 use drey_io::{RestoreOptions, Restored, Snapshot, runtime};
-use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::{future, stream};
 
@@ -34,7 +34,7 @@ pub(crate) async fn backup(call: &Call, request: BackupRequest) -> Result<Messag
 /// `Cluster.Restore`. Passes on the archive as it arrives, so that it takes no memory here.
 pub(crate) async fn restore(call: &Call, body: RequestBody) -> Result<RestoreResponse, Refusal> {
     let administration = call.administration().await?;
-    let mut chunks: Requests<BackupChunk> = Requests::new(call.client(), body, REQUEST_BYTES_MAX);
+    let mut chunks: Requests<BackupChunk> = Requests::new(call.client(), body, USUAL_BYTES_MAX);
     let mut upload = None;
     loop {
         let late = async {

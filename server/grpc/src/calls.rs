@@ -44,6 +44,14 @@ pub(crate) async fn serve(call: IncomingCall<'_>) -> Result<ResponseBody, Refusa
     }
 }
 
+/// Returns whether the request of a call has values, and so may be oversized.
+pub(crate) fn has_values(path: &str) -> bool {
+    matches!(
+        path.strip_prefix("/drey.v1."),
+        Some("Kv/Put" | "Kv/Delete" | "Kv/Expire" | "Kv/Batch" | "Kv/Txn" | "Kv/Load" | "Buckets/Import")
+    )
+}
+
 async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
     match call.path() {
         "/drey.v1.Kv/Delete" => call.unary(write::<DeleteRequest>).await,

@@ -1,6 +1,8 @@
 //! Receives gRPC calls as HTTP/2 requests, and returns their responses.
 
 use drey_service::budgets::in_transit::CallGuard;
+use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TIMEOUT_MAX_MS};
 use http::{Method, Request, Response, Uri, header};
 use hyper::body::Incoming;
@@ -93,11 +95,15 @@ impl IncomingCall<'_> {
     async fn receive<Q: Message + Default>(self) -> Result<(Q, CallGuard), Refusal> {
         let timeout_ms = timeout::of_call(self.client_timeout_ms);
         let wait_ms = timeout_ms.min(TIMEOUT_MAX_MS);
-        let received = message::receive(self.body.frames, self.body.encoding, wait_ms, self.call.client()).await?;
+        let bytes_max = if calls::has_values(self.path()) { REQUEST_BYTES_MAX } else { USUAL_BYTES_MAX };
+        let received =
+            message::receive(self.body.frames, self.body.encoding, wait_ms, self.call.client(), bytes_max).await?;
         let left_ms = timeout_ms - (wait_ms - received.left_ms);
-        let (request, reserved) = received.decode()?;
-        self.call.begin(reserved, left_ms, self.client_timeout_ms.is_some());
-        Ok((request, self.guard))
+        self.call.begin(received.reserved, left_ms, self.client_timeout_ms.is_some());
+        if let fields @ 1.. = message::count_fields(&received.bytes)? {
+            Box::pin(self.call.reserve_items(received.bytes.len(), fields)).await?;
+        }
+        Ok((message::decode(received.bytes)?, self.guard))
     }
 
     /// Serves a call with one request message and one response message.
@@ -122,6 +128,7 @@ impl IncomingCall<'_> {
     {
         let call = self.call;
         let (request, guard) = self.receive().await?;
+        call.release_items();
         Ok(ResponseBody::Stream { messages: serve(call, request).await?, _call: guard })
     }
 

@@ -16,6 +16,7 @@ use drey_core::{Error, protobuf_fields};
 use drey_io::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
+use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use http_body::Body;
 use prost::Message;
 
@@ -32,16 +33,18 @@ const WAITING_MAX: u32 = crate::STREAM_WINDOWS / 2;
 
 /// How much of a refused request is read and discarded, so that the client finishes sending and
 /// receives the error. Even larger requests are interrupted.
-const DISCARDED_BYTES_MAX: usize = 16 << 20;
+const DISCARDED_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
 /// The maximum size of a response message, which is also the limit of the client in this
-/// repository. All replies of core are much smaller.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// repository. The changes of the largest write fit.
+const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum number of fields of a request, where each element of a list is one. A list that is
 /// only a little too long gets the error of its call. Lists are at the top of each request, except
 /// in the options of a restore, which only administrators can send.
-const FIELDS_MAX: usize = 4 * BATCH_OPS_MAX;
+const FIELDS_MAX: usize = 2 * BATCH_OPS_MAX + 1_000;
+/// The fields of a smaller message take little memory.
+const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
 
 /// The message of a request, and the time that was left when it had arrived.
 #[derive(Debug)]
@@ -52,38 +55,40 @@ pub(crate) struct Received {
     pub(crate) reserved: Option<Reserved>,
 }
 
-impl Received {
-    /// Decodes the message. The returned reservation must be kept until the call is complete.
-    pub(crate) fn decode<M: Message + Default>(self) -> Result<(M, Option<Reserved>), Refusal> {
-        Ok((decode(self.bytes)?, self.reserved))
+/// Returns the number of fields of a message, if they can matter. Fails if it has too many.
+pub(crate) fn count_fields(bytes: &[u8]) -> Result<usize, Refusal> {
+    match if bytes.len() > UNCOUNTED_BYTES_MAX {
+        protobuf_fields::fields(bytes).take(FIELDS_MAX + 1).count()
+    } else {
+        0
+    } {
+        count @ ..=FIELDS_MAX => Ok(count),
+        _ => Err(Refusal::invalid(format!(
+            "the request has more than {FIELDS_MAX} operations, keys or other fields; the maximum of a list is \
+             {BATCH_OPS_MAX}"
+        ))),
     }
 }
 
-/// Decodes a message without its prefix.
+/// Decodes a message without its prefix. Its fields must have been counted, unless it is small.
 pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Refusal> {
-    // A field has at least two bytes.
-    if bytes.len() > 2 * FIELDS_MAX && protobuf_fields::fields(&bytes).nth(FIELDS_MAX).is_some() {
-        return Err(Refusal::invalid(format!(
-            "the request has more than {FIELDS_MAX} operations, keys or other fields; the maximum of a list is \
-             {BATCH_OPS_MAX}"
-        )));
-    }
     M::decode(bytes).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
 }
 
-/// Receives the only message of a request.
+/// Receives the only message of a request. Its kind of call allows `bytes_max`.
 pub(crate) async fn receive<B>(
     body: B,
     encoding: Encoding,
     timeout_ms: u64,
     client: &Rc<Client>,
+    bytes_max: usize,
 ) -> Result<Received, Refusal>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
     let mut receiving =
-        Receiving { body, encoding, client, timeout_ms, state: State::Prefix(BytesMut::new()), rest: None };
+        Receiving { body, encoding, client, timeout_ms, bytes_max, state: State::Prefix(BytesMut::new()), rest: None };
     let (outcome, left_ms) = match poll_fn(|context| Poll::Ready(receiving.poll(context))).await {
         Poll::Ready(outcome) => (outcome, timeout_ms),
         Poll::Pending => {
@@ -106,6 +111,7 @@ struct Receiving<'a, B> {
     encoding: Encoding,
     client: &'a Rc<Client>,
     timeout_ms: u64,
+    bytes_max: usize,
     state: State,
     /// Counts the missing data while the client must send more.
     rest: Option<IncomingRequest>,
@@ -230,11 +236,12 @@ where
         let limit = &self.client.limits().call_request_bytes;
         let refusal = if let Err(refusal) = self.encoding.check(flag) {
             refusal
-        } else if length as u64 > limit.max() {
+        } else if length > self.bytes_max.min(limit.max() as usize) {
             limit.refuse();
-            let max = limit.max();
+            let max = self.bytes_max.min(limit.max() as usize);
+            let option = if max == self.bytes_max { "for this call" } else { limit.option() };
             Refusal::too_large(format!(
-                "the message has {length} bytes; the maximum is {max} (--max-request-size); a value may have \
+                "the message has {length} bytes; the maximum is {max} ({option}); a value may have \
                  {VALUE_BYTES_MAX}"
             ))
         } else if data.len() > length {
@@ -290,7 +297,6 @@ pub(crate) fn frame<M: Message>(message: &M) -> Result<Bytes, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use drey_service::budgets::settings::REQUEST_BYTES_MAX;
     use drey_service::{Budgets, Settings};
     use futures_lite::future::{block_on, poll_once};
     use futures_lite::{StreamExt, stream};
@@ -305,7 +311,13 @@ mod tests {
             parts.iter().map(|part| Ok(Frame::data(Bytes::copy_from_slice(part)))).collect();
         let received = {
             let (client, _closed) = budgets.connect();
-            block_on(receive(StreamBody::new(futures_lite::stream::iter(frames)), Encoding::Identity, 1_000, &client))
+            block_on(receive(
+                StreamBody::new(futures_lite::stream::iter(frames)),
+                Encoding::Identity,
+                1_000,
+                &client,
+                REQUEST_BYTES_MAX,
+            ))
         };
         let held = budgets.status().iter().find(|limit| limit.name == "request_bytes").unwrap().used;
         assert_eq!(held > 0, received.as_ref().is_ok_and(|received| received.reserved.is_some()), "{held}");
@@ -357,7 +369,7 @@ mod tests {
         let mut parts: Vec<&[u8]> = vec![&head];
         parts.extend([large.as_slice(); 4]);
         let refusal = format!("{:?}", receive_all(&parts).unwrap_err());
-        assert!(refusal.contains("4194305") && refusal.contains("4194304"), "{refusal}");
+        assert!(refusal.contains("100663297") && refusal.contains("100663296"), "{refusal}");
     }
 
     #[test]
@@ -373,6 +385,7 @@ mod tests {
             encoding: Encoding::Identity,
             client: &client,
             timeout_ms: 1_000,
+            bytes_max: REQUEST_BYTES_MAX,
             state,
             rest: None,
         };
@@ -384,7 +397,7 @@ mod tests {
     fn an_encoded_frame_can_be_decoded() {
         let message = drey_client::proto::GetRequest { bucket: "b".into(), key: "k".into(), read: 1, at_version: None };
         let frame = frame(&message).unwrap();
-        let (again, _) = receive_all(&[&frame]).unwrap().decode::<drey_client::proto::GetRequest>().unwrap();
+        let again: drey_client::proto::GetRequest = decode(receive_all(&[&frame]).unwrap().bytes).unwrap();
         assert_eq!(again, message);
     }
 }

@@ -45,7 +45,9 @@ async fn serve(
     route.admit(call)?;
     match route.method {
         Method::Unary(serve) => {
-            let received = message::receive(body.frames, body.encoding, left_ms, call.client()).await?;
+            let received =
+                message::receive(body.frames, body.encoding, left_ms, call.client(), route.request_bytes_max(call))
+                    .await?;
             call.begin(received.reserved, received.left_ms, false);
             let response = serve(call, route.head, received.bytes).await?;
             Ok(ResponseBody::Unary(call.reply_assembled(response, guard).map_err(refuse)?))

@@ -1,5 +1,6 @@
 //! Receives the body of a request, within the budgets of its client, and parses it.
 
+use std::any::TypeId;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -11,6 +12,9 @@ use drey_core::limits::VALUE_BYTES_MAX;
 use drey_io::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::Reserved;
+use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::json::batches::{Batch, Txn};
 use futures_lite::future;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use hyper::body::{Body, Incoming};
@@ -18,6 +22,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::calls::simple::NewValue;
 use crate::refusal::Refusal;
 
 /// The maximum number of requests of one client that wait for memory. Over HTTP/2, their first
@@ -29,18 +34,23 @@ const UNKNOWN_LENGTH_BYTES: usize = 64 << 10;
 
 /// How much of a refused request is read and discarded, so that the client finishes sending and
 /// receives the error. Even larger requests are interrupted.
-const DISCARDED_BYTES_MAX: usize = 16 << 20;
+const DISCARDED_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
 /// The time limit for discarding the rest of a request.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The type of a request body.
-pub(crate) trait RequestBody: Sized {
+pub(crate) trait RequestBody: Sized + Send + 'static {
     /// Whether the request has a body.
     const IS_EXPECTED: bool = true;
 
     /// Whether parsing the body takes time.
     const IS_PARSED: bool = true;
+
+    /// Returns the size of the largest body.
+    fn bytes_max() -> usize {
+        USUAL_BYTES_MAX
+    }
 
     /// Parses the whole body.
     fn parse(bytes: Bytes) -> Result<Self, Refusal>;
@@ -67,11 +77,11 @@ impl RequestBody for () {
 impl RequestBody for Bytes {
     const IS_PARSED: bool = false;
 
+    fn bytes_max() -> usize {
+        VALUE_BYTES_MAX
+    }
+
     fn parse(bytes: Bytes) -> Result<Bytes, Refusal> {
-        if bytes.len() > VALUE_BYTES_MAX {
-            let message = format!("the value has {} bytes; the maximum is {VALUE_BYTES_MAX}", bytes.len());
-            return Err(Refusal::invalid_with(StatusCode::PAYLOAD_TOO_LARGE, message));
-        }
         Ok(bytes)
     }
 
@@ -84,7 +94,14 @@ impl RequestBody for Bytes {
 #[derive(Debug)]
 pub(crate) struct JsonBody<T>(pub(crate) T);
 
-impl<T: DeserializeOwned + JsonSchema> RequestBody for JsonBody<T> {
+impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for JsonBody<T> {
+    /// Only bodies with values can be oversized. Their lists are bounded while they are parsed.
+    fn bytes_max() -> usize {
+        let has_values =
+            [TypeId::of::<Batch>(), TypeId::of::<Txn>(), TypeId::of::<NewValue>()].contains(&TypeId::of::<T>());
+        if has_values { REQUEST_BYTES_MAX } else { USUAL_BYTES_MAX }
+    }
+
     fn parse(bytes: Bytes) -> Result<JsonBody<T>, Refusal> {
         if bytes.trim_ascii().is_empty() {
             return Err(Refusal::invalid("the body is empty: JSON is expected (see /openapi.json)"));
@@ -100,7 +117,7 @@ impl<T: DeserializeOwned + JsonSchema> RequestBody for JsonBody<T> {
 }
 
 /// Optional JSON.
-impl<T: DeserializeOwned + JsonSchema> RequestBody for Option<JsonBody<T>> {
+impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for Option<JsonBody<T>> {
     fn parse(bytes: Bytes) -> Result<Self, Refusal> {
         if bytes.trim_ascii().is_empty() { Ok(None) } else { JsonBody::parse(bytes).map(Some) }
     }
@@ -140,11 +157,12 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Refusal> {
 pub(crate) async fn receive(
     body: &mut Incoming,
     client: &Rc<Client>,
+    bytes_max: usize,
     left_ms: &mut u64,
 ) -> Result<(Bytes, Option<Reserved>), Refusal> {
     let started_ms = runtime::now().mono_ms;
     let timeout_ms = *left_ms;
-    let mut received = pin!(collect(body, client, timeout_ms));
+    let mut received = pin!(collect(body, client, bytes_max, timeout_ms));
     if let Some(received) = future::poll_once(received.as_mut()).await {
         return received;
     }
@@ -159,9 +177,14 @@ pub(crate) async fn receive(
     received
 }
 
-async fn collect(body: &mut Incoming, client: &Rc<Client>, left_ms: u64) -> Result<(Bytes, Option<Reserved>), Refusal> {
+async fn collect(
+    body: &mut Incoming,
+    client: &Rc<Client>,
+    bytes_max: usize,
+    left_ms: u64,
+) -> Result<(Bytes, Option<Reserved>), Refusal> {
     let limit = &client.limits().call_request_bytes;
-    let bytes_max = usize::try_from(limit.max()).unwrap_or(usize::MAX);
+    let bytes_max = usize::try_from(limit.max()).unwrap_or(usize::MAX).min(bytes_max);
     let too_large = || {
         limit.refuse();
         let message =
@@ -179,21 +202,26 @@ async fn collect(body: &mut Incoming, client: &Rc<Client>, left_ms: u64) -> Resu
     // For a chunked body, only the end that follows shows that this was everything.
     let Some(second) = next(body).await? else { return Ok((first, None)) };
 
-    let mut reserved = match client.try_reserve_request(length.unwrap_or(bytes_max)) {
+    // Few bodies of unknown length are oversized.
+    let mut expected = length.unwrap_or(bytes_max.min(USUAL_BYTES_MAX));
+    // Stop waiting before the deadline, so that the error names the lack of memory.
+    let wait_ms = left_ms - left_ms / 10;
+    let mut reserved = match client.try_reserve_request(expected) {
         Some(reserved) => reserved,
-        None => {
-            // Stop waiting before the deadline, so that the error names the lack of memory.
-            let wait_ms = left_ms - left_ms / 10;
-            Rc::clone(client).reserve_request(length.unwrap_or(bytes_max), wait_ms, WAITING_MAX).await?
-        }
+        None => Rc::clone(client).reserve_request(expected, wait_ms, WAITING_MAX).await?,
     };
     let mut whole = BytesMut::with_capacity(length.unwrap_or(UNKNOWN_LENGTH_BYTES));
-    let mut rest = client.expect_request(length.unwrap_or(bytes_max).saturating_sub(first.len()));
+    let mut rest = client.expect_request(expected.saturating_sub(first.len()));
     whole.extend_from_slice(&first);
     let mut part = Some(second);
     while let Some(data) = part {
         if whole.len() + data.len() > bytes_max {
             return Err(too_large());
+        }
+        if whole.len() + data.len() > expected {
+            expected = bytes_max;
+            reserved = client.reserve_longer_request(Some(reserved), (whole.len(), expected), wait_ms).await?;
+            rest = client.expect_request(expected - whole.len());
         }
         rest.received(data.len());
         whole.extend_from_slice(&data);

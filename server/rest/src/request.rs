@@ -71,7 +71,7 @@ impl MatchedRequest<'_> {
         let mut left_ms = TIMEOUT_DEFAULT_MS;
         let (bytes, reserved) = if T::IS_EXPECTED {
             body::check_encoding(&head.headers)?;
-            body::receive(body, call.client(), &mut left_ms).await?
+            body::receive(body, call.client(), T::bytes_max(), &mut left_ms).await?
         } else {
             (Bytes::new(), None)
         };
@@ -81,7 +81,10 @@ impl MatchedRequest<'_> {
             return Err(Refusal::invalid("the Idempotency-Key is empty: give each write a key of its own"));
         }
         let id = key.map(|key| write_id(key.as_bytes(), head, &bytes));
-        let body = large_json::process(if T::IS_PARSED { bytes.len() } else { 0 }, || T::parse(bytes)).await?;
+        let parsed = if T::IS_PARSED { &bytes[..] } else { &[] };
+        // An operation is an object in an object.
+        call.reserve_items(parsed.len(), large_json::count_parts(parsed) / 2).await?;
+        let body = large_json::process_any(parsed.len(), || T::parse(bytes)).await??;
         let input = Input { path, query, headers, body, id };
         let mut answer = serve(call, input).await?;
         let events = answer.take_events();

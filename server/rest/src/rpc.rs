@@ -50,7 +50,7 @@ async fn serve(
     }
     body::check_encoding(&head.headers)?;
     let mut left_ms = TIMEOUT_DEFAULT_MS;
-    let (request, reserved) = body::receive(body, call.client(), &mut left_ms).await?;
+    let (request, reserved) = body::receive(body, call.client(), route.request_bytes_max(call), &mut left_ms).await?;
     call.begin(reserved, left_ms, false);
     match route.method {
         Method::Unary(serve) => {

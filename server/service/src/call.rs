@@ -13,9 +13,10 @@ use drey_io::metrics::{Started, label_of};
 use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
-use crate::budgets::Tenant;
+use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
+use crate::budgets::{Tenant, USUAL_BYTES_MAX};
 use crate::live::NotedCall;
 use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Permissions, Protocol, audit};
 
@@ -29,6 +30,12 @@ pub const TIMEOUT_MAX_MS: u64 = 300_000;
 /// An identity's writes up to this size need no place in a queue, because the number of its calls
 /// limits them enough.
 const SMALL_WRITE_BYTES_MAX: usize = 2 << 10;
+
+/// The time for the largest write on a busy machine.
+const LONG_WORK_MS: u64 = 30_000;
+
+/// About the memory that an operation of a request takes while it is decoded and applied.
+const ITEM_BYTES: usize = 256;
 
 /// A call of a client. It sends operations to the node's shards, within the budgets of its client.
 ///
@@ -49,6 +56,8 @@ pub struct Call<B = AnyBackend> {
     has_request: Cell<bool>,
     /// Whether the request stays in memory until the call ends.
     keeps_request: Cell<bool>,
+    /// Its place among the oversized writes, from [`Call::reserve_items`] until its first operation ends.
+    oversized: Cell<Option<Box<Permit>>>,
     /// The memory of the last reply.
     pub(crate) reply: Cell<Option<Reserved>>,
     /// The call may have changed something, so the caller must receive the reply.
@@ -68,6 +77,7 @@ impl<B: Backend> Call<B> {
             request: Cell::new(None),
             has_request: Cell::new(false),
             keeps_request: Cell::new(false),
+            oversized: Cell::new(None),
             reply: Cell::new(None),
             has_changed: Cell::new(false),
         };
@@ -83,6 +93,33 @@ impl<B: Backend> Call<B> {
         self.request.set(request);
         self.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
         self.deadline_in_ms.set(has_deadline.then_some(left_ms));
+    }
+
+    /// Waits until there is memory for a request of this size, with so many operations, before they are decoded.
+    #[doc(hidden)]
+    pub async fn reserve_items(&self, bytes: usize, items: usize) -> Result<(), Error> {
+        let weight = bytes.max(items.saturating_mul(ITEM_BYTES));
+        if weight <= USUAL_BYTES_MAX {
+            return Ok(());
+        }
+        let mut left_ms = self.left_ms() + self.extra_ms(|| true);
+        let place = Box::pin(self.oversized_place(weight, &mut left_ms)).await?;
+        if self.deadline_in_ms.get().is_some() {
+            self.left_ms.set(left_ms);
+        }
+        self.oversized.set(place);
+        self.has_request.set(true);
+        Ok(())
+    }
+
+    /// Takes the call's place among the oversized writes. If it has none, waits for one if this size needs it.
+    pub(crate) async fn oversized_place(&self, bytes: usize, left_ms: &mut u64) -> Result<Option<Box<Permit>>, Error> {
+        match self.oversized.take() {
+            None if bytes > USUAL_BYTES_MAX => {
+                Ok(Some(Box::new(Box::pin(self.client.queue_oversized(bytes, left_ms)).await?)))
+            }
+            place => Ok(place),
+        }
     }
 
     /// Keeps the memory of the request until the call ends, for a request that needs several operations.
@@ -199,9 +236,20 @@ impl<B: Backend> Call<B> {
         self.backend.groups()
     }
 
+    /// Returns the time that long work gets in addition, unless the caller has set a deadline.
+    pub(crate) fn extra_ms(&self, is_long: impl FnOnce() -> bool) -> u64 {
+        if self.deadline_in_ms.get().is_none() && is_long() { LONG_WORK_MS } else { 0 }
+    }
+
     /// Returns the time limit for each operation of the call.
     pub(crate) fn left_ms(&self) -> u64 {
         self.left_ms.get()
+    }
+
+    /// Gives up the place of [`Call::reserve_items`], in a call that may last.
+    #[doc(hidden)]
+    pub fn release_items(&self) {
+        self.oversized.take();
     }
 
     /// Returns when a stream that begins now must end, if the caller has set a deadline.
@@ -211,7 +259,8 @@ impl<B: Backend> Call<B> {
 
     /// Sends an operation to the shards, with the time limit of the call.
     pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
-        let left_ms = self.left_ms.get();
+        let left_ms = self.left_ms.get()
+            + self.extra_ms(|| matches!(&operation, Operation::Write(command) if command.may_take_long()));
         let started = Started::of(self.protocol, &operation);
         let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
         let authorized = self.authorize(&operation);
@@ -270,10 +319,15 @@ impl<B: Backend> Call<B> {
     /// call may have changed something.
     pub fn reply(&self, bytes: Bytes, call: CallGuard) -> Result<Outgoing, Error> {
         let mut reserved = self.reply.take();
-        match self.client.cover_reply(bytes.len(), &mut reserved) {
+        match self.cover(bytes.len(), &mut reserved) {
             Err(error) if !self.has_changed.get() => Err(error),
             _ => Ok(Outgoing::new(bytes, call, reserved)),
         }
+    }
+
+    /// Extends the reservation of a finished reply. If that fails, an oversized one must take memory for buffers.
+    fn cover(&self, bytes: usize, reserved: &mut Option<Reserved>) -> Result<(), Error> {
+        self.client.cover_reply(bytes, reserved).inspect_err(|_| drop(reserved.take_if(|_| bytes > USUAL_BYTES_MAX)))
     }
 
     /// Like [`Call::reply`], for a reply that may be larger than the client's budget. One that has a
@@ -313,7 +367,7 @@ impl<B: Backend> Call<B> {
     pub fn reply_part(&self, bytes: Bytes) -> Outgoing {
         let mut reserved = self.reply.take();
         // A reply that has begun continues even without a reservation. It takes memory for buffers then.
-        let _ = self.client.cover_reply(bytes.len(), &mut reserved);
+        let _ = self.cover(bytes.len(), &mut reserved);
         Outgoing::part(bytes, &self.client, reserved)
     }
 
@@ -346,7 +400,7 @@ impl<B: Backend> Call<B> {
             "the reply has {bytes} bytes of keys and values; the maximum is {}: ask for fewer keys at a time (the \
              node's {})",
             limit.max(),
-            limit.flag
+            limit.option()
         )))
     }
 
@@ -363,7 +417,11 @@ impl<B: Backend> Call<B> {
         }
         let reserved = match operation.reply_bytes_max() {
             0..=SMALL_REPLY_BYTES_MAX => None,
-            bytes => Some(self.client.reserve_reply(bytes, &mut left_ms).await?),
+            bytes => {
+                // The call would wait for its own last reservation.
+                self.reply.set(self.reply.take().filter(|_| bytes <= USUAL_BYTES_MAX));
+                Some(self.client.reserve_reply(bytes, &mut left_ms).await?)
+            }
         };
         self.ask_detached(operation, left_ms, reserved).await
     }
@@ -389,7 +447,10 @@ impl<B: Backend> Call<B> {
     ) -> Result<Reply, Error> {
         let request = self.request.take();
         self.has_request.set(false);
+        let bytes = if let Operation::Write(command) = &operation { command.encoded_len() } else { 0 };
+        let place = self.oversized_place(bytes, &mut left_ms).await?;
         let queued = match (&operation, &request) {
+            _ if place.is_some() => None,
             (Operation::Write(_), Some(request)) => Some(self.client.queue_write(request, &mut left_ms).await?),
             _ => match self.medium_write_bytes(&operation) {
                 Some(bytes) => Some(self.client.queue_medium_write(bytes, &mut left_ms).await?),
@@ -404,7 +465,7 @@ impl<B: Backend> Call<B> {
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {
             let answer = backend.request(client, operation, left_ms).await;
-            drop(queued);
+            drop((queued, place));
             let kept = if keeps_request { request } else { None };
             // If the caller is gone, this drops the answer and then its reservation.
             let _ = sender.send((answer, reserved, kept));

@@ -7,8 +7,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drey_io::runtime;
+use drey_core::Error;
+use drey_io::{mailbox, runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::budgets::USUAL_BYTES_MAX;
 
 /// Up to this size, data is processed without waiting.
 const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -29,6 +32,27 @@ pub async fn process<T>(data_bytes: usize, work: impl FnOnce() -> T) -> T {
     let done = work();
     release_after(began.elapsed(), turn.ok());
     done
+}
+
+/// Like [`process`], but oversized data gets a thread of its own. The memory for requests and replies limits
+/// the number of these threads.
+#[doc(hidden)]
+pub async fn process_any<T: Send + 'static>(
+    data_bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    if data_bytes <= USUAL_BYTES_MAX {
+        return Ok(process(data_bytes, work).await);
+    }
+    let (sender, done) = mailbox::reply();
+    drop(std::thread::Builder::new().name("drey-codec".to_owned()).spawn(move || drop(sender.send(work()))));
+    done.await.map_err(|_| Error::Overloaded("no thread can be started".to_owned()))
+}
+
+/// Returns the most objects and lists that a text can have, if they can matter.
+#[doc(hidden)]
+pub fn count_parts(text: &[u8]) -> usize {
+    if text.len() <= SMALL_BYTES_MAX { 0 } else { text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() }
 }
 
 /// Keeps the turn for `pause`. This is not generic, so that all callers share one type of task.

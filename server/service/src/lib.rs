@@ -69,6 +69,8 @@ pub use time_slice::TimeSlice;
 pub mod internal {
     pub use drey_io::calls::wrong_reply;
 
+    pub use crate::budgets::etcd_limits::EtcdLimits;
+    pub use crate::budgets::reserve::USUAL_BYTES_MAX;
     pub use crate::budgets::script_time::{
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };

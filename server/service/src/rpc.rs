@@ -9,6 +9,7 @@ use futures_lite::stream::BoxedLocal;
 use http::HeaderMap;
 pub use tonic::Code;
 
+use crate::budgets::etcd_limits::EtcdLimits;
 use crate::{Call, Outgoing};
 
 /// The time limit of a call whose caller sets none.
@@ -81,6 +82,12 @@ pub struct Route {
 }
 
 impl Route {
+    /// Returns the size of its largest request.
+    #[doc(hidden)]
+    pub fn request_bytes_max(&self, call: &Call) -> usize {
+        if self.is_public { EtcdLimits::DEFAULT } else { EtcdLimits::of(call.client()) }.message_bytes()
+    }
+
     /// Fails if the node does not serve the caller. It comes before the request is received.
     pub fn admit(&self, call: &Call) -> Result<(), Status> {
         if self.is_public { Ok(()) } else { call.authenticate().map_err(|error| (self.refuse)(call, error)) }

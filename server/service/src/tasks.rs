@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Task, Waiter};
-use drey_core::internal::{Command, Operation, Write};
+use drey_core::internal::{Command, Operation, Write, small_limits};
 use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::BatchOp;
@@ -38,9 +38,11 @@ impl<B: Backend> Call<B> {
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;
         }
-        let mut left_ms = self.left_ms();
+        let mut left_ms = self.left_ms() + self.extra_ms(|| program.len() > small_limits::BATCH_BYTES_MAX);
+        let place = self.oversized_place(program.len(), &mut left_ms).await?;
         let _queued = match program.len() {
             0..=SMALL_TASK_BYTES_MAX => None,
+            _ if place.is_some() => None,
             bytes => {
                 // The program exists already, and can be much larger than its request.
                 let _waiting = self.client().hold(Resource::BufferBytes, bytes)?;
@@ -70,11 +72,12 @@ impl<B: Backend> Call<B> {
         Ok(self.client().limits().call_reply_bytes.max().min(bytes as u64))
     }
 
-    /// Like [`Call::reserve_task_reply`], for a task that uses collections. Its reply may be several times
-    /// as large as that of another call.
+    /// Like [`Call::reserve_task_reply`], for a task that uses collections. Its reply may be larger
+    /// than that of another call.
     pub async fn reserve_collection_reply(&self, needed: usize) -> Result<u64, Error> {
         let limit = &self.client().limits().call_reply_bytes;
-        let max = limit.max() * TASK_REPLY_BYTES_MAX as u64 / REPLY_BYTES_MAX as u64;
+        let max = (limit.max() * TASK_REPLY_BYTES_MAX as u64 / REPLY_BYTES_MAX as u64)
+            .max((5 * limit.max()).min(small_limits::TASK_REPLY_BYTES_MAX as u64));
         if needed as u64 <= limit.max() {
             return self.reserve_task_reply(needed).await;
         }

@@ -2,6 +2,9 @@
 
 #![allow(unsafe_code)]
 
+#[cfg(target_os = "linux")]
+mod data_limit;
+mod large_blocks;
 mod thread_cache;
 
 use std::ffi::{c_int, c_long};
@@ -48,6 +51,9 @@ pub(crate) fn use_small_pages() {
 /// Starts a thread that returns freed memory regularly. mimalloc itself does so in a thread that
 /// allocates. That stops a shard for milliseconds, and never happens in an idle node.
 pub(crate) fn return_freed_memory() {
+    large_blocks::always_map();
+    #[cfg(target_os = "linux")]
+    data_limit::add_arena();
     let collect = || {
         // SAFETY: any thread may call it at any time. Without it, collecting does nothing in a
         // thread that has never allocated.

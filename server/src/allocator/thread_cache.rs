@@ -5,9 +5,11 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ptr::{self, NonNull};
+use std::ptr::NonNull;
 
 use mimalloc::MiMalloc;
+
+use super::large_blocks::{BySize, move_block};
 
 const WORD_BYTES: usize = 8;
 /// The sizes of mimalloc's blocks, so that rounding up to them wastes nothing.
@@ -99,16 +101,16 @@ pub(super) struct Cached;
 unsafe impl GlobalAlloc for Cached {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let Some(class) = class_of(layout.size(), layout.align()) else { return unsafe { MiMalloc.alloc(layout) } };
+        let Some(class) = class_of(layout.size(), layout.align()) else { return unsafe { BySize.alloc(layout) } };
         match FREE.try_with(|free| free.pop(class)) {
             Ok(Some(block)) => block.as_ptr(),
-            _ => unsafe { MiMalloc.alloc(layout_of(class)) },
+            _ => unsafe { BySize.alloc(layout_of(class)) },
         }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { MiMalloc.alloc_zeroed(class_of(layout.size(), layout.align()).map_or(layout, layout_of)) }
+        unsafe { BySize.alloc_zeroed(class_of(layout.size(), layout.align()).map_or(layout, layout_of)) }
     }
 
     #[inline]
@@ -116,23 +118,16 @@ unsafe impl GlobalAlloc for Cached {
         match class_of(layout.size(), layout.align()) {
             Some(class) if matches!(FREE.try_with(|free| unsafe { free.push(class, block) }), Ok(true)) => {}
             Some(class) => unsafe { MiMalloc.dealloc(block, layout_of(class)) },
-            None => unsafe { MiMalloc.dealloc(block, layout) },
+            None => unsafe { BySize.dealloc(block, layout) },
         }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         match (class_of(layout.size(), layout.align()), class_of(size, layout.align())) {
-            (None, None) => unsafe { MiMalloc.realloc(block, layout, size) },
+            (None, None) => unsafe { BySize.realloc(block, layout, size) },
             (former, new) if former == new => block,
-            _ => unsafe {
-                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
-                if !moved.is_null() {
-                    ptr::copy_nonoverlapping(block, moved, layout.size().min(size));
-                    self.dealloc(block, layout);
-                }
-                moved
-            },
+            _ => unsafe { move_block(self, block, layout, size) },
         }
     }
 }

@@ -64,6 +64,7 @@ fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
     }
     let budgets = Budgets::new(&args.budgets);
     drey_service::internal::set_script_time_limit(&budgets, drey_cli::internal::max_script_time(args));
+    drey_cli::internal::etcd_limits(args).apply_to(&budgets);
     let mut config = match config(args, common, &budgets) {
         Ok(config) => config,
         Err(why) => return report_refusal(&why, (Exit::Usage, "drey start --help".to_owned())),

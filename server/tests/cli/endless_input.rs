@@ -59,7 +59,7 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
         ("$drey cert client alice --dir .", "more than"),
         ("$drey set k - </dev/zero", "MiB"),
         ("$drey txn </dev/zero", "too long"),
-        ("$drey txn <txn.json", "4096"),
+        ("$drey txn <txn.json", "250000"),
         ("$drey shell </dev/zero", "more than"),
         ("(echo 'SET k \"'; yes abcdefghijklmnopqrstuvwxyz) | $drey shell", "more than"),
         ("$drey import /dev/zero", "more than"),

@@ -202,8 +202,8 @@ fn invalid_input_is_refused_and_the_node_continues() {
     refused(&empty_key, 5, "key");
     let mut large = command(server, "set large -").stdin(Stdio::piped()).spawn().unwrap();
     // The node may close the connection before it has read everything.
-    let _ = large.stdin.take().unwrap().write_all(&vec![7; 5 << 20]);
-    refused(&large.wait_with_output().unwrap(), 5, "a value may have 1572864");
+    let _ = large.stdin.take().unwrap().write_all(&vec![7; 20 << 20]);
+    refused(&large.wait_with_output().unwrap(), 5, "the maximum is 16777216");
     for garbage in [&b"GARBAGE\r\n\r\n"[..], b"\0\0\0\0", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnonsense", &[0xff; 4096]] {
         let mut socket = TcpStream::connect(server).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

@@ -169,7 +169,8 @@ async fn errors_carry_their_code() {
     assert_eq!(client.create_bucket("a/b").await.map_err(code), Err(Code::InvalidArgument));
     assert_eq!(bucket.put("", "v").await.map_err(code), Err(Code::InvalidArgument));
     assert_eq!(bucket.get(vec![b'k'; 70_000]).await.map_err(code), Err(Code::InvalidArgument));
-    assert_eq!(bucket.put("k", vec![0; 5 << 20]).await.map_err(code), Err(Code::InvalidArgument));
+    let error = bucket.put("k", vec![0; 17 << 20]).await.expect_err("too large a value");
+    assert_eq!(error.code, Code::InvalidArgument, "{error}");
     let error = bucket.scan(Scan::all().start("b").end("a")).await.expect_err("a bad range");
     assert_eq!(error.code, Code::InvalidArgument);
     assert_eq!(error.endpoint, Some(cluster.nodes[0].address.clone()));

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drey_core::limits::{DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page, Reply};
 use drey_core::{GroupId, Version};
@@ -163,14 +163,11 @@ impl Bucket {
             Request::DeleteRange { range, return_keys, in_steps } => {
                 let range = range.bounds();
                 let mut found = self.within(&range)?;
-                let more = found.len() > DELETE_RANGE_KEYS_MAX;
+                let more = *in_steps && found.len() > DELETE_STEP_KEYS_MAX;
                 // Emptying a whole bucket takes constant time, and does not count the keys.
                 let is_emptied = range.is_everything() && !return_keys && !in_steps && !found.is_empty();
-                if more && !in_steps && !is_emptied {
-                    return Err("invalid_argument");
-                }
-                if more && !is_emptied {
-                    found.truncate(DELETE_RANGE_KEYS_MAX);
+                if more {
+                    found.truncate(DELETE_STEP_KEYS_MAX);
                 }
                 found.iter().for_each(|entry| drop(self.entries.remove(&entry.key)));
                 let deleted = (!is_emptied).then_some(found.len() as u64);
@@ -232,7 +229,7 @@ impl Bucket {
             BatchOp::Replace { value, .. } => self.set(key, value.clone(), kept_ttl_ms, next),
             BatchOp::Append { value: more, .. } => {
                 let joined = [value.unwrap_or_default(), more.clone()].concat();
-                if joined.len() > drey_core::limits::FORMER_VALUE_BYTES_MAX {
+                if joined.len() > VALUE_BYTES_MAX {
                     return Err("invalid_argument");
                 }
                 self.set(key, joined.into(), kept_ttl_ms, next);

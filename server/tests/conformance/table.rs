@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::limits::{DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition};
 use drey_io::BucketOptions;
@@ -226,11 +226,9 @@ fn txn(apple: Condition, pear: Condition) -> Request {
     }
 }
 
-/// Writes more keys than a single range deletion may delete, in batches of the allowed size.
-fn put_many() -> Vec<(&'static str, Request)> {
-    let keys: Vec<usize> = (0..=DELETE_RANGE_KEYS_MAX).collect();
-    let put = |key: &usize| op::put(format!("many{key:05}"), "");
-    keys.chunks(4_000).map(|keys| (FRUITS, Request::Batch(keys.iter().map(put).collect()))).collect()
+/// Writes more keys than one step of a range deletion deletes.
+fn put_many() -> (&'static str, Request) {
+    (FRUITS, Request::Batch((0..=DELETE_STEP_KEYS_MAX).map(|key| op::put(format!("many{key:05}"), "")).collect()))
 }
 
 /// Returns all rows: a bucket, and a request for it. Every run adds its own prefix to the buckets.
@@ -327,8 +325,10 @@ pub(super) fn rows() -> Vec<(&'static str, Request)> {
         (FRUITS, scan_keys(All)),
     ];
     let large_ranges = [
+        put_many(),
         (FRUITS, scan_keys(Prefix("many"))),
         (FRUITS, delete_range(Prefix("many"))),
+        put_many(),
         (FRUITS, delete_in_steps(Prefix("many"))),
         (FRUITS, delete_in_steps(Prefix("many"))),
         (FRUITS, delete_range(All).returning()),
@@ -408,6 +408,6 @@ pub(super) fn rows() -> Vec<(&'static str, Request)> {
         ("bad name", Request::DropBucket),
     ];
     let rows = one_key.into_iter().chain(conditions).chain(times_to_live).chain(batches).chain(transactions);
-    let rows = rows.chain(scans).chain(ranges).chain(put_many()).chain(large_ranges);
+    let rows = rows.chain(scans).chain(ranges).chain(large_ranges);
     rows.chain(buckets).chain(missing_buckets).chain(refused).collect()
 }

@@ -7,7 +7,7 @@ use drey_client::proto::kv_client::KvClient;
 use drey_client::proto::{
     BatchRequest, CreateBucketRequest, GetRequest, JoinRequest, JoinResponse, Op, PutRequest, RequestId, TxnResponse,
 };
-use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::{COMMAND_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -88,16 +88,14 @@ fn invalid_requests_are_refused() {
 fn the_largest_value_is_accepted_and_larger_ones_are_refused_with_the_limit() {
     let server = Server::start();
     run(async {
-        let mut kv = server.kv().await;
+        let mut kv = server.kv().await.max_decoding_message_size(2 * VALUE_BYTES_MAX);
         let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
         let put = |value: Bytes| PutRequest { key: "large".into(), value, ..PutRequest::default() };
         kv.put(put(value.clone())).await.unwrap();
         assert_eq!(kv.get(get("large")).await.unwrap().into_inner().entry.unwrap().value, value);
-        for mebibytes in [5, 12] {
-            let status = kv.put(put(vec![7; mebibytes << 20].into())).await.unwrap_err();
-            assert_eq!((status.code(), name_of(&status)), (Code::ResourceExhausted, "invalid_argument"), "{status}");
-            assert!(status.message().contains("the maximum is 4194304"), "{status}");
-        }
+        let status = kv.put(put(vec![7; COMMAND_BYTES_MAX + 1].into())).await.unwrap_err();
+        assert_eq!((status.code(), name_of(&status)), (Code::ResourceExhausted, "invalid_argument"), "{status}");
+        assert!(status.message().contains(&format!("the maximum is {COMMAND_BYTES_MAX}")), "{status}");
         works(&mut kv).await;
     });
 }

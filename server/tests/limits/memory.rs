@@ -172,11 +172,12 @@ fn subscriptions_and_watches_of_all_protocols_share_a_budget_that_no_identity_ex
 fn a_transaction_that_a_budget_refuses_has_no_effect() {
     let node = Node::start(&[]);
     let (_held, mut redis) = (node.exhaust_held_memory(), node.redis(&node.greedy));
-    let (long_key, large, too_large) = ("k".repeat(4_000), "v".repeat(100 << 10), "v".repeat(5 << 20));
+    let (long_key, large, too_large) = ("k".repeat(4_000), "v".repeat(100 << 10), "v".repeat(17 << 20));
     for value in [&large, &too_large] {
         assert_eq!([redis.request("MULTI"), redis.request("SET a 1")], ["+OK", "+QUEUED"]);
         send(&mut redis, &["SET", "b", value]);
-        assert!(redis.reply().contains("the maximum"));
+        let refusal = redis.reply();
+        assert!(refusal.contains("the maximum"), "{refusal}");
         assert!(redis.request("EXEC").starts_with("-EXECABORT"));
     }
     let long_keys: Vec<_> = (0..20).map(|number| format!("{long_key}{number}")).collect();

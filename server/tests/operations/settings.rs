@@ -30,8 +30,9 @@ fn outcome(options: &[String]) -> String {
     let memory = args.memory();
     let script_time = drey_cli::internal::max_script_time(&args);
     let failover = drey_cli::internal::FailoverArgs::of(&args);
+    let etcd = drey_cli::internal::etcd_limits(&args);
     format!(
-        "{common:?} {memory:?} {script_time:?} {failover:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {failover:?} {etcd:?} {:?}",
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }

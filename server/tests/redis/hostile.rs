@@ -11,7 +11,7 @@ use super::server::Server;
 fn a_request_that_is_too_large_is_refused_and_the_connection_stays_open() {
     let server = Server::start();
     let mut client = server.connect();
-    for megabytes in [2, 8] {
+    for megabytes in [17, 97] {
         let value = "x".repeat(megabytes << 20);
         write!(client.stream, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len()).unwrap();
         let refused = client.line();

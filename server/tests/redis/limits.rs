@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::cluster::{connect, start, wait_for};
 use super::collections::{drey, single};
@@ -25,10 +25,10 @@ fn x(bytes: usize) -> String {
 #[test]
 fn only_the_errors_of_redis_leave_a_part_of_a_transaction() {
     let (_cluster, mut client) = single();
-    for member in 0..3 {
-        assert_eq!(call(&mut client, &["SADD", "large", &format!("{member}{}", x(900_000))]), ":1");
+    for member in 0..18 {
+        assert_eq!(call(&mut client, &["SADD", "large", &format!("{member}{}", x(3_800_000))]), ":1");
     }
-    let (long, huge, too_long) = (x(5_000), x(VALUE_BYTES_MAX + 1), x(5 << 20));
+    let (long, huge, too_long) = (x(5_000), x(VALUE_BYTES_MAX + 1), x(COMMAND_BYTES_MAX + 1));
     // Each with whether a script can send it, and whether Redis has its error.
     let commands: [(&[&str], bool, bool); 15] = [
         (&["LPUSH", "large", "x"], true, true),
@@ -39,7 +39,7 @@ fn only_the_errors_of_redis_leave_a_part_of_a_transaction() {
         (&["PUBLISH", &long, "b"], true, false),
         (&["GET", &long], true, false),
         (&["SET", "a", "b", "EX", "9999999999"], true, false),
-        (&["SETRANGE", "a", "2000000", "b"], true, false),
+        (&["SETRANGE", "a", "20000000", "b"], true, false),
         (&["RPUSH", "a", &huge], true, false),
         (&["SUNIONSTORE", "a", "large"], true, false),
         (&["COPY", "large", "a", "DB", "1"], true, false),
@@ -70,13 +70,13 @@ fn a_script_cannot_catch_a_limit() {
     let (_cluster, mut client) = single();
     for (body, expected) in [
         ("string.rep('x', 1e9)", "not enough memory"),
-        ("cjson.encode(string.rep('x', 9e6))", "too large"),
+        ("cjson.encode(string.rep('x', 17e6))", "too large"),
         ("local t = {} for _ = 1, 200 do t = {t} end cjson.encode(t)", "excessive nesting"),
         ("cjson.decode(string.rep('[', 200) .. string.rep(']', 200))", "recursion limit"),
         ("string.match(string.rep('a', 1e5), '[' .. string.rep('b', 1e5) .. ']')", "pattern is too long"),
         ("cjson.encode_max_depth(5)", "does not support"),
         ("os.clock()", "'os'"),
-        ("struct.pack('c0c0', string.rep('x', 5e6), string.rep('y', 5e6))", "too large"),
+        ("struct.pack('c0c0', string.rep('x', 9e6), string.rep('y', 9e6))", "too large"),
         ("return arg.n", "'arg'"),
         ("math.random(1, 9999999999)", "32 bits"),
         ("string.match(('a'):rep(300), ('a?'):rep(300))", "too complex"),
@@ -193,7 +193,7 @@ async fn each_collection_takes_what_a_list_takes() {
     cluster.wait_until_reachable(0, TIMEOUT).await;
     let mut client = connect(&cluster, 0);
     let script = "local job = redis.call('LPOP', 'waiting') return redis.call(unpack(ARGV), job)";
-    let jobs: Vec<String> = (0..5).map(|number| format!("{}{number}", x(VALUE_BYTES_MAX - 1))).collect();
+    let jobs: Vec<String> = (0..5).map(|number| format!("{}{number}", x(5 << 20))).collect();
     for job in &jobs {
         for target in ["'ZADD', 'running', 1", "'SADD', 'known'", "'HSET', 'jobs', #job .. job:sub(-1)"] {
             assert_eq!(call(&mut client, &["RPUSH", "waiting", job]), ":1");

@@ -118,7 +118,7 @@ fn the_guarded_functions_of_the_library_return_the_usual_results() {
 
 #[test]
 fn a_script_that_exceeds_a_limit_fails() {
-    const GREEDY: [(&str, &str); 20] = [
+    const GREEDY: [(&str, &str); 19] = [
         ("return math.max(unpack(table.create(7000, string.rep('1', 8e6))))", "arguments are too long"),
         ("return string.char(unpack(table.create(7000, string.rep('0', 8e6))))", "arguments are too long"),
         ("return redis.call('EXISTS', unpack(table.create(4000, string.rep('x', 1e6))))", "the command has 4"),
@@ -134,15 +134,14 @@ fn a_script_that_exceeds_a_limit_fails() {
         ("return string.rep('x', 1e9)", "not enough memory"),
         ("local t = {} while true do t[#t + 1] = string.rep('x', 1e5) .. #t end", "not enough memory"),
         ("local t = {} t[1] = t return t", "the script's reply is too large"),
-        ("local t, s = {}, string.rep('x', 1e6) for i = 1, 9 do t[i] = {ok = s} end return t", "reply is too large"),
+        ("local t, s = {}, string.rep('x', 1e6) for i = 1, 70 do t[i] = {ok = s} end return t", "reply is too large"),
         ("return unpack({}, 0, 2147483647)", "too many results"),
         ("return string.rep('', 2147483647)", "$0"),
         ("return string.find(string.rep('a', 1e6), string.rep('a?', 1e6))", "too complex"),
         ("local function f() return f() .. '' end return f()", "stack overflow"),
         ("local function f() return string.gsub('a', 'a', f) end return f()", "stack overflow"),
         ("local t = {} setmetatable(t, {__index = t}) return t.x", "loop"),
-        ("for i = 1, 3 do redis.call('SET', i, string.rep('x', 1e6)) end", "the script writes too much"),
-        ("for i = 1, 5000 do redis.call('SET', i, i) end", "the script writes too much"),
+        ("for i = 1, 70 do redis.call('SET', i, string.rep('x', 1e6)) end", "the script writes too much"),
     ];
     let server = Server::with_time_for_scripts();
     let mut client = server.connect();
@@ -334,7 +333,7 @@ fn scripts_find_the_libraries_and_replies_of_redis() {
     for (script, expected) in [
         ("cjson.decode(string.rep('[', 1e5))", "recursion limit"),
         ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
-        ("cjson.encode(string.rep('x', 9e6))", "too large"),
+        ("cjson.encode(string.rep('x', 17e6))", "too large"),
         ("cmsgpack.unpack(string.rep(string.char(145), 1e5))", "excessive nesting"),
         ("cmsgpack.unpack(string.char(221, 255, 255, 255, 255))", "Missing bytes"),
         ("cmsgpack.pack(table.create(1000, string.rep('x', 1e6)))", "too large"),

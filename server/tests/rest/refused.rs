@@ -67,9 +67,9 @@ fn an_invalid_request_gets_a_reason() {
         let message = client.request(line, headers, body).error(status, "invalid_argument");
         assert!(message.contains(why), "{line}: {message}");
     }
-    let gets = vec![r#"{"get": "a"}"#; 5_000].join(",");
+    let gets = vec![r#"{"get": "a"}"#; 250_001].join(",");
     let many = client.request("POST /v1/buckets/default/batch", "", format!(r#"{{"ops": [{gets}]}}"#));
-    assert!(many.error(400, "invalid_argument").contains("the maximum is 4096"));
+    assert!(many.error(400, "invalid_argument").contains("the maximum is 250000"));
     assert_eq!(client.get("/livez").status, 200);
 }
 
@@ -90,7 +90,7 @@ fn a_value_that_is_too_large_is_refused_with_the_limit() {
     let line = "PUT /v1/buckets/default/keys/large";
     client.request(line, "", vec![7; VALUE_BYTES_MAX]).json(200);
     assert_eq!(client.get("/v1/buckets/default/keys/large").body, vec![7; VALUE_BYTES_MAX]);
-    for length in [VALUE_BYTES_MAX + 1, 5 << 20] {
+    for length in [VALUE_BYTES_MAX + 1, 20 << 20] {
         let message = client.request(line, "", vec![7; length]).error(413, "invalid_argument");
         assert!(message.contains(&VALUE_BYTES_MAX.to_string()), "{message}");
     }

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use drey_core::limits::{
-    ADDRESS_BYTES_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX, IDENTITY_NAME_BYTES_MAX,
-    KEY_BOUND_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+    ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX,
+    IDENTITY_NAME_BYTES_MAX, KEY_BOUND_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, ChangesRead, Command, Condition, Operation, ReadOp, Reply, Write};
@@ -108,7 +108,7 @@ fn rare_requests(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     ensure("a watch begins after all writes", is_later, reply)
 }
 
-fn invalid_writes() -> [Write; 5] {
+fn invalid_writes() -> [Write; 6] {
     let delete = |start: Bytes, end: Option<Bytes>| Write::DeleteRange {
         range: KeyRange { start: Some(start), end },
         return_keys: false,
@@ -117,7 +117,8 @@ fn invalid_writes() -> [Write; 5] {
     let delete_in_batch = BatchOp::DeleteRange { range: prefix("k"), return_keys: false };
     [
         Write::Batch { ops: vec![delete_in_batch; BATCH_RANGES_MAX + 1] },
-        Write::Batch { ops: vec![put("k", vec![7; VALUE_BYTES_MAX]); 2] },
+        Write::Batch { ops: vec![put("k", vec![7; VALUE_BYTES_MAX]); BATCH_BYTES_MAX / VALUE_BYTES_MAX] },
+        Write::Batch { ops: vec![put("k", ""); BATCH_OPS_MAX + 1] },
         delete(vec![0; KEY_BOUND_BYTES_MAX + 1].into(), None),
         delete("z".into(), Some("a".into())),
         Write::SkipVersions { last: Version(u64::MAX) },

@@ -1,36 +1,27 @@
 //! Drills with many keys and many scans.
 
-use drey_core::limits::{
-    BATCH_OPS_MAX, DELETE_RANGE_KEYS_MAX, KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX,
-};
+use drey_core::internal::small_limits::BATCH_OPS_MAX;
+use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Page, ReadOp, Reply, Write};
 use drey_core::{NodeId, Version, ViewId};
 
 use super::client::{DrillClient, Stop, broken, empty_range, ensure, has_code, prefix, put};
 
-/// The number of keys beyond those that one request may delete.
+/// The number of keys beyond those that one step deletes.
 const EXCESS: usize = 500;
 
-/// A range with too many keys is deleted in steps, or not at all.
+/// A range with many keys is deleted in steps, or at once.
 pub(super) fn many_keys(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     // The size of a bounded bucket is counted again after a restart.
     let created = client.create(None, Some(1 << 30))?.created_version;
-    let keys = DELETE_RANGE_KEYS_MAX + EXCESS;
+    let keys = DELETE_STEP_KEYS_MAX + EXCESS;
     fill(client, "k", keys)?;
     let counted = client.describe()?.keys_estimate as usize;
     ensure("a count ends at its limit", counted == KEYS_COUNTED_MAX, counted)?;
 
     let delete = |range, in_steps| Write::DeleteRange { range, return_keys: false, in_steps };
-    let single_delete = client.write(delete(prefix("k"), false));
-    client.fails("too many keys are not deleted", single_delete, "invalid_argument")?;
-    let delete_op = BatchOp::DeleteRange { range: prefix("k"), return_keys: false };
-    let in_batch = client.batch([put("a", "1"), delete_op]);
-    client.fails("too many keys are not deleted in a batch", in_batch, "invalid_argument")?;
-    let left = client.list(KeyRange::default())?.len();
-    ensure("a refused deletion has no effect", left == keys, left)?;
-
-    let first_step = (KeyRange::default(), DELETE_RANGE_KEYS_MAX, true);
+    let first_step = (KeyRange::default(), DELETE_STEP_KEYS_MAX, true);
     let steps = [(empty_range(), 0, false), first_step, (prefix("k"), EXCESS, false)];
     for (range, expected, has_more) in steps {
         let reply = client.succeeds(client.write(delete(range, true)))?;
@@ -42,6 +33,10 @@ pub(super) fn many_keys(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     ensure("an empty range has no keys", found.is_empty(), found)?;
     let last = client.apply([put("z", "1")])?;
     find_change(client, Version(created.0 + 1), last)?;
+    fill(client, "n", keys)?;
+    client.apply([BatchOp::DeleteRange { range: prefix("n"), return_keys: false }])?;
+    let left = client.list(prefix("n"))?.len();
+    ensure("a batch deletes more than a step", left == 0, left)?;
     fill(client, "m", keys)
 }
 

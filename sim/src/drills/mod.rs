@@ -49,7 +49,7 @@ const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// A drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Drill {
-    /// A bucket has more keys than one request may delete or count.
+    /// A bucket has more keys than one step deletes, or one request counts.
     ManyKeys,
     /// More keys expire at once than one entry removes.
     ManyExpiries,

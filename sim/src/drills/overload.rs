@@ -4,9 +4,9 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_core::internal::small_limits::BATCH_OPS_MAX;
 use drey_core::limits::{
-    BATCH_OPS_MAX, FORMER_VALUE_BYTES_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
-    WATCHES_WAITING_MAX,
+    FORMER_VALUE_BYTES_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, WATCHES_WAITING_MAX,
 };
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Operation, Reply};

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::limits::{BATCH_OPS_MAX, CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX};
+use drey_core::internal::small_limits::BATCH_OPS_MAX;
+use drey_core::limits::{
+    CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX, DELETE_STEP_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use drey_core::limits::{FORMER_VALUE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
@@ -31,13 +34,13 @@ pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let listed = client.list(KeyRange::default())?.len();
     ensure("a scan reads large values in several pages", listed == VALUES, listed)?;
 
-    let keys: Vec<_> = names.iter().map(key).collect();
+    let keys: Vec<_> = names.iter().cycle().take(REPLY_BYTES_MAX / value.len()).map(key).collect();
     let get_all = client.read(ReadOp::GetMany { bucket: bucket.clone(), keys: keys.clone() });
     client.fails("a reply is bounded", get_all, "invalid_argument")?;
     let gets = keys.iter().map(|key| BatchOp::Get { key: key.clone() });
-    let get_all = client.batch([put("k0", "changed")].into_iter().chain(gets));
+    let get_all = client.batch(gets.chain([put("k0", "changed")]));
     client.fails("the reply to a batch is bounded", get_all, "invalid_argument")?;
-    let append = client.batch([BatchOp::Append { key: key("k0"), value: "1".into() }]);
+    let append = client.batch([BatchOp::Append { key: key("k0"), value: vec![7; VALUE_BYTES_MAX].into() }]);
     client.fails("an append is bounded", append, "invalid_argument")?;
     let is_unchanged = client.get("k0")? == Some(value);
     ensure("refused writes have no effect", is_unchanged, "k0")?;
@@ -97,14 +100,16 @@ pub(super) fn large_bucket(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.host = leader;
     client.world.stall_store(follower, STALL_MS);
     for number in 0..values + 2 {
-        client.apply([put(format!("k{number:02}"), value.clone())])?;
+        client.apply([put(format!("k{number:03}"), value.clone())])?;
     }
     let delete = |in_steps| Write::DeleteRange { range: prefix("k"), return_keys: false, in_steps };
     client.fails("too many bytes are not deleted", client.write(delete(false)), "invalid_argument")?;
+    let in_batch = client.batch([put("a", "1"), BatchOp::DeleteRange { range: prefix("k"), return_keys: false }]);
+    client.fails("too many bytes are not deleted in a batch", in_batch, "invalid_argument")?;
     let reply = client.succeeds(client.write(delete(true)))?;
     // Keys count, too.
     let is_right = matches!(reply, Reply::DeleteRange { deleted: Some(deleted), more: true, .. }
-        if deleted as usize == values - 1);
+        if deleted as usize == DELETE_STEP_BYTES_MAX / value.len() - 1);
     ensure("a step deletes as much as it may", is_right, reply)?;
     client.await_agreement()
 }

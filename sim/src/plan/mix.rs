@@ -68,6 +68,7 @@ impl Drop for Knobs {
 fn slows_large_work(knob: Knob) -> bool {
     use Knob::*;
     matches!(knob, ExpiredPerEntry | PendingBytes | AppliedChangesBytes | CountedBytes | ExaminedChanges | PastPageKeys)
+        || matches!(knob, PieceBytes | PiecesUnderWay | FragmentBytes)
 }
 
 fn small_values(knob: Knob) -> &'static [usize] {
@@ -89,6 +90,9 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::KeyVersions | Knob::LeasePageItems => &[1, 3],
         Knob::QueryCost => &[1, 20_000],
         Knob::RemovedKeys => &[2, 6],
+        Knob::PieceBytes => &[64, 128, 400],
+        Knob::PiecesUnderWay => &[1, 2, 4],
+        Knob::FragmentBytes => &[300, 3_000],
     }
 }
 

@@ -75,6 +75,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 0),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
+    bug(Mutation::LargeWriteHalved, "large values are as they were written", 0),
 ];
 
 #[cfg(test)]
@@ -142,7 +143,6 @@ mod tests {
                 "an identity exists from its creation until it is revoked",
                 "each element of a queue is taken once",
                 "each request is answered once",
-                "large values are as they were written",
                 "leaders are spread evenly",
                 "other writes starve no task",
                 "queues are bounded",

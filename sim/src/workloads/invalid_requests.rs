@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use drey_core::ViewId;
-use drey_core::limits::{BATCH_OPS_MAX, GET_MANY_KEYS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::{GET_MANY_KEYS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, ReadMode, ReadOp, Write, WriteId};
 use drey_core::placement::group_of;
@@ -19,6 +19,9 @@ use crate::rng::Rng;
 #[doc(hidden)]
 pub use self::INVARIANT as LAW;
 
+/// A value above the limit.
+pub(crate) static TOO_LARGE: [u8; VALUE_BYTES_MAX + 1] = [0; VALUE_BYTES_MAX + 1];
+
 /// The invariant that this workload checks.
 pub const INVARIANT: &str = "what cannot be done is refused, and says why";
 /// A value that no other client writes.
@@ -30,9 +33,7 @@ const EVERY: u64 = 60;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Defect {
     ValueTooLarge,
-    LargerThanTheLog,
     NoTimeToLive,
-    TooManySteps,
     TooManyKeys,
     BadId,
     NoSession,
@@ -48,9 +49,7 @@ enum Defect {
 
 const ALL: &[(Defect, &str)] = &[
     (Defect::ValueTooLarge, "invalid_argument"),
-    (Defect::LargerThanTheLog, "invalid_argument"),
     (Defect::NoTimeToLive, "invalid_argument"),
-    (Defect::TooManySteps, "invalid_argument"),
     (Defect::TooManyKeys, "invalid_argument"),
     (Defect::BadId, "invalid_argument"),
     (Defect::NoSession, "session_expired"),
@@ -68,7 +67,6 @@ const ALL: &[(Defect, &str)] = &[
 pub struct InvalidRequests {
     rng: Rng,
     groups: u32,
-    segment_bytes: u64,
     asked: Vec<Option<(Defect, &'static str)>>,
     /// The number of requests that were refused with the right error.
     pub told: usize,
@@ -78,14 +76,7 @@ impl InvalidRequests {
     /// Creates the workload.
     pub fn new(plan: &Plan) -> InvalidRequests {
         let rng = Rng::stream(plan.seed, "misuse", 0);
-        let segment_bytes = plan.log.segment_bytes;
-        InvalidRequests {
-            rng,
-            groups: plan.groups,
-            segment_bytes,
-            asked: vec![None; plan.workloads.invalid_requests],
-            told: 0,
-        }
+        InvalidRequests { rng, groups: plan.groups, asked: vec![None; plan.workloads.invalid_requests], told: 0 }
     }
 
     fn read(&self, bucket: BucketName, op: ReadOp) -> Operation {
@@ -111,10 +102,8 @@ impl InvalidRequests {
         let mut id = None;
         let mut in_bucket = bucket.clone();
         let write = match wrong {
-            Defect::ValueTooLarge => put(key, Bytes::from(vec![7; VALUE_BYTES_MAX + 1]), None),
-            Defect::LargerThanTheLog => put(key, Bytes::from(vec![7; self.segment_bytes as usize]), None),
+            Defect::ValueTooLarge => put(key, Bytes::from_static(&TOO_LARGE), None),
             Defect::NoTimeToLive => put(key, rejected_value, Some(0)),
-            Defect::TooManySteps => Write::Batch { ops: vec![BatchOp::Delete { key }; BATCH_OPS_MAX + 1] },
             Defect::TooManyKeys => {
                 let keys = vec![key; GET_MANY_KEYS_MAX + 1];
                 return self.read(bucket.clone(), ReadOp::GetMany { bucket, keys });

@@ -1,9 +1,10 @@
-//! A workload with writes of the largest size. They fill messages, batches of the log and chunks of
+//! A workload with writes that fill an entry, or need several pieces. They fill messages, batches of the log and chunks of
 //! snapshots. Each client has its own keys and always writes all of them in one batch, so every
 //! value that it reads is of one write.
 
 use bytes::Bytes;
-use drey_core::limits::{BATCH_BYTES_MAX, FORMER_VALUE_BYTES_MAX};
+use drey_core::internal::small_limits::BATCH_BYTES_MAX;
+use drey_core::limits::FORMER_VALUE_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
@@ -24,6 +25,8 @@ const OVERHEAD_BYTES: usize = 200;
 pub struct LargeWrites {
     rng: Rng,
     groups: u32,
+    /// Whether all nodes can read writes in pieces.
+    has_pieces: bool,
     clients: Vec<Client>,
 }
 
@@ -62,13 +65,18 @@ impl LargeWrites {
             asked: None,
             idle_until_ms: 0,
         };
-        LargeWrites { groups: plan.groups, clients: (0..plan.workloads.large_writes).map(client).collect(), rng }
+        LargeWrites {
+            groups: plan.groups,
+            has_pieces: plan.older == 0,
+            clients: (0..plan.workloads.large_writes).map(client).collect(),
+            rng,
+        }
     }
 }
 
-/// Returns two values that fill a batch, or nearly do.
-fn values(write: u64, short_by: usize) -> [Bytes; 2] {
-    let second = BATCH_BYTES_MAX - FORMER_VALUE_BYTES_MAX - OVERHEAD_BYTES - short_by;
+/// Returns two values that fill an entry, or nearly do. With `has_pieces`, they are too large for it.
+fn values(write: u64, short_by: usize, has_pieces: bool) -> [Bytes; 2] {
+    let second = BATCH_BYTES_MAX * (1 + usize::from(has_pieces)) - FORMER_VALUE_BYTES_MAX - OVERHEAD_BYTES - short_by;
     [FORMER_VALUE_BYTES_MAX - short_by, second].map(|bytes| write.to_le_bytes().repeat(bytes / 8).into())
 }
 
@@ -90,14 +98,14 @@ impl Workload for LargeWrites {
         if own.written > 0 && self.rng.chance(400) {
             own.asked = Some(Step::Read);
             let group = group_of(&bucket, self.groups);
-            // Both values do not fit into one reply.
             let read = ReadOp::Get { bucket, key: self.rng.pick(&own.keys).clone() };
             return Some(Request::any(Operation::Read(group, ReadMode::Linearizable, read)));
         }
         own.written += 1;
         own.asked = Some(Step::Write(own.written));
         let short_by = if self.rng.chance(500) { 0 } else { self.rng.between(1, 500_000) as usize };
-        let pairs = own.keys.iter().cloned().zip(values(own.written, short_by));
+        let pairs =
+            own.keys.iter().cloned().zip(values(own.written, short_by, self.has_pieces && self.rng.chance(400)));
         let ops = pairs.map(|(key, value)| BatchOp::Put { key, value, ttl_ms: None }).collect();
         Some(Request::any(Operation::Write(Command { bucket, id: None, write: Write::Batch { ops } })))
     }

@@ -5,7 +5,7 @@
 
 use super::{Overlay, Pending};
 use crate::collection::head::Head;
-use crate::limits::BATCH_BYTES_MAX;
+use crate::disk_space::write_bytes_max;
 use crate::name::Key;
 use crate::operation::typed::Entry;
 use crate::wire::format::FORMAT_WITH_COLLECTIONS;
@@ -19,9 +19,9 @@ pub(in crate::executor) struct FullBucket {
 }
 
 impl FullBucket {
-    /// The last write before a bucket is full can exceed its size by a whole batch.
+    /// The last write before a bucket is full can exceed its size.
     fn has_reserve(self) -> bool {
-        self.bytes - self.bytes.min(self.max_bytes) < self.max_bytes / 8 + BATCH_BYTES_MAX as u64
+        self.bytes - self.bytes.min(self.max_bytes) < self.max_bytes / 8 + write_bytes_max(self.max_bytes)
     }
 }
 

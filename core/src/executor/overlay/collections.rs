@@ -32,6 +32,7 @@ impl Overlay {
         let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
         if let (Some(found), Some(source)) = (&mut found, &self.source) {
             found.clock = source.clock();
+            found.edit_bytes_max = self.edit_bytes_max.unwrap_or(found.edit_bytes_max);
             found.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
             if self.format >= FORMAT_WITH_BUFFERS {
                 found.buffered_bytes_max =
@@ -47,6 +48,7 @@ impl Overlay {
         let mut collection = Collection::new(kind, source.pages()?);
         collection.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
         collection.clock = source.clock();
+        collection.edit_bytes_max = self.edit_bytes_max.unwrap_or(collection.edit_bytes_max);
         Ok(collection)
     }
 
@@ -131,7 +133,7 @@ impl Overlay {
 
     pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
         (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
-        self.is_worker = false;
+        (self.is_worker, self.edit_bytes_max) = (false, None);
         task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
     }
 

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use super::{Overlay, Pending, Unread, WRITTEN};
 use crate::error::Error;
 use crate::executor::meter::TimeCheck;
+use crate::executor::source::Source;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::name::Key;
 use crate::types::Version;
 
@@ -55,6 +57,12 @@ pub trait TaskView {
 
     /// Takes back the writes since the savepoint.
     fn roll_back(&mut self);
+
+    /// Lowers what one command of the task may write to a collection.
+    fn limit_edits(&mut self, bytes: usize);
+
+    /// Returns about the memory of what the task has read and written.
+    fn held_bytes(&self) -> usize;
 
     /// Returns a number that each write changes.
     fn writes(&self) -> u64;
@@ -124,8 +132,16 @@ impl TaskView for Overlay {
         self.steps.truncate(self.savepoint.steps);
     }
 
+    fn held_bytes(&self) -> usize {
+        self.pending.bytes + self.source.as_ref().map_or(0, Source::held_bytes)
+    }
+
     fn writes(&self) -> u64 {
         self.write_count
+    }
+
+    fn limit_edits(&mut self, bytes: usize) {
+        self.edit_bytes_max = Some(bytes.min(BATCH_BYTES_MAX));
     }
 
     fn mark_as_worker(&mut self) {

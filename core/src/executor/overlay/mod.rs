@@ -69,7 +69,7 @@ pub struct Overlay {
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
     /// The format of the cluster.
-    format: u16,
+    pub(super) format: u16,
     full_bucket: Option<FullBucket>,
     /// Whether the current task may use the reserve of a full bucket.
     is_worker: bool,
@@ -77,6 +77,7 @@ pub struct Overlay {
     /// Those of the current task.
     owner: Option<Owner>,
     waiter: Option<Waiter>,
+    edit_bytes_max: Option<usize>,
     /// The entry to which [`Overlay::get`] has returned a reference.
     pub(crate) lent: Option<crate::released::Entry>,
 }
@@ -108,7 +109,10 @@ impl Overlay {
         self.write_count += 1;
         self.pending.bytes += pending.bytes();
         let former = self.pending.by_key.insert(key.clone(), pending);
-        self.pending.bytes -= former.as_ref().map_or(0, Pending::bytes);
+        match &former {
+            Some(former) => self.pending.bytes -= former.bytes(),
+            None => self.pending.bytes += key.as_bytes().len(),
+        }
         self.savepoint.keep(key, former);
     }
 
@@ -210,15 +214,15 @@ impl Overlay {
         self.set_savepoint();
     }
 
-    /// Returns the size of the values that were written so far.
+    /// Returns the size of the keys and values that were written so far.
     pub fn pending_bytes(&self) -> usize {
         self.pending.bytes
     }
 
     /// Returns whether there are more writes than one transaction may have.
     pub fn is_too_large(&self) -> bool {
-        self.pending.by_key.len().max(self.steps.len())
-            > (if self.uses_collections { EDITS_MAX } else { BATCH_OPS_MAX })
+        self.pending.by_key.len() > BATCH_OPS_MAX
+            || self.steps.len() > EDITS_MAX / 2
             || self.pending.bytes > BATCH_BYTES_MAX
     }
 

@@ -7,8 +7,7 @@ use super::decision::{visit_keys, visit_keys_within};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{
-    CHANGED_KEYS_MAX, HISTORY_WRITE_BYTES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX, REPLY_BYTES_MAX,
-    TRANSACTION_READ_BYTES_MAX,
+    DELETE_RANGE_KEYS_MAX, HISTORY_WRITE_BYTES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX, TRANSACTION_READ_BYTES_MAX,
 };
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::Order;
@@ -31,7 +30,7 @@ struct RemovalLimits {
 }
 
 impl RemovalLimits {
-    /// Before format 17, and for a removal that keeps the values in memory to return them.
+    /// Before format 17.
     const SMALL: RemovalLimits = RemovalLimits {
         keys: REMOVED_KEYS_MAX,
         bytes: REMOVED_BYTES_MAX,
@@ -39,7 +38,7 @@ impl RemovalLimits {
         read_bytes: TRANSACTION_READ_BYTES_MAX,
     };
     const LARGE: RemovalLimits = RemovalLimits {
-        keys: CHANGED_KEYS_MAX,
+        keys: DELETE_RANGE_KEYS_MAX,
         bytes: HISTORY_WRITE_BYTES_MAX as usize,
         key_weight: 4,
         read_bytes: 2 * HISTORY_WRITE_BYTES_MAX as usize,
@@ -74,8 +73,10 @@ impl Applier<'_> {
     }
 
     pub(super) fn query_whole(&self, running: &mut Running, query: &Query) -> Result<Found, Failure> {
-        let mut left =
-            Allowance { reply_bytes: REPLY_BYTES_MAX, cost: TRANSACTION_READ_BYTES_MAX - running.read_bytes };
+        let mut left = Allowance {
+            reply_bytes: running.batch.reply_bytes_max,
+            cost: TRANSACTION_READ_BYTES_MAX - running.read_bytes,
+        };
         let found = self.past(running.target.name)?.query(query, None, &mut left)?;
         running.read_bytes = TRANSACTION_READ_BYTES_MAX - left.cost;
         running.add_result(&found.entries)?;
@@ -112,15 +113,19 @@ impl Applier<'_> {
         with_previous: bool,
     ) -> Result<TransactionResult, Failure> {
         let (target, mut keys, mut previous) = (running.target, Vec::new(), Vec::new());
-        let (limits, read_bytes) = match self.has_bounds() && !with_previous {
+        let (limits, read_bytes) = match self.has_bounds() {
             true => (RemovalLimits::LARGE, &mut running.removal_read_bytes),
             false => (RemovalLimits::SMALL, &mut running.read_bytes),
         };
-        let effort = (read_bytes, limits.read_bytes);
+        let (effort, mut returned_bytes) = ((read_bytes, limits.read_bytes), 0);
         visit_keys_within(self.current(target), range, Order::default(), effort, &mut |key, record| {
             running.removed_keys += 1;
             running.removed_bytes += limits.key_weight * key.len() + record.value.len();
-            if running.removed_keys > Knob::RemovedKeys.or(limits.keys) || running.removed_bytes > limits.bytes {
+            returned_bytes += if with_previous { record.value.len() } else { 0 };
+            if running.removed_keys > Knob::RemovedKeys.or(limits.keys)
+                || running.removed_bytes > limits.bytes
+                || returned_bytes > running.batch.reply_bytes_max
+            {
                 return Err(Refusal::TooManyKeys.error());
             }
             keys.push((target.data.key(&key), record.header.expiry_ms));

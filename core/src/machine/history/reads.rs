@@ -11,7 +11,7 @@ use crate::limits::{BUCKETS_PER_GROUP_MAX, KEY_VERSIONS_MAX, SCAN_PAGE_BYTES_MAX
 use crate::machine::Catalog;
 use crate::machine::applier::{Failure, Outcome};
 use crate::machine::keys::Generation;
-use crate::machine::read::read_entries;
+use crate::machine::read::{Wanted, read_entries};
 use crate::name::{BucketName, Key};
 use crate::operation::typed::{Changes, Reply};
 use crate::operation::{ChangeKind, ChangesRead, HistoryInfo, KeyHistory, KeyVersion, Moment};
@@ -59,7 +59,7 @@ impl Catalog {
         &self,
         reader: &dyn Read,
         name: &BucketName,
-        keys: &[Key],
+        keys: Wanted,
         at: Moment,
         clock_ms: u64,
     ) -> Outcome {
@@ -156,7 +156,7 @@ impl<'a> Past<'a> {
         Ok(self.version_at(clock_ms)?.ok_or_else(|| Error::Compacted(is_gone()))?)
     }
 
-    fn get_at(&self, keys: &[Key], at: Moment) -> Outcome {
+    fn get_at(&self, keys: Wanted, at: Moment) -> Outcome {
         let version = self.resolve(at)?;
         let state = self.state(version);
         let entries = read_entries(keys, &|key| {

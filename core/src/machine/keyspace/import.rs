@@ -1,7 +1,7 @@
 //! Applies the steps of an import.
 
 use crate::error::Error;
-use crate::limits::{BATCH_OPS_MAX, LEASE_MS_MAX};
+use crate::limits::LEASE_MS_MAX;
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::{History, Position};
 use crate::machine::record::{Lineage, ValueHeader, ValueRecord};
@@ -10,6 +10,7 @@ use crate::name::{BucketName, Key};
 use crate::operation::KeyValue;
 use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange, KeyspaceWrite};
 use crate::operation::typed::{Command, Write};
+use crate::small_limits::BATCH_OPS_MAX;
 use crate::types::Version;
 
 /// The group's versions continue above those of an import, and JavaScript must still be able to

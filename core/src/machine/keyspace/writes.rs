@@ -1,7 +1,7 @@
 //! The table of the writes of keyspaces.
 
 use crate::error::Error;
-use crate::limits::{BATCH_OPS_MAX, LEASE_MS_MAX};
+use crate::limits::LEASE_MS_MAX;
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::evaluator::Conditional;
 use crate::machine::history::History;
@@ -10,6 +10,7 @@ use crate::name::BucketName;
 use crate::operation::Moment;
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceWrite, Outcome};
 use crate::operation::typed::Reply;
+use crate::small_limits::BATCH_OPS_MAX;
 use crate::types::Version;
 
 impl KeyspaceWrite {

@@ -23,6 +23,7 @@ pub(super) use footprint::Footprint;
 pub(crate) use footprint::MemoryBounds;
 pub(super) use spill::{Access, Undo};
 pub(super) use undo_log::UndoLog;
+pub(crate) use undo_log::Writable;
 
 /// About the memory that a change needs in addition to its key and value.
 const CHANGE_OVERHEAD_BYTES: usize = 128;

@@ -24,7 +24,7 @@ use crate::types::GroupId;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// What a [`Store`] of any type offers to the applier.
-pub(in crate::machine) trait Writable: Read {
+pub(crate) trait Writable: Read {
     fn write_batch(&mut self, batch: WriteSet) -> Result<(), StoreError>;
 }
 

@@ -208,7 +208,8 @@ fn the_encoding_of_a_put_does_not_change() {
 }
 
 #[test]
-fn the_largest_valid_commands_fit_an_entry() {
+fn the_largest_commands_before_format_17_fit_an_entry() {
+    use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_BYTES_MAX};
     let largest = Bytes::from(vec![1; VALUE_BYTES_MAX]);
     let longest = Key::new(vec![b'k'; KEY_BYTES_MAX]).unwrap();
     let name = BucketName::new(vec![b'b'; 128]).unwrap();
@@ -229,12 +230,24 @@ fn the_largest_valid_commands_fit_an_entry() {
     let batch = Write::Batch { ops: (0..BATCH_OPS_MAX).map(op).collect() };
     for write in [put, batch] {
         let command = Command { bucket: name.clone(), id: None, write };
-        assert_eq!(command.validate(), Ok(()));
+        assert_eq!((command.validate(), command.format() < 17), (Ok(()), true));
         let mut builder = EntryBuilder::new();
         assert!(builder.fits(&command));
         builder.push(&command);
         assert!(builder.len() <= ENTRY_BYTES_MAX);
         assert_eq!(EntryCommands::new(builder.finish(0, STAMP).into()).unwrap().next(), Some(Ok(command)));
+    }
+}
+
+#[test]
+fn larger_commands_need_format_17_and_can_be_read() {
+    let get = |count| Write::Batch { ops: vec![BatchOp::Get { key: Key::new("k").unwrap() }; count] };
+    let put = |bytes| BatchOp::Put { key: Key::new("k").unwrap(), value: vec![0; bytes].into(), ttl_ms: None };
+    let values = [vec![put((3 << 19) + 1)], vec![put(1 << 20); 2]].map(|ops| Write::Batch { ops });
+    for write in [4_097, 65_534, 65_535, 65_536, BATCH_OPS_MAX].map(get).into_iter().chain(values) {
+        let command = Command { bucket: BucketName::DEFAULT, id: None, write };
+        assert_eq!((command.validate(), command.format()), (Ok(()), 17));
+        assert!(Command::decode(encoded(&command).into()) == Ok(command));
     }
 }
 
@@ -256,8 +269,8 @@ fn commands_over_the_limits_are_refused() {
     assert!(!refused(Write::Expire { key: key(), ttl_ms: None, condition: None }));
     assert!(refused(put(Bytes::new(), None, Some(Condition::ValueIs(large.clone())))));
     assert!(refused(Write::Batch { ops: vec![BatchOp::Get { key: key() }; BATCH_OPS_MAX + 1] }));
-    let half = BatchOp::Put { key: key(), value: large.slice(1..), ttl_ms: None };
-    assert!(refused(Write::Batch { ops: vec![half.clone(), half] }), "the keys exceed the limit");
+    let part = BatchOp::Put { key: key(), value: large.slice(1..), ttl_ms: None };
+    assert!(refused(Write::Batch { ops: vec![part; BATCH_BYTES_MAX / VALUE_BYTES_MAX] }), "the keys exceed the limit");
     assert!(refused(Write::Batch { ops: vec![BatchOp::Put { key: key(), value: Bytes::new(), ttl_ms: Some(0) }] }));
     let create = |default_ttl_ms, max_bytes| Write::CreateBucket {
         default_ttl_ms,

@@ -1,9 +1,10 @@
 //! Range deletes: their limits, and buckets that are emptied. The model has all other rules.
 
 use super::*;
-use crate::limits::{BATCH_OPS_MAX, DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{DELETE_STEP_BYTES_MAX, DELETE_STEP_KEYS_MAX};
 use crate::name::KeyRange;
 use crate::operation::BatchOp;
+use crate::small_limits::{BATCH_OPS_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 
 fn fill(replica: &mut Replica, count: usize) {
     let put = |number: usize| BatchOp::Put { key: key(&format!("k{number:06}")), value: Bytes::new(), ttl_ms: None };
@@ -28,7 +29,7 @@ fn deleted(reply: Result<Reply, Error>) -> (Option<u64>, usize, bool) {
 #[test]
 fn a_range_with_too_many_keys_is_refused_or_removed_in_steps() {
     let mut replica = Replica::new();
-    fill(&mut replica, DELETE_RANGE_KEYS_MAX + 3);
+    fill(&mut replica, DELETE_STEP_KEYS_MAX + 3);
     let (version, keys) = (replica.machine.version(), replica.store.len());
     let refused = replica.run_one(delete("k", false, false));
     assert!(matches!(&refused, Err(Error::InvalidArgument(why)) if why.contains("in steps")), "{refused:?}");
@@ -49,7 +50,7 @@ fn a_range_with_too_many_keys_is_refused_or_removed_in_steps() {
 fn the_size_of_a_range_is_limited() {
     let mut replica = Replica::new();
     let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
-    let values = DELETE_RANGE_BYTES_MAX / VALUE_BYTES_MAX;
+    let values = DELETE_STEP_BYTES_MAX / VALUE_BYTES_MAX;
     for number in 0..=values {
         let key = key(&format!("large-{number}"));
         let put = Write::Put { key, value: value.clone(), ttl_ms: None, condition: None, return_previous: false };
@@ -73,7 +74,7 @@ fn the_size_of_a_range_is_limited() {
 #[test]
 fn a_bucket_of_any_size_is_emptied_by_one_small_write() {
     let mut replica = Replica::new();
-    fill(&mut replica, DELETE_RANGE_KEYS_MAX + 3);
+    fill(&mut replica, DELETE_STEP_KEYS_MAX + 3);
     let all =
         || command("default", Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false });
     let index = replica.machine.applied().0 + 1;

@@ -209,8 +209,9 @@ fn a_dropped_bucket_loses_its_index() {
 
 #[test]
 fn another_page_follows_a_page_of_expired_keys() {
-    use crate::limits::{SCAN_PAGE_READ_BYTES_MAX, VALUE_BYTES_MAX};
+    use crate::limits::SCAN_PAGE_READ_BYTES_MAX;
     use crate::machine::ScanEnd;
+    use crate::small_limits::VALUE_BYTES_MAX;
     let mut replica = Replica::new();
     let value = Bytes::from(vec![7; VALUE_BYTES_MAX]);
     let put = |at: usize, ttl_ms| Write::Put {

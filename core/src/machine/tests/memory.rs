@@ -12,12 +12,14 @@ use super::*;
 use crate::codec::Codec;
 use crate::collection::write::Step;
 use crate::collection::{Edits, Kind, Part};
+use crate::limits::REPLY_BYTES_MAX;
 use crate::machine::MemoryBounds;
 use crate::machine::history::{self, Beginning};
 use crate::machine::record::Lineage;
 use crate::name::KeyRange;
 use crate::operation::keyspace::{ImportStep, ImportedChange, Query, Refusal};
 use crate::operation::{Entry, KeyValue, Moment, RangeRead, Transaction, TransactionOp, WriteId};
+use crate::small_limits;
 use crate::store::{MemoryView, Read, StoreError, WriteSet};
 use crate::system::SystemWrite;
 use crate::types::Version;
@@ -179,8 +181,8 @@ fn worst_ops() -> Vec<Vec<BatchOp>> {
         vec![BatchOp::DeleteRange { range: KeyRange::default(), return_keys: true }],
         vec![BatchOp::Append { key: key("000"), value: "1".into() }; KEYS],
         keys().flat_map(|key| [touch(key.clone()), BatchOp::Delete { key }]).collect(),
-        // These are refused in the end.
-        keys().map(|key| BatchOp::Get { key }).collect(),
+        keys().step_by(8).map(|key| BatchOp::Get { key }).collect(),
+        // This is refused in the end.
         keys().map(touch).chain([BatchOp::Increment { key: key("000"), by: 1 }]).collect(),
     ]);
     lists
@@ -189,6 +191,8 @@ fn worst_ops() -> Vec<Vec<BatchOp>> {
 /// Returns the commands of entries that touch all values of a bucket.
 fn worst_entries() -> Vec<Vec<Command>> {
     let everything = KeyRange::default;
+    // A reply takes the memory of its values.
+    let few = || KeyRange::prefix("00".into()).unwrap();
     let mut entries = Vec::new();
     for bucket in BUCKETS {
         let each_key = |write: fn(Key) -> Write| keys().map(|key| command(bucket, write(key))).collect();
@@ -235,8 +239,8 @@ fn worst_entries() -> Vec<Vec<Command>> {
         with_id(|sequence| WriteId::in_session(1, sequence, 1)),
         with_id(|number| WriteId::in_session(number, 1, 1).keyed()),
         vec![in_keyspace([TransactionOp::Transaction(transaction(keys().map(set)))])],
-        vec![in_keyspace([TransactionOp::Scan(RangeRead::new(everything()))])],
-        vec![in_keyspace([TransactionOp::Query(Query::new(everything()))])],
+        vec![in_keyspace([TransactionOp::Scan(RangeRead::new(few()))])],
+        vec![in_keyspace([TransactionOp::Query(Query::new(few()))])],
         vec![remove(), of_keyspace("keyspace", KeyspaceWrite::Compact { to: last })],
         vec![remove(), extended("keyspace", ExtendedWrite::Compact { to: Moment::Version(last) })],
         vec![of_keyspace("keyspace", KeyspaceWrite::Renew { ids: vec![LEASE; KEYS] })],
@@ -399,6 +403,23 @@ fn the_worst_entries_are_refused_only_for_what_they_read() {
             let is_of_system = matches!(command.write, Write::System(_));
             assert!(is_meant || is_of_system || error == Refusal::TooManyKeys.error(), "{}: {error}", command.bucket);
         }
+    }
+}
+
+#[test]
+fn a_batch_that_reads_too_much_takes_no_more_than_the_largest_reply() {
+    let filled = filled();
+    let gets = || batch("default", (0..16).flat_map(|_| keys()).map(|key| BatchOp::Get { key }));
+    for (format, reply_bytes) in
+        [(FORMAT_WITH_BUFFERS, small_limits::REPLY_BYTES_MAX), (FORMAT_WITH_BOUNDS, REPLY_BYTES_MAX)]
+    {
+        let entries = [Committed { wants_replies: true, ..filled.followed(1, format, NOW_MS, &[gets()]) }];
+        let (mut machine, mut disk) = (filled.machine.clone(), Disk(filled.store.clone(), || ()));
+        let mut replies = String::new();
+        let peak =
+            measure(|| replies = format!("{:?}", machine.apply_to(&mut disk, &entries, &small_bounds()))).bytes_max;
+        assert!(replies.contains(&format!("the batch reads more than {reply_bytes} bytes")), "{replies}");
+        assert!(peak <= reply_bytes as u64 + PEAK_BYTES_MAX / 2, "{peak} bytes");
     }
 }
 

@@ -1,9 +1,10 @@
 //! Sessions and their limits. The model has all other rules.
 
 use super::*;
-use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX, SESSIONS_PER_GROUP_MAX, VALUE_BYTES_MAX};
+use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX, SESSIONS_PER_GROUP_MAX};
 use crate::machine::sessions::idempotency::HEADER_BYTES;
 use crate::operation::{BatchOp, Owner, WriteId};
+use crate::small_limits::VALUE_BYTES_MAX;
 use crate::store::{Read, WriteSet};
 use crate::system::Identity;
 

@@ -2,9 +2,9 @@
 //! one version. A transaction has two such lists.
 //!
 //! ```text
-//! command  count u16 | count x operation, as `batch_op` describes
+//! command  count | count x operation, as `batch_op` describes
 //! reply    version u64 | results
-//! results  count u16 | count x (affected u64 | entry | keys); without the keys if no result has any
+//! results  count | count x (affected u64 | entry | keys); without the keys if no result has any
 //! ```
 
 use bytes::BufMut;
@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX};
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::Conditional;
-use crate::machine::fields::{put_keys, take_count, take_keys};
+use crate::machine::fields::{put_count, put_keys, take_count, take_keys};
 use crate::machine::reply_entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
@@ -29,12 +29,7 @@ pub(super) fn encode_ops(ops: &[BatchOp], out: &mut CommandWriter) {
 }
 
 pub(super) fn decode_ops(input: &mut Cursor) -> Result<Vec<BatchOp>, DecodeError> {
-    let count = usize::from(input.u16()?);
-    // An operation has at least 3 bytes. A count that the remaining bytes cannot hold is refused
-    // before anything is allocated for it.
-    if count > BATCH_OPS_MAX || count * 3 > input.remaining() {
-        return Err(DecodeError("a batch of a bad length"));
-    }
+    let count = take_count(input, BATCH_OPS_MAX, 3)?;
     let mut ops = Vec::with_capacity(count);
     for _ in 0..count {
         ops.push(batch_op::decode(input)?);
@@ -42,9 +37,10 @@ pub(super) fn decode_ops(input: &mut Cursor) -> Result<Vec<BatchOp>, DecodeError
     Ok(ops)
 }
 
-/// Checks the limits of all comparisons and operations in one command: their number and size.
+/// Checks the limits of all comparisons and operations in one command: their number and size. A command
+/// can compare each key that it changes.
 pub(super) fn validate(compare: &[(Key, Condition)], lists: &[&Vec<BatchOp>]) -> Result<(), Error> {
-    let count = compare.len() + lists.iter().map(|ops| ops.len()).sum::<usize>();
+    let count = compare.len().max(lists.iter().map(|ops| ops.len()).sum());
     if count > BATCH_OPS_MAX {
         return Err(Error::invalid(format!("the batch has {count} operations; the maximum is {BATCH_OPS_MAX}")));
     }
@@ -53,9 +49,8 @@ pub(super) fn validate(compare: &[(Key, Condition)], lists: &[&Vec<BatchOp>]) ->
         return Err(Error::invalid(format!("the batch deletes {ranges} ranges; the maximum is {BATCH_RANGES_MAX}")));
     }
     let mut bytes = 0;
-    for (key, condition) in compare {
+    for (_, condition) in compare {
         condition::validate(Some(condition))?;
-        bytes += key.as_bytes().len();
         if let Condition::ValueIs(value) = condition {
             bytes += value.len();
         }
@@ -96,7 +91,7 @@ pub(super) fn decode_reply(with_keys: bool, input: &mut Cursor) -> Result<Reply,
 
 pub(super) fn put_results(results: &[OpResult], out: &mut Vec<u8>) {
     let with_keys = have_keys(results);
-    out.put_u16_le(u16::try_from(results.len()).expect("as many as there were operations"));
+    put_count(results.len(), |bytes| out.put_slice(bytes));
     for result in results {
         out.put_u64_le(result.affected);
         put_plain_entry(result.entry.as_ref(), out);

@@ -27,11 +27,12 @@ use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBuc
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::CommandWriter;
-use crate::machine::writes::delete_range::{decode_range, encode_range, range_len, too_many_keys};
+use crate::machine::writes::delete_range::{Removable, decode_range, encode_range, range_len};
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{Key, KeyRange};
 use crate::operation::typed::Entry;
 use crate::operation::{BatchOp, OpResult};
+use crate::small_limits;
 use crate::types::Version;
 
 const PUT: u8 = 0;
@@ -167,6 +168,9 @@ pub(in crate::machine) struct RunningBatch<'a> {
     stored_bytes: usize,
     /// The keys that it has appended to.
     appended: BTreeSet<Key>,
+    pub(in crate::machine) reply_bytes_max: usize,
+    /// What its further ranges may remove.
+    removable: Removable,
 }
 
 /// A value that the next append of the same write replaces is only copied. So it counts for less.
@@ -176,8 +180,8 @@ impl RunningBatch<'_> {
     /// Counts bytes of a result. Returns an error if the reply becomes too large.
     pub(in crate::machine) fn add_reply_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         self.reply_bytes += bytes;
-        if self.reply_bytes > REPLY_BYTES_MAX {
-            return Err(Error::invalid(format!("the batch reads more than {REPLY_BYTES_MAX} bytes: split it")));
+        if self.reply_bytes > self.reply_bytes_max {
+            return Err(Error::invalid(format!("the batch reads more than {} bytes: split it", self.reply_bytes_max)));
         }
         Ok(())
     }
@@ -193,6 +197,8 @@ impl Applier<'_> {
             recorded_bytes: self.recorder.bytes,
             stored_bytes: 0,
             appended: BTreeSet::new(),
+            reply_bytes_max: if self.has_bounds() { REPLY_BYTES_MAX } else { small_limits::REPLY_BYTES_MAX },
+            removable: self.removable_at_once(),
         }
     }
 
@@ -309,8 +315,9 @@ impl Applier<'_> {
     fn append(&mut self, batch: &mut RunningBatch, key: &Key, value: &Bytes) -> Result<OpResult, Failure> {
         let existing = self.existing_plain(batch.target, key)?;
         let present = existing.record.as_ref().map(|record| &record.value[..]).unwrap_or_default();
-        if present.len() + value.len() > FORMER_VALUE_BYTES_MAX {
-            return Err(cannot("append to", key, "would exceed the maximum size of a value").into());
+        let max = if self.has_bounds() { VALUE_BYTES_MAX } else { FORMER_VALUE_BYTES_MAX };
+        if present.len() + value.len() > max {
+            return Err(cannot("append to", key, &format!("would exceed the maximum size of {max} bytes")).into());
         }
         if !batch.appended.insert(key.clone()) {
             batch.stored_bytes = batch.stored_bytes.saturating_sub(present.len() - present.len() / COPIES_PER_STORE);
@@ -327,9 +334,12 @@ impl Applier<'_> {
         range: &KeyRange,
         return_keys: bool,
     ) -> Result<OpResult, Failure> {
-        let found = self.find_range(batch.target, range, return_keys)?;
+        let found = self.find_range(batch.target, range, return_keys, batch.removable)?;
         if found.more {
-            return Err(too_many_keys().into());
+            return Err(self.removable_at_once().exceeded().into());
+        }
+        if self.has_bounds() {
+            batch.removable = batch.removable.without(&found);
         }
         let keys = if return_keys { found.live_keys() } else { Vec::new() };
         let affected = self.remove_found(batch.target, found, batch.version)?;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::machine::fields::put_count;
 use crate::name::Key;
 
 /// The command has an id.
@@ -75,10 +76,8 @@ impl<'a> CommandWriter<'a> {
         }
     }
 
-    /// Writes a count of at most 65,535 items.
     pub(super) fn count(&mut self, count: usize) {
-        let count = u16::try_from(count).expect("validated: few enough items");
-        self.bytes(&count.to_le_bytes());
+        put_count(count, |bytes| self.bytes(bytes));
     }
 
     pub(super) fn key(&mut self, key: &Key) {

@@ -18,7 +18,10 @@ use bytes::{BufMut, Bytes};
 use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
 use crate::knobs::Knob;
-use crate::limits::{DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, EMPTYINGS_KEPT_MAX, REPLY_BYTES_MAX};
+use crate::limits::{
+    DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, DELETE_STEP_BYTES_MAX, DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX,
+    REPLY_BYTES_MAX,
+};
 use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
 use crate::machine::feed::RecentKind;
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
@@ -27,6 +30,7 @@ use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::typed::{Reply, Write};
+use crate::small_limits;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -85,6 +89,8 @@ pub(super) struct FoundRecords {
     records: Vec<FoundRecord>,
     /// The length of the prefix that the store has in front of the user's keys.
     prefix_len: usize,
+    /// The size of the keys and values that were read.
+    bytes: usize,
     /// Whether the range has more records.
     pub(super) more: bool,
 }
@@ -104,16 +110,46 @@ impl FoundRecords {
     }
 }
 
-/// Returns the error for a range that has more keys than one command may remove.
-pub(super) fn too_many_keys() -> Error {
-    Error::invalid(format!(
-        "the range has more than {DELETE_RANGE_KEYS_MAX} keys or {} MiB, too much to delete atomically: delete it in \
-         steps",
-        DELETE_RANGE_BYTES_MAX >> 20
-    ))
+/// The most that a range delete removes.
+#[derive(Clone, Copy)]
+pub(super) struct Removable {
+    keys: usize,
+    /// The size of the keys and values.
+    bytes: usize,
+    /// The size of the keys, if they are returned.
+    returned_bytes: usize,
+}
+
+impl Removable {
+    /// In one step, and before format 17 also at once.
+    const STEP: Removable = Removable {
+        keys: DELETE_STEP_KEYS_MAX,
+        bytes: DELETE_STEP_BYTES_MAX,
+        returned_bytes: small_limits::REPLY_BYTES_MAX,
+    };
+    const AT_ONCE: Removable =
+        Removable { keys: DELETE_RANGE_KEYS_MAX, bytes: DELETE_RANGE_BYTES_MAX, returned_bytes: REPLY_BYTES_MAX };
+
+    pub(super) fn without(self, found: &FoundRecords) -> Removable {
+        let (keys, bytes) = (self.keys.saturating_sub(found.records.len()), self.bytes.saturating_sub(found.bytes));
+        Removable { keys, bytes, ..self }
+    }
+
+    /// Returns the error for a range that has more.
+    pub(super) fn exceeded(self) -> Error {
+        Error::invalid(format!(
+            "the range has more than {} keys or {} MiB, too much to delete atomically: delete it in steps",
+            self.keys,
+            self.bytes >> 20
+        ))
+    }
 }
 
 impl Applier<'_> {
+    pub(super) fn removable_at_once(&self) -> Removable {
+        if self.has_bounds() { Removable::AT_ONCE } else { Removable::STEP }
+    }
+
     pub(super) fn delete_range(
         &mut self,
         name: &BucketName,
@@ -127,9 +163,10 @@ impl Applier<'_> {
         {
             return self.empty_bucket(&target);
         }
-        let found = self.find_range(&target, range, return_keys)?;
+        let max = if in_steps { Removable::STEP } else { self.removable_at_once() };
+        let found = self.find_range(&target, range, return_keys, max)?;
         if found.more && !in_steps {
-            return Err(too_many_keys().into());
+            return Err(max.exceeded().into());
         }
         let keys = if return_keys { found.live_keys() } else { Vec::new() };
         let more = found.more;
@@ -143,6 +180,7 @@ impl Applier<'_> {
         target: &TargetBucket,
         range: &KeyRange,
         return_keys: bool,
+        max: Removable,
     ) -> Result<FoundRecords, StoreError> {
         let (start, end) = target.data.range(range);
         let prefix_len = target.data.len();
@@ -150,14 +188,14 @@ impl Applier<'_> {
         if start >= end {
             return Ok(found);
         }
-        let (mut bytes, mut key_bytes, mut failed) = (0, 0, None);
+        let (mut key_bytes, mut failed) = (0, None);
         self.scan(&start, &end, false, &mut |store_key, value| {
             // The prefix does not count, because its length differs between replicas.
-            bytes += store_key.len() - prefix_len + value.len();
+            found.bytes += store_key.len() - prefix_len + value.len();
             key_bytes += store_key.len() - prefix_len;
-            let is_full = found.records.len() >= DELETE_RANGE_KEYS_MAX
-                || bytes > DELETE_RANGE_BYTES_MAX
-                || (return_keys && key_bytes > REPLY_BYTES_MAX);
+            let is_full = found.records.len() >= max.keys
+                || found.bytes > max.bytes
+                || (return_keys && key_bytes > max.returned_bytes);
             if is_full && !found.records.is_empty() {
                 found.more = true;
                 return ControlFlow::Break(());

@@ -7,13 +7,8 @@
 use bytes::Bytes;
 
 use crate::codec::{Codec, Cursor, DecodeError, Tagged, tagged};
-use crate::error::Error;
-use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::operation::typed::Write;
-
-/// The largest of these writes. An entry has room for it with all headers.
-const BYTES_MAX: usize = ENTRY_BYTES_MAX - 1_024;
 
 pub(super) const EDITS: u8 = 6;
 pub(super) const LOAD: u8 = 7;
@@ -44,11 +39,4 @@ pub(super) fn encode(write: &Write, out: &mut CommandWriter) {
 
 pub(super) fn decode(input: &mut Cursor) -> Result<Write, DecodeError> {
     Write::from_tagged(Bytes::take(input, 0)?)
-}
-
-pub(super) fn check_size(write: &Write) -> Result<(), Error> {
-    match write.tagged_len() {
-        0..=BYTES_MAX => Ok(()),
-        bytes => Err(Error::invalid(format!("the write has {bytes} bytes; the maximum is {BYTES_MAX}"))),
-    }
 }

@@ -6,9 +6,10 @@ use crate::codec::Codec;
 use crate::limits::FORMER_VALUE_BYTES_MAX;
 use crate::machine::history::Step;
 use crate::machine::writes::batch_op::came_with_ranges;
+use crate::machine::writes::extent::Extent;
+use crate::operation::WriteId;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Write};
-use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
     FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES,
@@ -31,22 +32,19 @@ impl Command {
 }
 
 impl Write {
+    fn format(&self) -> u16 {
+        let of_size = match Extent::of(self) {
+            extent if extent.is_large(self) => FORMAT_WITH_BOUNDS,
+            extent if extent.largest_value > FORMER_VALUE_BYTES_MAX => FORMAT_WITH_KEYSPACES,
+            _ => FORMAT_OLDEST,
+        };
+        self.format_of_kind().max(of_size)
+    }
+
     /// A new write needs a new format: members of the former version cannot read it. So this has no
     /// default arm.
-    fn format(&self) -> u16 {
-        let has_large_values = match self {
-            Write::Put { value, condition, .. } => is_large(value) || condition.iter().any(compares_large),
-            Write::Delete { condition, .. } | Write::Expire { condition, .. } => condition.iter().any(compares_large),
-            Write::Batch { ops } => ops.iter().any(sets_large),
-            Write::Txn { compare, success, failure } => {
-                compare.iter().any(|(_, condition)| compares_large(condition))
-                    || success.iter().chain(failure).any(sets_large)
-            }
-            Write::Transaction(transaction) => has_large(transaction),
-            _ => false,
-        };
+    fn format_of_kind(&self) -> u16 {
         match self {
-            _ if has_large_values => FORMAT_WITH_KEYSPACES,
             Write::System(write) => write.format_needed(),
             Write::SetFunctions { .. } => FORMAT_WITH_BOUNDS,
             Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
@@ -96,29 +94,4 @@ impl SystemWrite {
 
 fn replays_keyspace(steps: &Bytes) -> bool {
     Vec::<Step>::from_bytes(steps.clone()).is_ok_and(|steps| steps.iter().any(Step::needs_keyspaces))
-}
-
-fn is_large(value: &Bytes) -> bool {
-    value.len() > FORMER_VALUE_BYTES_MAX
-}
-
-fn compares_large(condition: &Condition) -> bool {
-    matches!(condition, Condition::ValueIs(value) if is_large(value))
-}
-
-fn sets_large(op: &BatchOp) -> bool {
-    matches!(op, BatchOp::Put { value, .. } | BatchOp::Replace { value, .. } | BatchOp::Append { value, .. } if is_large(value))
-}
-
-fn has_large(Transaction { compare, success, failure }: &Transaction) -> bool {
-    let in_comparison = |comparison: &Comparison| match comparison {
-        Comparison::Key { condition, .. } => compares_large(condition),
-        Comparison::Range { operand, .. } => matches!(operand, Operand::Value(value) if is_large(value)),
-    };
-    let in_op = |op: &TransactionOp| match op {
-        TransactionOp::Op(op) => sets_large(op),
-        TransactionOp::Transaction(nested) => has_large(nested),
-        _ => false,
-    };
-    compare.iter().any(in_comparison) || success.iter().chain(failure).any(in_op)
 }

@@ -25,6 +25,7 @@ mod delete;
 mod delete_range;
 mod expire;
 mod extended;
+mod extent;
 mod format;
 mod history;
 mod keys_read;
@@ -46,6 +47,7 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
+use crate::machine::writes::extent::Extent;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::operation::{BatchOp, WriteId};
@@ -230,7 +232,7 @@ impl Command {
                 Err(Error::invalid("a request to open a session cannot have an idempotency key"))
             }
             Write::System(_) if self.id.is_some() => Err(Error::invalid("the system group has no sessions")),
-            write => write.validate().and_then(|()| extended::check_size(write)),
+            write => write.validate().and_then(|()| limits::check_size(self)),
         }
     }
 }
@@ -281,6 +283,15 @@ impl Command {
     pub(crate) fn deletes_ranges(&self) -> bool {
         matches!(self.write, Write::DeleteRange { .. })
             || self.write.any_op(|op| matches!(op, BatchOp::DeleteRange { .. }))
+    }
+
+    /// Returns whether the command may take long to apply.
+    #[doc(hidden)]
+    pub fn may_take_long(&self) -> bool {
+        match &self.write {
+            Write::DeleteRange { .. } | Write::Keyspace(KeyspaceWrite::Revoke { .. }) => true,
+            write => Extent::of(write).may_take_long(),
+        }
     }
 }
 

@@ -9,7 +9,6 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
-use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::applier::{Applier, NewValue, Outcome, StoredValue};
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
@@ -52,9 +51,6 @@ pub(super) fn decode(input: &mut Cursor, flags: Flags) -> Result<Write, DecodeEr
 pub(super) fn validate(value: &Bytes, ttl_ms: Option<u64>, condition: Option<&Condition>) -> Result<(), Error> {
     check_ttl(ttl_ms)?;
     check_value(value)?;
-    if matches!(condition, Some(Condition::ValueIs(other)) if value.len() + other.len() > BATCH_BYTES_MAX) {
-        return Err(Error::invalid(format!("the value and its condition have more than {BATCH_BYTES_MAX} bytes")));
-    }
     condition::validate(condition)
 }
 

@@ -12,7 +12,6 @@ use crate::machine::applier::{Applier, Failure, NewValue, Outcome};
 use crate::machine::history::{Beginning, History, Kind, Mark, Position, Step};
 use crate::machine::record::{Bucket, ValueHeader, ValueRecord};
 use crate::machine::writes::history::check_keep;
-use crate::machine::writes::limits::check_value;
 use crate::name::{BucketName, Key};
 use crate::operation::keyspace::Lease;
 use crate::operation::typed::Reply;
@@ -70,7 +69,7 @@ impl Applier<'_> {
             Step::Key { key, value, expiry_ms, version, lineage } => {
                 let is_first = last.version < history.first_change && (Version(1)..=last.version).contains(&version);
                 ensure(is_first, "a key is out of order")?;
-                check_value(&value)?;
+                self.check_value(&value)?;
                 let header = ValueHeader {
                     version,
                     expiry_ms: expiry_ms.map(|ms| self.clock_of_wall(ms)),
@@ -83,7 +82,7 @@ impl Applier<'_> {
             }
             Step::Change { key, value, expiry_ms, version, time_ms, kind } => {
                 ensure(last < Position::end_of(version) && version < id, "a change is out of order")?;
-                check_value(&value)?;
+                self.check_value(&value)?;
                 self.recorder.replayed_ms = Some(self.clock_of_wall(time_ms).min(self.machine.clock_ms()));
                 let record = ValueRecord::plain(version, expiry_ms.map(|ms| self.clock_of_wall(ms)), value);
                 let lease = if kind == Kind::Put { std::mem::take(lease) } else { 0 };

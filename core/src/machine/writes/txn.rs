@@ -1,7 +1,7 @@
 //! `Txn`: compares keys, then does one of two lists of operations, all or nothing.
 //!
 //! ```text
-//! command  count u16 | count x (key length u16 | key | condition) | the operations of success, of failure: each as a batch
+//! command  count | count x (key length u16 | key | condition) | the operations of success, of failure: each as a batch
 //! reply    succeeded u8 | version u64 | results, as of a batch
 //! ```
 
@@ -11,7 +11,7 @@ use crate::codec::{Cursor, DecodeError};
 use crate::limits::BATCH_OPS_MAX;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::Conditional;
-use crate::machine::fields::take_key;
+use crate::machine::fields::{take_count, take_key};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch, condition};
 use crate::name::{BucketName, Key};
@@ -38,12 +38,7 @@ pub(super) fn decode(input: &mut Cursor) -> Result<Write, DecodeError> {
 }
 
 fn decode_compare(input: &mut Cursor) -> Result<Vec<(Key, Condition)>, DecodeError> {
-    let count = usize::from(input.u16()?);
-    // A comparison has at least 4 bytes. A count that the remaining bytes cannot hold is refused
-    // before anything is allocated for it.
-    if count > BATCH_OPS_MAX || count * 4 > input.remaining() {
-        return Err(DecodeError("a transaction of a bad length"));
-    }
+    let count = take_count(input, BATCH_OPS_MAX, 4)?;
     (0..count).map(|_| Ok((take_key(input)?, condition::decode(input)?))).collect()
 }
 

@@ -94,6 +94,10 @@ impl Replica {
     /// not tell which versions the writes have.
     fn writes_between(&self, after: LogIndex, last: LogIndex) -> Option<u64> {
         let entries = self.raft.entries(LogIndex(after.0 + 1), last);
+        // Nor does a piece tell what its write is.
+        if entries.iter().any(|entry| EntryCommands::new(entry.data.clone()).is_ok_and(|it| it.piece.is_some())) {
+            return None;
+        }
         let mut writes = entries.len() as u64;
         for command in entries.into_iter().flat_map(|entry| EntryCommands::readable(entry.data)) {
             // A write that administers a bucket can skip versions, unless it only creates or drops one.

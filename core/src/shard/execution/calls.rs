@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::Purpose;
+use super::executors::WRITE_TOO_LARGE;
 use super::sessions::{NoId, Scope};
 use crate::error::Error;
 use crate::executor::message::Content;
@@ -22,13 +23,16 @@ use crate::operation::typed::{Command, Reply, Write};
 use crate::output::Output;
 use crate::placement::group_of;
 use crate::shard::Shard;
+use crate::small_limits;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick, Version};
-use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_RENAMES};
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_RENAMES};
 
 /// A write without an effect. No call has its reply, which is [`Reply::Done`].
 const SETTLE: Write = Write::SkipVersions { last: Version(0) };
 /// An attempt without an answer is in doubt after this time, because a message may be lost.
 const DOUBT_AFTER_MS: u64 = 5_000;
+/// A large attempt gets the time that it takes at this rate in addition.
+const SLOW_BYTES_PER_MS: usize = 4 << 10;
 
 pub(in crate::shard) enum Work {
     Task(Task),
@@ -141,13 +145,16 @@ impl Shard {
 
     pub(in crate::shard) fn accept_call(&mut self, id: RequestId, deadline_ms: u64, work: Work) -> Result<(), Error> {
         let (group, bytes) = (group_of(work.bucket(), self.config.groups), work.bytes());
-        let calls = &mut self.execution.calls;
         if !self.replicas.contains_key(&group) {
             return Err(Error::NotReady(format!("group {group} is not on shard {}", self.config.shard)));
         }
         if bytes > TASK_BYTES_MAX {
             return Err(Error::invalid(format!("the commands have {bytes} bytes; the maximum is {TASK_BYTES_MAX}")));
         }
+        if bytes > small_limits::TASK_BYTES_MAX && self.cluster_format() < FORMAT_WITH_BOUNDS {
+            return Err(self.lack_of(FORMAT_WITH_BOUNDS, WRITE_TOO_LARGE));
+        }
+        let calls = &mut self.execution.calls;
         if calls.len() >= REQUESTS_PENDING_MAX || calls.bytes + bytes > TASKS_PENDING_BYTES_MAX {
             self.requests_refused += 1;
             return Err(Error::Overloaded(format!("{} commands with {} bytes are waiting", calls.len(), calls.bytes)));
@@ -176,7 +183,7 @@ impl Shard {
         out: &mut Vec<Output>,
     ) -> Result<Option<Awaits>, Error> {
         let Call { group, deadline_ms, .. } = *call;
-        let until_ms = deadline_ms.min(now.mono_ms + DOUBT_AFTER_MS);
+        let until_ms = deadline_ms.min(now.mono_ms + DOUBT_AFTER_MS + (call.bytes / SLOW_BYTES_PER_MS) as u64);
         if now.mono_ms >= deadline_ms {
             return Err(if call.id.is_some() { Error::DeadlineExceeded } else { Error::NoLeader });
         }

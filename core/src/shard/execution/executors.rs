@@ -27,7 +27,7 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
 const FENCE_MS_MAX: u64 = 6_000;
@@ -48,6 +48,9 @@ const WOKEN_MS_MAX: u64 = 10;
 const BALANCED_COMMIT_MS_MAX: u64 = 4;
 
 const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
+const VALUE_TOO_LARGE: &str = "a value can have at most 1 MiB until all members are upgraded";
+pub(super) const WRITE_TOO_LARGE: &str =
+    "a write can have at most 4,096 keys and 2 MiB, and a value 1.5 MiB, until all members are upgraded";
 
 type Ran = Vec<(Queued, Outcome)>;
 
@@ -210,7 +213,7 @@ impl Shard {
             let Step::Ready(tasks, index) = &mut executor.step else { continue };
             let group = group_of(&name.bucket, self.config.groups);
             let Some(replica) = self.replicas.get(&group) else { continue };
-            *index = index.or_else(|| replica.index_of_accepted_writes());
+            *index = index.or_else(|| replica.index_of_accepted_writes(&name.bucket));
             let has_fence = executor.fence_until_ms.is_some() && name.term == Some(replica.raft.term());
             if has_fence && index.is_none_or(|index| replica.applied_index() < index) {
                 continue;
@@ -306,7 +309,7 @@ impl Shard {
     }
 
     /// Returns the error of a write that needs a format. Clients repeat it if the format may come.
-    fn lack_of(&self, format: u16, why: &str) -> Error {
+    pub(super) fn lack_of(&self, format: u16, why: &str) -> Error {
         let may_come = self.cluster_format() < format && !self.is_format_held_back(format);
         if may_come { Error::NotReady(why.to_owned()) } else { Error::invalid(why) }
     }
@@ -323,11 +326,13 @@ impl Shard {
         let command = Command { bucket: name.bucket.clone(), id: None, write };
         let group = command.group(self.config.groups);
         command.validate()?;
-        // This error makes the tasks run again one by one, so that only the one with that value fails.
-        if command.format() == FORMAT_WITH_KEYSPACES && !self.is_readable_by_all(&command) {
-            return Err(
-                self.lack_of(FORMAT_WITH_KEYSPACES, "a value can have at most 1 MiB until all members are upgraded")
-            );
+        // This error makes the tasks run again one by one, so that only the one with that size fails.
+        if !self.is_readable_by_all(&command) {
+            match command.format() {
+                FORMAT_WITH_KEYSPACES => return Err(self.lack_of(FORMAT_WITH_KEYSPACES, VALUE_TOO_LARGE)),
+                FORMAT_WITH_BOUNDS => return Err(self.lack_of(FORMAT_WITH_BOUNDS, WRITE_TOO_LARGE)),
+                _ => {}
+            }
         }
         if name.term.is_none() {
             if has_scanned {
@@ -345,10 +350,8 @@ impl Shard {
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
         replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
         let id = self.request_for(Purpose::Executor(name.clone()), deadline_ms, Stage::Here);
-        self.with_replica(now, group, out, |replica, _| match stamp_ms {
-            Some(stamp_ms) => replica.write_admitted_at(stamp_ms, &command, &receipts, Waiter::Local(id)),
-            None => replica.write_admitted(&command, &receipts, Waiter::Local(id)),
-        });
+        let write = (&command, &receipts[..], Waiter::Local(id));
+        self.with_replica(now, group, out, |replica, turn| replica.write_admitted(write, stamp_ms, turn));
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod crashes;
 mod divergent_data;
 mod history;
 mod inline;
+mod large_writes;
 mod lost_states;
 mod persists;
 mod scans;

@@ -3,11 +3,11 @@
 use super::*;
 use crate::error::Error;
 use crate::limits::{
-    KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, VALUE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN,
-    VIEWS_MAX,
+    KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX,
 };
 use crate::name::KeyRange;
 use crate::operation::{Entry, Page, ReadOp, Reply};
+use crate::small_limits::VALUE_BYTES_MAX;
 use crate::types::ViewId;
 
 impl StorageWorker<MemoryStore> {

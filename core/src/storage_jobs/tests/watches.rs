@@ -1,6 +1,7 @@
 //! Watches of buckets without history.
 
 use super::*;
+use crate::limits::CHANGES_APPLIED_BYTES_MAX;
 use crate::name::KeyRange;
 use crate::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply};
 use crate::types::Version;
@@ -17,7 +18,7 @@ fn changes_that_are_too_large_to_keep_end_only_the_watches_that_want_them() {
     };
     worker.run(StorageJob::Read { group: GROUP, reads: vec![watch(3), watch(9)], now_ms: 0, clock_ms: 0 });
 
-    let ops = vec![BatchOp::Append { key: key("large"), value: Bytes::new() }; 100];
+    let ops = vec![BatchOp::Append { key: key("large"), value: Bytes::new() }; (CHANGES_APPLIED_BYTES_MAX >> 20) + 1];
     let done = worker.run(apply_job(2, &[Command { bucket: name("b"), id: None, write: Write::Batch { ops } }]));
     let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
     let forgotten = Reply::ChangesForgotten { first: Version(4) };

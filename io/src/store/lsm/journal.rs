@@ -36,7 +36,7 @@ const END: u8 = 3;
 const CLEAR: u8 = 4;
 const TRAILER: [u8; 4] = *b"FJL\x03";
 /// Far above the largest value of the store. A larger length is damage.
-const STORED_VALUE_BYTES_MAX: usize = 64 << 20;
+const STORED_VALUE_BYTES_MAX: usize = 256 << 20;
 
 /// Checks that the journals in the store's `directory` are complete, and truncates the newest one
 /// after its last complete batch. Returns how many non-zero bytes were removed.

@@ -9,6 +9,7 @@
 //! | [`buffer`] | the changes in memory |
 //! | [`cache`] | the values that were read |
 //! | [`gaps`] | the ranges of deleted keys that scans skip |
+//! | [`large_values`] | the parts of very large values |
 //! | [`view`] | reads of one state, from any thread |
 //! | [`tree`] | the tables on disk, and views of them |
 //! | [`open`] | creates and opens the files |
@@ -38,6 +39,7 @@ mod gaps;
 mod garbage;
 mod hidden_api;
 mod journal;
+mod large_values;
 mod layout;
 mod manifest;
 mod open;
@@ -68,6 +70,7 @@ use disk_budget::DiskBudget;
 use flush::Flush;
 use gaps::Gaps;
 pub(crate) use journal::{cut_behind_damage, cut_broken_tail};
+use large_values::{LargeValues, Records, is_reserved, is_stub};
 pub(crate) use layout::is_own;
 pub(crate) use open::remove_leftovers;
 use tree::Tree;
@@ -141,6 +144,8 @@ pub struct LsmStore {
     /// The number of flushes that must end before the last persist is complete.
     flushes_awaited: u8,
     learned: Arc<Learned>,
+    /// The first write loads them.
+    large_values: Option<LargeValues>,
     /// The number of batches so far.
     batch: u64,
     waits_for_disk: Cell<u64>,
@@ -189,6 +194,7 @@ impl LsmStore {
             flush: None,
             flushes_awaited: 0,
             learned: Arc::new(Learned { values: ValueCache::new(options.value_cache_bytes), gaps: Gaps::default() }),
+            large_values: None,
             batch: 0,
             waits_for_disk: Cell::new(0),
         }
@@ -197,6 +203,12 @@ impl LsmStore {
     /// Returns the approximate memory of this handle's changes that are in no table yet.
     pub fn buffered_bytes(&self) -> usize {
         self.buffer.bytes() + self.flush.as_ref().map_or(0, |flush| flush.buffer().bytes())
+    }
+
+    fn record_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.tree.budget().note_use();
+        let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
+        self.learned.values.get(key, self.batch).or_else(buffered)
     }
 
     /// Begins to flush the buffer, unless it is empty. Waits for the previous flush first.
@@ -246,16 +258,24 @@ impl LsmStore {
     }
 }
 
+impl Records for LsmStore {
+    fn scan_stored(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.tree.budget().note_use();
+        let layers = Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()));
+        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+    }
+}
+
 impl Read for LsmStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(known) = self.get_from_memory(key) {
-            return Ok(known);
+        if let Some(known) = self.record_in_memory(key) {
+            return self.whole(key, known);
         }
         let began = Instant::now();
         let value = self.tree.latest().get(key)?;
         self.waits_for_disk.update(|waits| waits + u64::from(began.elapsed() >= DISK_WAIT_MIN));
         self.learned.values.insert(key, value.clone(), self.batch);
-        Ok(value)
+        self.whole(key, value)
     }
 
     fn scan(
@@ -269,15 +289,11 @@ impl Read for LsmStore {
     }
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.tree.budget().note_use();
-        let layers = Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()));
-        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+        self.scan_whole(start, end, reverse, visit)
     }
 
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.tree.budget().note_use();
-        let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
-        self.learned.values.get(key, self.batch).or_else(buffered)
+        self.record_in_memory(key).filter(|known| !known.as_deref().is_some_and(is_stub))
     }
 }
 
@@ -294,11 +310,15 @@ impl Store for LsmStore {
         }
     }
 
-    fn write(&mut self, writes: WriteSet) -> Result<(), StoreError> {
+    fn write(&mut self, mut writes: WriteSet) -> Result<(), StoreError> {
         self.poll()?;
-        if let Some(key) = writes.changes.keys().find(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
+        if let Some(key) =
+            writes.changes.keys().find(|key| key.is_empty() || key.len() > KEY_BYTES_MAX || is_reserved(key))
+        {
             return Err(StoreError::Failed(format!("a key of {} bytes cannot be kept", key.len())));
         }
+        let large_values = self.large_values.take().map_or_else(|| LargeValues::load(self), Ok)?;
+        self.large_values.insert(large_values).split(&mut writes);
         self.written_bytes += BATCH_BYTES;
         self.batch += 1;
         self.learned.gaps.note(&writes, self.batch);
@@ -325,6 +345,10 @@ impl Store for LsmStore {
 
     fn writes_at_once(&self) -> bool {
         self.flush.is_none() || !self.is_half_full()
+    }
+
+    fn is_congested(&mut self) -> Result<bool, StoreError> {
+        self.poll().map(|()| !self.writes_at_once())
     }
 
     fn waits_for_disk(&self) -> u64 {

@@ -10,6 +10,7 @@ use super::buffer::{Buffer, Layered};
 use super::cache::ValueCache;
 use super::flush::Frozen;
 use super::gaps::Gaps;
+use super::large_values::{Records, is_stub};
 use super::tree::TreeView;
 use crate::store::scan_copies;
 
@@ -30,19 +31,37 @@ pub struct LsmView {
 }
 
 impl LsmView {
+    fn record_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.tree.note_use();
+        self.learned.values.get(key, self.batch).or_else(|| {
+            let change = self.buffer.get(key).or_else(|| self.flushing()?.get(key))?;
+            // The cache is faster than a buffer, and still has the value after the flush.
+            self.learned.values.insert(key, change.clone(), self.batch);
+            Some(change)
+        })
+    }
+
     fn flushing(&self) -> Option<&Buffer> {
         self.flushing.as_deref().map(Frozen::buffer)
     }
 }
 
+impl Records for LsmView {
+    fn scan_stored(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.tree.note_use();
+        let layers = Layered(Some(&self.buffer), Layered(self.flushing(), self.tree.reader()));
+        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+    }
+}
+
 impl Read for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(known) = self.get_from_memory(key) {
-            return Ok(known);
+        if let Some(known) = self.record_in_memory(key) {
+            return self.whole(key, known);
         }
         let value = self.tree.reader().get(key)?;
         self.learned.values.insert(key, value.clone(), self.batch);
-        Ok(value)
+        self.whole(key, value)
     }
 
     fn scan(
@@ -56,18 +75,10 @@ impl Read for LsmView {
     }
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.tree.note_use();
-        let layers = Layered(Some(&self.buffer), Layered(self.flushing(), self.tree.reader()));
-        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+        self.scan_whole(start, end, reverse, visit)
     }
 
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.tree.note_use();
-        self.learned.values.get(key, self.batch).or_else(|| {
-            let change = self.buffer.get(key).or_else(|| self.flushing()?.get(key))?;
-            // The cache is faster than a buffer, and still has the value after the flush.
-            self.learned.values.insert(key, change.clone(), self.batch);
-            Some(change)
-        })
+        self.record_in_memory(key).filter(|known| !known.as_deref().is_some_and(is_stub))
     }
 }

@@ -42,7 +42,7 @@ pub struct DeleteArgs {
     all: bool,
     /// Delete a range of any size, some thousand keys at a time
     ///
-    /// Without it, all keys of the range are deleted at once, or none. Such a range can have 10,000
+    /// Without it, all keys of the range are deleted at once, or none. Such a range can have 250,000
     /// keys. With it, other clients see the range while a part of it is gone.
     #[arg(long, conflicts_with_all = ["all", "if_version"], help_heading = "Many keys at once")]
     in_steps: bool,

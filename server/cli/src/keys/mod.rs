@@ -288,7 +288,7 @@ fn stdin() -> Result<Bytes, Failure> {
     })?;
     if value.len() as u64 > STDIN_BYTES_MAX {
         let what = format!("the value on stdin has more than {STDIN_BYTES_MAX} bytes");
-        return Err(Failure::usage(&what, "a value can have at most 1.5 MiB", "drey set KEY VALUE"));
+        return Err(Failure::usage(&what, "a value can have at most 16 MiB", "drey set KEY VALUE"));
     }
     Ok(Bytes::from(value))
 }

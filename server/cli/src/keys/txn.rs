@@ -16,7 +16,7 @@ use crate::{Context, Exit, Failure};
 
 /// The longest input that is read. It is longer than the cluster's limit, because base64 and
 /// escapes add to the length.
-const STDIN_BYTES_MAX: u64 = 8 * BATCH_BYTES_MAX as u64;
+const STDIN_BYTES_MAX: u64 = 2 * BATCH_BYTES_MAX as u64;
 
 /// The help of `drey txn`, below its options.
 pub(crate) const EXAMPLES: &str = r#"Examples:

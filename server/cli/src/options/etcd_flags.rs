@@ -29,11 +29,7 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "drey create --help",
     ),
     (&["force-new-cluster"], "--recover continues alone after the loss of the majority", "drey start --recover"),
-    (
-        &["max-request-bytes", "max-txn-ops", "max-concurrent-streams"],
-        "requests have etcd's default limits; --max-request-size and --max-calls-per-client set drey's own",
-        "drey reference limits",
-    ),
+    (&["max-concurrent-streams"], "--max-calls-per-client limits the calls of a connection", "drey reference limits"),
     (
         &["logger", "log-outputs", "log-rotation-", "enable-log-rotation"],
         "drey logs to stderr, as --log-level and --log-format say",

@@ -7,6 +7,7 @@
 
 pub(crate) mod address;
 mod etcd_flags;
+pub(crate) mod etcd_limits;
 pub(crate) mod failover;
 mod other_systems;
 pub(crate) mod parse;

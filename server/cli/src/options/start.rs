@@ -19,7 +19,7 @@ use crate::config::{Origin, Origins};
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), args = super::failover::options())]
+#[command(arg = memory_option(), arg = max_script_time_option(), args = super::failover::options(), args = super::etcd_limits::options())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]

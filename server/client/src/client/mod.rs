@@ -23,6 +23,7 @@ use crate::sessions::{HasRequestId, Sessions};
 use crate::tls::Connector;
 use crate::transport::Stubs;
 use crate::{Bucket, Code, Error};
+use prost::Message;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -287,7 +288,7 @@ impl Client {
         send: impl Fn(Stubs, tonic::Request<Request>) -> Sent,
     ) -> Result<Response, Error>
     where
-        Request: Clone + HasRequestId,
+        Request: Clone + Message + HasRequestId,
         Sent: Future<Output = Result<tonic::Response<Response>, Status>>,
     {
         if request.id().is_some() {
@@ -339,10 +340,14 @@ impl Client {
         send: impl Fn(Stubs, tonic::Request<Request>) -> Sent,
     ) -> Result<Response, Error>
     where
-        Request: Clone,
+        Request: Clone + Message,
         Sent: Future<Output = Result<tonic::Response<Response>, Status>>,
     {
-        self.attempts(kind, bucket, |stubs, timeout| {
+        /// The rate at which a node takes a request of very many small operations.
+        const SLOW_BYTES_PER_MS: usize = 1 << 10;
+        let mut call = self.begin(kind, bucket);
+        call.extra_ms = (request.encoded_len() / SLOW_BYTES_PER_MS) as u64;
+        self.attempts_of(call, bucket.is_some(), |stubs, timeout| {
             let mut request = self.request(request.clone());
             request.set_timeout(timeout);
             let (is_eager, is_repeatable) = (self.shared.pipeline == Some(true), kind != Kind::Write);
@@ -352,5 +357,6 @@ impl Client {
             send(stubs, request)
         })
         .await
+        .map(|answered| answered.answer)
     }
 }

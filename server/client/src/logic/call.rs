@@ -78,6 +78,10 @@ pub struct Call {
     pub(super) kind: Kind,
     pub(super) bucket_hash: Option<u64>,
     pub(super) deadline_ms: u64,
+    /// What each attempt gets in addition to the policy's time, because the request is large.
+    pub(crate) extra_ms: u64,
+    /// The number of attempts that have timed out.
+    pub(super) timeouts: u32,
     /// The earliest time of the next attempt.
     pub(super) resume_ms: u64,
     /// The number of pauses so far.
@@ -109,6 +113,8 @@ impl Call {
             kind,
             bucket_hash,
             deadline_ms,
+            extra_ms: 0,
+            timeouts: 0,
             resume_ms: 0,
             waits: 0,
             tried: 0,

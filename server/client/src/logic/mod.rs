@@ -49,7 +49,8 @@ use routes::Routes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
     /// The time limit of one attempt of a read, or of a write with an id. Other writes get all the
-    /// remaining time, because they cannot be retried after a timeout.
+    /// remaining time, because they cannot be retried after a timeout. A large request gets more, and
+    /// after two timeouts, the limit grows up to four times.
     pub attempt_timeout_ms: u64,
     /// The pause before the first retry. Each further pause is twice as long.
     pub backoff_base_ms: u64,
@@ -169,7 +170,9 @@ impl Router {
         let timeout_ms = match call.kind {
             Kind::Write => left_ms,
             Kind::Read | Kind::LocalRead | Kind::Watch | Kind::RepeatableWrite => {
-                left_ms.min(self.policy.attempt_timeout_ms)
+                // If several nodes take too long, the work or the reply may be large.
+                let factor = 1 << call.timeouts.saturating_sub(1).min(2);
+                left_ms.min(self.policy.attempt_timeout_ms.saturating_mul(factor).saturating_add(call.extra_ms))
             }
         };
         Step::Send { endpoint, timeout_ms }
@@ -183,6 +186,7 @@ impl Router {
         };
         self.record_outcome(now_ms, call, endpoint, outcome);
         call.maybe_applied |= call.kind == Kind::RepeatableWrite && may_be_applied(outcome);
+        call.timeouts += u32::from(outcome == Outcome::TimedOut && call.kind != Kind::Watch);
         let code = match (outcome, call.kind) {
             (Outcome::Answered, _) => return Verdict::Done,
             (Outcome::NotSent, _) => Code::Unreachable,

@@ -44,6 +44,7 @@ use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::store::StoreError;
 use drey_service::Overlay;
 use drey_service::collections::Failure;
+use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::overlay::Unread;
 use rustc_hash::FxHashMap;
 
@@ -55,6 +56,9 @@ pub(crate) use options::{integer, is};
 pub(crate) use server::time;
 pub(crate) use unsupported::refuse_unknown;
 pub(crate) use wait::Wait;
+
+/// The most arguments of a command that is not about keys, or that can block.
+const SMALL_ARGUMENTS_MAX: usize = 16 << 10;
 
 /// The version of Redis with the same commands. Clients use it to decide which commands they send.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
@@ -312,6 +316,17 @@ impl Command {
             && let Some(refusal) = unsupported::find(self.name.as_bytes(), arguments)
         {
             return Err(refusal);
+        }
+        // These run on the thread of their connection, or keep their arguments while they wait.
+        let size = || arguments.iter().map(Bytes::len).sum::<usize>();
+        let is_large = arguments.len() > SMALL_ARGUMENTS_MAX || size() > USUAL_BYTES_MAX;
+        if is_large && (matches!(self.action, Action::Session) || self.can_block()) {
+            return Err(Refusal::limit(format_args!(
+                "{} has {} arguments with {} bytes; the maximum is {SMALL_ARGUMENTS_MAX} with {USUAL_BYTES_MAX} bytes",
+                self.name,
+                arguments.len(),
+                size()
+            )));
         }
         let has_enough = match self.takes_more {
             true => arguments.len() >= self.required,

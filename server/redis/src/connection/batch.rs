@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use drey_core::internal::{Command as CoreCommand, Entry, Reply, Write};
+use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
@@ -146,6 +147,7 @@ async fn read(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error
     let found = match <[Key; 1]>::try_from(wanted) {
         Ok([key]) => kv::find(call, ReadMode::Linearizable, bucket.clone(), key).await.map(|entry| vec![entry]),
         Err(keys) if keys.is_empty() => Ok(Vec::new()),
+        Err(keys) if keys.len() > GET_MANY_KEYS_MAX => return Ok(None),
         Err(keys) => kv::get_many(call, ReadMode::Linearizable, bucket.clone(), keys).await,
     };
     let found = match found {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::internal::small_limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::WriteId;
 use drey_core::system::Permission;

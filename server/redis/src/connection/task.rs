@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
+use drey_core::internal::small_limits;
+use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_io::Extension;
-use drey_service::internal::script_time_limit;
+use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
@@ -32,20 +34,21 @@ pub(super) fn timeout_ms(call: &Call) -> u64 {
 
 /// Runs commands atomically: see [`super::batch::run_atomically`].
 pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
-    let (mut program, sources) = prepare(call, batch).await?;
+    let (program, sources) = prepare(call, batch).await?;
     let refusals = program.lines.iter().map(|line| line.refusal.clone().map(Refusal::of_text).map(Value::Error));
     if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
         return Ok(Some(refusals));
     }
-    let report = complete(call, batch, &mut program, sources, None).await?;
+    let (count, is_transaction) = (program.lines.len(), program.is_transaction);
+    let report = complete(call, batch, program, sources, None).await?;
     if report.has_watched_changed {
         return Ok(None);
     }
     if let Some(limit) = report.limit {
         return Err(Refusal::of_text(limit).of_transaction());
     }
-    let fewest = if program.is_transaction { program.lines.len() } else { 1 };
-    if !(fewest..=program.lines.len()).contains(&report.replies.len()) {
+    let fewest = if is_transaction { count } else { 1 };
+    if !(fewest..=count).contains(&report.replies.len()) {
         return Err(unreadable());
     }
     let value = |Reply { encoded, published, published_to_shards }| {
@@ -62,8 +65,8 @@ pub(crate) async fn attempt(
     waited: Option<Wait>,
     is_poll: bool,
 ) -> Result<Attempt, Error> {
-    let mut program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
-    let Report { wait, mut replies, .. } = complete(call, batch, &mut program, Vec::new(), Some(waiter)).await?;
+    let program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
+    let Report { wait, mut replies, .. } = complete(call, batch, program, Vec::new(), Some(waiter)).await?;
     match (wait, replies.pop()) {
         (Some(wait), _) => Ok(Attempt::Blocked(wait)),
         (None, Some(reply)) => Ok(Attempt::Done(Value::Encoded(reply.encoded))),
@@ -85,36 +88,59 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
         is_resp3: batch.protocol == Protocol::Resp3,
         read_denial: denial(Permission::Read),
         write_denial: denial(Permission::Write),
-        reply_bytes_max: call.reserve_task_reply(0).await?,
+        reply_bytes_max: call.reserve_task_reply(expected_reply_bytes(call, batch)).await?,
         script_time_limit_ms: Some(script_time_limit(call.client()).as_millis() as u64),
+        write_bytes_max: Some(call.client().limits().call_request_bytes.max())
+            .filter(|max| *max < BATCH_BYTES_MAX as u64),
         ..Program::default()
     };
     Ok((program, sources))
+}
+
+/// Returns the size that the reply to a very large batch probably has. Each attempt in vain sends all of it again.
+fn expected_reply_bytes(call: &Call, batch: Batch<'_>) -> usize {
+    match batch.invocations.len() {
+        ..=small_limits::BATCH_OPS_MAX => 0,
+        commands => (commands * 2 * Value::FRAME_BYTES).min(call.client().limits().call_reply_bytes.max() as usize),
+    }
 }
 
 /// Sends a program until its executor has its scripts, and its reply has room.
 async fn complete(
     call: &Call,
     batch: Batch<'_>,
-    program: &mut Program,
+    program: Program,
     mut sources: Vec<Bytes>,
     waiter: Option<Waiter>,
 ) -> Result<Report, Error> {
+    // A large program waits for its turn before it is copied.
+    if program.lines.len() > small_limits::BATCH_OPS_MAX
+        || program.lines.iter().flat_map(|line| &line.arguments).map(Bytes::len).sum::<usize>() > USUAL_BYTES_MAX
+    {
+        Box::pin(call.reserve_items(program.encoded_len(), program.lines.len())).await?;
+    }
+    let uses_bucket = program.read_denial.is_none() || !program.watched.is_empty();
+    let (mut encoded, mut reply_bytes_max) = (Bytes::from(program.encode_to_vec()), program.reply_bytes_max);
+    drop(program);
     let report = loop {
-        let report = send(call, batch, program, waiter).await?;
+        let report = send(call, batch, encoded.clone(), uses_bucket, waiter).await?;
+        let mut changes = Program::default();
         if report.lacks_source && !sources.is_empty() {
             sources.sort_unstable();
             sources.dedup();
-            program.sources = std::mem::take(&mut sources);
-        } else if report.excess_reply_bytes > program.reply_bytes_max {
+            changes.sources = std::mem::take(&mut sources);
+        } else if report.excess_reply_bytes > reply_bytes_max {
             let needed = report.excess_reply_bytes as usize;
-            program.reply_bytes_max = match report.uses_collections {
+            reply_bytes_max = match report.uses_collections {
                 true => call.reserve_collection_reply(needed).await?,
                 false => call.reserve_task_reply(needed).await?,
             };
+            changes.reply_bytes_max = reply_bytes_max;
         } else {
             break report;
         }
+        // In protobuf, a later field replaces an earlier one.
+        encoded = [&encoded, &changes.encode_to_vec()[..]].concat().into();
     };
     if report.was_denied {
         // The replies have the error already. This adds it to the audit log.
@@ -145,9 +171,14 @@ fn line_of(
     Ok(line)
 }
 
-async fn send(call: &Call, batch: Batch<'_>, program: &Program, waiter: Option<Waiter>) -> Result<Report, Error> {
-    let encoded = Bytes::from(program.encode_to_vec());
-    let report = if program.read_denial.is_none() || !program.watched.is_empty() {
+async fn send(
+    call: &Call,
+    batch: Batch<'_>,
+    encoded: Bytes,
+    uses_bucket: bool,
+    waiter: Option<Waiter>,
+) -> Result<Report, Error> {
+    let report = if uses_bucket {
         let first_key = batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok());
         call.execute(batch.bucket, first_key, encoded, waiter).await?
     } else {

@@ -8,6 +8,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::{Error, Version};
 use drey_service::Client;
 use drey_service::budgets::{Held, Resource};
+use drey_service::internal::USUAL_BYTES_MAX;
 
 use super::request::ARGUMENT_BYTES;
 use super::subscriptions;
@@ -17,6 +18,9 @@ use crate::value::Value;
 
 /// Commands and watched keys each hold no memory of the node's budget until they take this much.
 const FREE_BYTES_MAX: usize = 32 << 10;
+
+/// The maximum size of the watched keys.
+const WATCHED_BYTES_MAX: usize = 2 << 20;
 
 /// The memory of queued commands or of watched keys, which a client can keep as long as it likes.
 #[derive(Debug, Default)]
@@ -28,12 +32,9 @@ struct Memory {
 impl Memory {
     /// Makes room for these strings, and for the copy of them that `EXEC` sends.
     fn add<'a>(&mut self, client: &Client, strings: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Error> {
-        let bytes = strings.into_iter().map(|string| 2 * string.len() + ARGUMENT_BYTES).sum();
-        self.bytes += bytes;
-        match &mut self.held {
-            Some(held) => held.grow(bytes)?,
-            None if self.bytes > FREE_BYTES_MAX => self.held = Some(client.hold(Resource::HeldBytes, self.bytes)?),
-            None => {}
+        self.bytes += strings.into_iter().map(|string| 2 * string.len() + ARGUMENT_BYTES).sum::<usize>();
+        if self.bytes > FREE_BYTES_MAX {
+            self.held.get_or_insert_with(|| client.hold_nothing(Resource::HeldBytes)).grow_to(self.bytes)?;
         }
         Ok(())
     }
@@ -54,6 +55,10 @@ impl Transaction {
     pub(crate) fn queue(&mut self, client: &Client, invocation: Invocation<'_>) -> Result<Value, Refusal> {
         let queued = self.try_queue(client, invocation);
         self.is_broken |= queued.is_err();
+        if self.is_broken {
+            // None of them will run.
+            (self.commands, self.memory) = Default::default();
+        }
         queued.map(|()| Value::Simple("QUEUED"))
     }
 
@@ -80,9 +85,11 @@ impl Transaction {
             )));
         }
         self.bytes += arguments.iter().map(|argument| argument.len() + size_of::<Bytes>()).sum::<usize>();
-        if self.commands.len() >= BATCH_OPS_MAX || self.bytes > 2 * BATCH_BYTES_MAX {
+        let bytes_max = (client.limits().call_request_bytes.max() as usize).max(USUAL_BYTES_MAX);
+        if self.commands.len() >= BATCH_OPS_MAX || self.bytes > bytes_max {
             return Err(Refusal::error(format_args!(
-                "the transaction is too large: the maximum is {BATCH_OPS_MAX} commands and {BATCH_BYTES_MAX} bytes"
+                "the transaction is too large: the maximum is {BATCH_OPS_MAX} commands and {} bytes",
+                bytes_max.min(BATCH_BYTES_MAX)
             )));
         }
         self.memory.add(client, arguments)?;
@@ -149,7 +156,7 @@ impl Watched {
                 self.keys.push((key, version));
             }
         }
-        if self.bytes > BATCH_BYTES_MAX { Err(too_many_watched()) } else { Watched::check_count(self.keys.len()) }
+        if self.bytes > WATCHED_BYTES_MAX { Err(too_many_watched()) } else { Watched::check_count(self.keys.len()) }
     }
 
     /// Fails if the watched keys are in another bucket.
@@ -165,6 +172,6 @@ impl Watched {
 
 fn too_many_watched() -> Refusal {
     Refusal::limit(format_args!(
-        "more than {GET_MANY_KEYS_MAX} keys or {BATCH_BYTES_MAX} bytes are watched: none is now"
+        "more than {GET_MANY_KEYS_MAX} keys or {WATCHED_BYTES_MAX} bytes are watched: none is now"
     ))
 }

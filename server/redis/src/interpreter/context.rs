@@ -24,6 +24,10 @@ pub(crate) struct Context {
     pub bucket: BucketName,
     pub script_time_limit: Duration,
     pub published: Published,
+    /// The operator's limit for the writes of a command, a script or a transaction.
+    pub(super) write_bytes_max: Option<usize>,
+    /// What the earlier commands of a pipeline have written.
+    pub(super) earlier_bytes: usize,
     /// Whether the first write of the current transaction, script or command has taken something.
     pub(super) begins_by_taking: Option<bool>,
     pub(super) read_denial: Option<String>,
@@ -38,6 +42,8 @@ impl Default for Context {
             bucket: BucketName::DEFAULT,
             script_time_limit: SCRIPT_TIME_DEFAULT,
             published: Published::default(),
+            write_bytes_max: None,
+            earlier_bytes: 0,
             begins_by_taking: None,
             read_denial: None,
             write_denial: None,
@@ -67,6 +73,12 @@ impl Context {
         let reply = command.run(arguments, view);
         if view.writes() != writes {
             self.begins_by_taking.get_or_insert_with(|| command.takes());
+            if let Some(max) = self.write_bytes_max.filter(|max| view.pending_bytes() > self.earlier_bytes + max) {
+                return Err(Refusal::limit(format_args!(
+                    "the request writes more than {max} bytes: see --max-request-size and --memory"
+                ))
+                .into());
+            }
         }
         if !command.is_write()
             && reply.is_ok()

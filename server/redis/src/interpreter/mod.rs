@@ -41,7 +41,7 @@ pub(crate) use time_limit::extra_time;
 
 /// The maximum size of the values in a view while commands run on it. It is more than one write may
 /// have, because later commands may delete some.
-const PENDING_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
+const PENDING_BYTES_MAX: usize = BATCH_BYTES_MAX + BATCH_BYTES_MAX / 8;
 /// After this time, the rest of a pipeline waits for a later round.
 const PIPELINE_MAX: Duration = Duration::from_millis(10);
 /// The time limit of a command, and of a transaction. That of a transaction grows with that of scripts.
@@ -63,10 +63,12 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
         owner: task.owner,
         bucket: task.bucket.clone(),
         script_time_limit: program.script_time_limit(),
+        write_bytes_max: program.write_bytes_max.map(|max| max as usize),
         read_denial: program.read_denial.take(),
         write_denial: program.write_denial.take(),
         ..Context::default()
     };
+    context.write_bytes_max.into_iter().for_each(|max| view.limit_edits(max));
     let began = Instant::now();
     match run(&program, &commands, &sources, &mut context, view, began) {
         // Such a task has no effects, and must not take its time again.
@@ -139,6 +141,7 @@ fn run(
         }
         if !program.is_transaction {
             is_worker &= context.begins_by_taking.take().unwrap_or(true);
+            context.earlier_bytes = view.pending_bytes();
         }
         if program.may_block
             && let Some(report) = keep_waiting(program, command, &reply, view)

@@ -42,6 +42,9 @@ pub(crate) struct Program {
     /// The `--max-script-time` of the client's node. An earlier version sends none, and ignores it.
     #[prost(uint64, optional, tag = "12")]
     pub script_time_limit_ms: Option<u64>,
+    /// The `--max-request-size` of that node, if it is less than any write may have.
+    #[prost(uint64, optional, tag = "13")]
+    pub write_bytes_max: Option<u64>,
 }
 
 impl Program {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::Error;
+use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
 use drey_io::{ClientId, mailbox, runtime};
 use tokio::sync::Notify;
@@ -15,7 +16,7 @@ use super::Budgets;
 use super::budget::Permit;
 use super::counts::{CALLS_GUARANTEED, CALLS_PER_LEASE, Counts, add};
 use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, PipelineGuard, Reserved, Waiting};
-use super::reserve::{Purpose, Scope, refuse, refuse_at, take, within};
+use super::reserve::{Purpose, Scope, USUAL_BYTES_MAX, refuse, refuse_at, take, within};
 use super::settings::Limits;
 use super::shares::{Held, Resource, Tenant};
 use super::turns::Slice;
@@ -249,8 +250,10 @@ impl Client {
     /// Raises the size to reserve for later replies, because a reply needed this much. Returns the
     /// size, rounded up because the sizes of values vary.
     pub(crate) fn expect_reply(&self, bytes: usize) -> usize {
-        let bytes = bytes.next_power_of_two().min(REPLY_BYTES_MAX).max(bytes);
-        self.reply_bytes.set(self.reply_bytes.get().max(bytes));
+        let usual = small_limits::REPLY_BYTES_MAX;
+        let bytes = bytes.next_power_of_two().min(if bytes <= usual { usual } else { REPLY_BYTES_MAX }).max(bytes);
+        // With more, the small reads that follow would wait for each other.
+        self.reply_bytes.set(self.reply_bytes.get().max(bytes.min(usual)));
         bytes
     }
 
@@ -264,13 +267,17 @@ impl Client {
 
     /// Reserves memory for a reply. Waits for it for at most the remaining time of the call.
     pub(crate) async fn reserve_reply(&self, bytes: usize, left_ms: &mut u64) -> Result<Reserved, Error> {
-        self.reserve(Purpose::Reply, bytes as u64, bytes as u64, left_ms).await
+        let (own, common) = self.parts(Purpose::Reply, bytes);
+        self.reserve(Purpose::Reply, own, common, left_ms).await
     }
 
     /// Reserves the memory that a finished reply needs in addition to its reservation. Small
     /// replies need none. This does not wait, because the waiting replies would hold the memory
     /// that the others need.
     pub(crate) fn cover_reply(&self, bytes: usize, reserved: &mut Option<Reserved>) -> Result<(), Error> {
+        if bytes > USUAL_BYTES_MAX {
+            return self.cover_assembled(bytes, reserved);
+        }
         let has = reserved.as_ref().map_or(0, Reserved::bytes);
         let lack = bytes.saturating_sub(has);
         if lack <= SMALL_REPLY_BYTES_MAX || self.free_reply_bytes.get() + lack <= FREE_REPLY_BYTES_MAX {
@@ -319,7 +326,33 @@ impl Client {
 
     /// Reserves memory for a request that is about to arrive, if it is available now.
     pub fn try_reserve_request(&self, bytes: usize) -> Option<Reserved> {
-        self.try_reserve(Purpose::Request, bytes as u64, bytes as u64).ok()
+        let (own, common) = self.parts(Purpose::Request, bytes);
+        self.try_reserve(Purpose::Request, own, common).ok()
+    }
+
+    /// Returns the reservation for a request that has turned out to need `bytes`. It has `arrived` so far.
+    #[doc(hidden)]
+    pub async fn reserve_longer_request(
+        &self,
+        reserved: Option<Reserved>,
+        (arrived, bytes): (usize, usize),
+        left_ms: u64,
+    ) -> Result<Reserved, Error> {
+        let (own, common) = self.parts(Purpose::Request, bytes);
+        let reserved = match reserved {
+            Some(reserved) if reserved.own.amount() >= own && reserved.common.amount() >= common => {
+                return Ok(reserved);
+            }
+            reserved => reserved,
+        };
+        if let Some(reserved) = self.try_reserve_request(bytes) {
+            return Ok(reserved);
+        }
+        // Requests that waited while they held memory could wait for each other.
+        let mut buffer = self.hold_nothing(Resource::BufferBytes);
+        buffer.grow_to(arrived)?;
+        drop(reserved);
+        Box::pin(self.reserve_unread_request(bytes, left_ms)).await
     }
 
     /// Reserves memory for a request that is about to arrive, and waits for it for at most
@@ -342,7 +375,8 @@ impl Client {
     /// Like [`Client::reserve_request`], for a request that stays in its socket while it waits. Any
     /// number of these can wait.
     pub async fn reserve_unread_request(&self, bytes: usize, mut left_ms: u64) -> Result<Reserved, Error> {
-        self.reserve(Purpose::Request, bytes as u64, bytes as u64, &mut left_ms).await
+        let (own, common) = self.parts(Purpose::Request, bytes);
+        self.reserve(Purpose::Request, own, common, &mut left_ms).await
     }
 
     /// Counts the rest of a request, about this many bytes, as data that the client must still
@@ -359,6 +393,12 @@ impl Client {
         let queued = self.take_shared(|share| &share.writes, &self.budgets.writes, request.own.amount(), left_ms).await;
         let limit = &self.limits().write_queue_bytes;
         queued.ok_or_else(|| refuse(limit, "bytes of large writes are in progress", "write less at a time"))
+    }
+
+    /// Admits an oversized write or task, which takes about so much memory. It delays no smaller one.
+    pub(crate) async fn queue_oversized(&self, bytes: usize, left_ms: &mut u64) -> Result<Permit, Error> {
+        let queued = self.take_shared(|share| &share.oversized, &self.budgets.oversized, bytes as u64, left_ms).await;
+        queued.ok_or_else(|| Error::Overloaded("other very large writes are in progress: try again later".to_owned()))
     }
 
     /// Admits a write of an identity that is too small for [`Client::queue_write`].

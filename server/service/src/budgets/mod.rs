@@ -19,8 +19,9 @@
 pub mod budget;
 pub mod client;
 mod counts;
+pub(crate) mod etcd_limits;
 pub mod in_transit;
-mod reserve;
+pub(crate) mod reserve;
 pub(crate) mod script_time;
 pub mod settings;
 mod shares;
@@ -32,7 +33,7 @@ mod unfinished;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
@@ -42,6 +43,8 @@ use drey_io::runtime;
 
 use budget::{Budget, Limit};
 use counts::Counts;
+use etcd_limits::EtcdLimits;
+pub(crate) use reserve::USUAL_BYTES_MAX;
 use script_time::SCRIPT_TIME_DEFAULT;
 use settings::Limits;
 pub(crate) use shares::Tenant;
@@ -77,6 +80,8 @@ pub struct Budgets {
     /// Large writes in progress. All writes of a group go through one log in order, so this limits
     /// how much data a small write has to wait for.
     pub(crate) writes: Budget,
+    /// Oversized writes and tasks in progress. They take several times their size on each member.
+    oversized: Budget,
     /// The number of calls that clients have leased.
     pub(crate) calls: AtomicU64,
     /// Large tasks that wait or run, and their limit.
@@ -88,6 +93,7 @@ pub struct Budgets {
     shares: Mutex<BTreeMap<Tenant, Weak<Share>>>,
     clients: Mutex<Clients>,
     script_time_limit_ms: AtomicU64,
+    etcd_limits: OnceLock<EtcdLimits>,
     checked_ms: AtomicU64,
     closed: AtomicU64,
 }
@@ -145,6 +151,7 @@ impl Budgets {
             requests: Budget::of_bytes(0),
             replies: Budget::of_bytes(0),
             writes: Budget::of_bytes(0),
+            oversized: Budget::of_bytes(memory.oversized_bytes()),
             calls: AtomicU64::new(0),
             tasks: Budget::of_bytes(task_bytes),
             task_bytes: Limit::new("task_bytes", "--memory", task_bytes),
@@ -154,6 +161,7 @@ impl Budgets {
             shares: Mutex::default(),
             clients: Mutex::default(),
             script_time_limit_ms: AtomicU64::new(SCRIPT_TIME_DEFAULT.as_millis() as u64),
+            etcd_limits: OnceLock::new(),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),
         };

@@ -17,6 +17,15 @@ use super::shares::{Share, Tenant};
 /// How long a call waits for memory before the node looks for stalled clients that hold it.
 const STALLED_CHECK_AFTER: Duration = Duration::from_secs(1);
 
+/// A larger request or reply is *oversized*: it may exceed its budgets.
+pub const USUAL_BYTES_MAX: usize = 4 << 20;
+
+/// Returns how much of a budget an amount takes. An oversized one leaves a third to others, so a budget
+/// has one such amount above its size at a time.
+pub(super) fn part_of(budget_bytes: u64, amount: u64) -> u64 {
+    if amount > USUAL_BYTES_MAX as u64 { amount.min(budget_bytes / 3 * 2) } else { amount }
+}
+
 /// The purpose of memory that is reserved.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
@@ -44,6 +53,16 @@ impl Client {
             (Purpose::Reply, Scope::Identity) => &share.replies,
             (Purpose::Reply, Scope::Node) => &self.budgets.replies,
         })
+    }
+
+    /// Returns how much of the client's budget and of the others a request or a reply takes.
+    pub(super) fn parts(&self, purpose: Purpose, bytes: usize) -> (u64, u64) {
+        let limits = self.limits();
+        let (own, common) = match purpose {
+            Purpose::Request => (&limits.client_request_bytes, &limits.request_bytes),
+            Purpose::Reply => (&limits.client_reply_bytes, &limits.reply_bytes),
+        };
+        (part_of(own.max(), bytes as u64), part_of(common.max(), bytes as u64))
     }
 
     /// Takes `own` bytes from the client's budget, and `common` bytes from the others, if they are

@@ -6,8 +6,8 @@ use drey_io::internal::MemoryPlan;
 use super::budget::Limit;
 use crate::text::size;
 
-/// The maximum size of a request, in any protocol.
-pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of a request, in any protocol. It has room for the largest write, also in JSON.
+pub const REQUEST_BYTES_MAX: usize = drey_core::limits::COMMAND_BYTES_MAX;
 
 /// The limits for clients.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -31,12 +31,13 @@ pub struct Settings {
     /// Maximum memory for requests per client connection
     #[arg(long, env = "DREY_MAX_REQUEST_MEMORY_PER_CLIENT", value_name = "BYTES", default_value = "64MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_request_memory_per_client: u64,
-    /// Maximum size of a request; cannot exceed 4MiB
-    #[arg(long, env = "DREY_MAX_REQUEST_SIZE", value_name = "BYTES", default_value = "4MiB", value_parser = size::parse, hide_env_values = true)]
+    /// Maximum size of a request; cannot exceed 96MiB, or an eighth of --memory
+    #[arg(long, env = "DREY_MAX_REQUEST_SIZE", value_name = "BYTES", default_value = "96MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_request_size: u64,
     /// Maximum total size of large writes in progress
     ///
-    /// Further large writes wait. With a lower value, small writes are faster beside large ones.
+    /// Further large writes wait. With a lower value, small writes are faster beside large ones. Requests above
+    /// 4MiB have a queue of their own.
     #[arg(long, env = "DREY_MAX_WRITE_QUEUE", value_name = "BYTES", default_value = "4MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_write_queue: u64,
     /// Maximum memory for replies that clients have not received yet
@@ -45,9 +46,10 @@ pub struct Settings {
     /// Maximum memory for replies per client connection
     #[arg(long, env = "DREY_MAX_REPLY_MEMORY_PER_CLIENT", value_name = "BYTES", default_value = "64MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_reply_memory_per_client: u64,
-    /// Maximum size of the reply to a read; cannot exceed 3MiB. Redis commands on collections may return
-    /// five times as much
-    #[arg(long, env = "DREY_MAX_REPLY_SIZE", value_name = "BYTES", default_value = "3MiB", value_parser = size::parse, hide_env_values = true)]
+    /// Maximum size of the reply to a read; cannot exceed 64MiB, or an eighth of --memory
+    ///
+    /// Redis commands on collections may return an eighth more, and five times as much up to 15MiB.
+    #[arg(long, env = "DREY_MAX_REPLY_SIZE", value_name = "BYTES", default_value = "64MiB", value_parser = size::parse, hide_env_values = true)]
     pub max_reply_size: u64,
     #[expect(rustdoc::bare_urls, reason = "the help shows it as well")]
     /// Web pages that may call the node from a browser, such as https://example.com; * allows all
@@ -70,11 +72,11 @@ impl Default for Settings {
             max_watches_per_client: 1_024,
             max_request_memory: 256 << 20,
             max_request_memory_per_client: 64 << 20,
-            max_request_size: 4 << 20,
+            max_request_size: REQUEST_BYTES_MAX as u64,
             max_write_queue: 4 << 20,
             max_reply_memory: 256 << 20,
             max_reply_memory_per_client: 64 << 20,
-            max_reply_size: 3 << 20,
+            max_reply_size: 64 << 20,
             cors_origins: Vec::new(),
         }
     }
@@ -169,6 +171,8 @@ impl Limits {
             (&self.calls, memory.calls()),
             (&self.request_bytes, memory.request_bytes()),
             (&self.client_request_bytes, memory.request_bytes()),
+            (&self.call_request_bytes, memory.message_size()),
+            (&self.call_reply_bytes, memory.message_size()),
             (&self.reply_bytes, memory.reply_bytes()),
             (&self.client_reply_bytes, memory.reply_bytes()),
         ];

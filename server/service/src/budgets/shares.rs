@@ -131,6 +131,7 @@ pub(super) struct Share {
     pub writes: Budget,
     /// The writes that are too small for these queues. Thousands of them would fill those of a group.
     pub medium_writes: Budget,
+    pub(super) oversized: Budget,
     pub scans: Budget,
     pub leased_calls: AtomicU64,
     pub usage: Usage,
@@ -142,16 +143,17 @@ impl Share {
     pub(super) fn new(tenant: Tenant, budgets: Arc<Budgets>) -> Share {
         let share = Share {
             tenant,
-            budgets,
             requests: Budget::of_bytes(0),
             replies: Budget::of_bytes(0),
             tasks: Budget::of_bytes(0),
             writes: Budget::of_bytes(0),
             medium_writes: Budget::of_bytes(0),
+            oversized: Budget::of_bytes(budgets.memory.oversized_bytes()),
             scans: Budget::of_count(tenant.share_of(VIEWS_MAX as u64)),
             leased_calls: AtomicU64::new(0),
             usage: Usage::default(),
             checked_ms: AtomicU64::new(0),
+            budgets,
         };
         share.resize();
         share
@@ -224,6 +226,14 @@ impl Held {
         self.share.add(self.resource, amount as u64)?;
         self.amount += amount as u64;
         Ok(())
+    }
+
+    /// Like [`Held::grow`], up to the size of one request or transaction. That may be oversized, and exceed
+    /// the limit.
+    #[doc(hidden)]
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
+        let part = super::reserve::part_of(self.share.budgets.limit_of(self.resource).max(), bytes as u64);
+        self.grow(part.saturating_sub(self.amount) as usize)
     }
 
     /// Holds this much less.

@@ -15,9 +15,13 @@ use drey_io::metrics::Watching;
 use drey_io::runtime;
 use futures_lite::{Stream, stream};
 
+use crate::budgets::USUAL_BYTES_MAX;
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Call};
+
+/// How long a watcher waits for the memory of a large write.
+const TURN_WAIT_MS: u64 = 60_000;
 
 /// Changes, and the part of the call that holds their memory until they are sent
 /// ([`Call::reply_part`]).
@@ -104,6 +108,13 @@ async fn read<B: Backend>(
         }
     })?;
     watching.changed(changes.changes.len());
+    // The watchers of a large write share its values, and take turns to encode them.
+    let bytes = changes.changes.iter().map(|change| change.size()).sum();
+    if bytes > USUAL_BYTES_MAX {
+        part.reply.take();
+        left_ms = TURN_WAIT_MS;
+        Box::pin(part.reserve_reply(bytes, &mut left_ms)).await?;
+    }
     Ok((changes, part))
 }
 

@@ -5,8 +5,9 @@ mod leases;
 mod pages;
 mod watch;
 
+use drey_core::internal::small_limits;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
-use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::BucketName;
 use drey_core::operation::keyspace::{Header, ImportState, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome};
 use drey_core::operation::{Branch, ReadMode, Transaction};
@@ -19,6 +20,9 @@ use drey_io::runtime;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Call, buckets, wrong_reply};
 pub use watch::{Batch, Watcher};
+
+/// The size of a result in a reply, without its entries.
+const RESULT_BYTES: usize = 32;
 
 /// The keyspace of callers that have none of their own.
 pub const DEFAULT_NAME: &str = "etcd";
@@ -85,7 +89,10 @@ impl Keyspace<'_> {
         if transaction.only_queries() {
             return Box::pin(self.read_transaction(mode, transaction)).await;
         }
-        for reply_bytes_max in [SMALL_REPLY_BYTES_MAX, REPLY_BYTES_MAX] {
+        // An attempt whose reply has no room is in vain.
+        let least = transaction.success.len().max(transaction.failure.len()) * RESULT_BYTES;
+        let sizes = [SMALL_REPLY_BYTES_MAX, small_limits::REPLY_BYTES_MAX, KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX];
+        for reply_bytes_max in sizes.into_iter().filter(|bytes| *bytes >= least) {
             let write = KeyspaceWrite::Transaction { transaction: transaction.clone(), reply_bytes_max };
             if let (header, Outcome::Branch(branch)) = self.write(write).await? {
                 self.check_growth(header.version);

@@ -30,10 +30,14 @@ pub(super) fn store(target: &Target) {
     for number in 0..LARGE_KEYS {
         write("KV/Txn", txn([put(format!("large/{number}"), 1 << 20, 0)]).encode_to_vec());
     }
-    let puts = |numbers: Range<usize>| nest(txn(numbers.map(|number| put(format!("small/{number}"), 1, LEASE))));
+    store_small(target, "small");
+}
+
+fn store_small(target: &Target, name: &str) {
+    let puts = |numbers: Range<usize>| nest(txn(numbers.map(|number| put(format!("{name}/{number}"), 1, LEASE))));
     for first in (0..SMALL_KEYS).step_by(1_000) {
         let lists = (first..first + 1_000).step_by(100).map(|first| puts(first..first + 100));
-        write("KV/Txn", txn(lists).encode_to_vec());
+        target.grpc(&path("KV/Txn"), &[txn(lists).encode_to_vec()], ALL).expect_served();
     }
 }
 
@@ -114,7 +118,7 @@ fn keys() -> Vec<Input> {
         call("KV/Range", "a filter that admits nothing", fruitless()),
         call("KV/Range", "an endless key", RangeRequest { key: endless().into(), ..Default::default() }),
         json("KV/Range", "/v3/kv/range", "nested lists", rest::nested("unknown")).refused("too many operations"),
-        json("KV/Range", "/v3/kv/range", "fewer nested lists", rest::nested("key")[..60_000].to_owned())
+        json("KV/Range", "/v3/kv/range", "fewer nested lists", rest::nested("key")[..15_000].to_owned())
             .refused("JSON"),
         call("KV/RangeStream", "everything", everything()),
         call(
@@ -123,8 +127,8 @@ fn keys() -> Vec<Input> {
             PutRequest { key: "new".into(), value: endless().into(), ..Default::default() },
         )
         .refused("too large"),
-        call("KV/DeleteRange", "many keys", delete("small")).refused("too large"),
-        call("KV/DeleteRange", "large values", delete("large")).refused("too large"),
+        call("KV/DeleteRange", "many keys", delete("gone")).after(|target| store_small(target, "gone")),
+        call("KV/DeleteRange", "large values", delete("large")).refused("too large").within(Cost::LARGEST_REPLY),
         call("KV/Compact", "the last revision", RevisionRequest { revision: i64::MAX }).refused("future revision"),
     ]
 }
@@ -196,7 +200,7 @@ fn locks() -> Vec<Input> {
         call("Lock/Lock", "an endless name", named(endless().into())).refused("too large"),
         call("Lock/Unlock", "an endless key", UnlockRequest { key: endless().into() }),
         call("Election/Campaign", "an endless value", QueueRequest { value: endless().into(), ..named("x".into()) })
-            .refused("maximum"),
+            .refused("too large"),
         call("Election/Proclaim", "an endless value", LeaderRequest { leader, value: endless().into() })
             .refused("too large"),
         call("Election/Leader", "large candidates", named("large".into())),

@@ -5,15 +5,16 @@ use std::iter::repeat_n;
 
 use bytes::Bytes;
 use drey_client::proto::{self, *};
-use drey_core::limits::{BATCH_OPS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use drey_core::internal::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::KEY_BYTES_MAX;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::{Input, Target, walk};
+use super::{Cost, Input, MIB, Target, walk};
 
 /// The keys `large/N` have 1 MiB each. Together, they are more than a call may hold.
 pub(super) const LARGE_KEYS: usize = 72;
-/// The keys `small/N` are more than a call may delete.
+/// The keys `small/N` have one byte each.
 pub(super) const SMALL_KEYS: usize = 17_000;
 /// The key `large/0` of the bucket with history has so many versions of 1 MiB.
 const VERSIONS: usize = 24;
@@ -52,19 +53,25 @@ pub(super) fn store(target: &Target) {
     };
     create(target.bucket.clone(), None);
     create(target.history_bucket(), Some(3_600_000));
-    for number in 0..LARGE_KEYS {
-        write(target, "Kv/Batch", batch(target, [put(format!("large/{number}"), filled(1 << 20))]));
-    }
-    for first in (0..SMALL_KEYS).step_by(1_000) {
-        let puts = (first..first + 1_000).map(|number| put(format!("small/{number}"), filled(1)));
-        write(target, "Kv/Batch", batch(target, puts));
-    }
+    store_large(target, "large");
+    store_small(target, "small");
     write(target, "Kv/Batch", batch(target, [put("growing".to_owned(), filled(900_000))]));
     for _ in 0..VERSIONS {
         let request = batch(target, [put("large/0".to_owned(), filled(1 << 20))]);
         write(target, "Kv/Batch", BatchRequest { bucket: target.history_bucket(), ..request });
     }
     write(target, "Kv/Load", load(target, "list", "list", vec![Element { strings: vec![filled(100)] }; 4_000]));
+}
+
+pub(super) fn store_large(target: &Target, name: &str) {
+    for number in 0..LARGE_KEYS {
+        write(target, "Kv/Batch", batch(target, [put(format!("{name}/{number}"), filled(1 << 20))]));
+    }
+}
+
+pub(super) fn store_small(target: &Target, name: &str) {
+    let puts = (0..SMALL_KEYS).map(|number| put(format!("{name}/{number}"), filled(1)));
+    write(target, "Kv/Batch", batch(target, puts));
 }
 
 fn write(target: &Target, method: &str, request: impl Message) {
@@ -159,12 +166,14 @@ fn reads() -> Vec<Input> {
         call("Kv/Get", "an endless bucket", |_| GetRequest { bucket: endless(), ..Default::default() })
             .refused("bucket"),
         call("Kv/GetMany", "large values", move |target| get_many(target.bucket.clone(), large_keys().collect()))
-            .refused("ask for fewer keys"),
+            .refused("ask for fewer keys")
+            .within(Cost::LARGEST_REPLY),
         call("Kv/GetMany", "one large value in the past", move |target| GetManyRequest {
             at_version: Some(current_version(target)),
             ..get_many(target.history_bucket(), vec!["large/0".into(); BATCH_OPS_MAX])
         })
-        .refused("ask for fewer keys"),
+        .refused("ask for fewer keys")
+        .within(Cost::LARGEST_REPLY),
         raw("drey.v1.Kv/GetMany", "empty keys", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
         call("Kv/Scan", "everything", scan),
         call("Kv/Scan", "all elements", move |target| ScanRequest { elements: true, limit: 0, ..scan(target) }),
@@ -203,7 +212,7 @@ fn reads() -> Vec<Input> {
             large_keys().take(LARGE_KEYS).map(|key| call(key).encode_to_vec()).collect()
         })
         // The replies that wait for the client may fill its own budget.
-        .within(super::Cost { peak_bytes: 160 * super::MIB, ..super::Cost::MAX }),
+        .within(Cost { peak_bytes: 160 * MIB, ..Cost::MAX }),
         raw("drey.v1.Kv/Pipeline", "empty operations", ALL, |_| vec![field(6, &field(2, b"").repeat(8_000)); 100]),
     ]
 }
@@ -234,7 +243,7 @@ fn writes() -> Vec<Input> {
     let empty_strings = |count| Element { strings: vec![Bytes::new(); count] };
     vec![
         call("Kv/Put", "the largest key and value", largest),
-        call("Kv/Put", "an endless value", move |target| PutRequest { value: endless().into(), ..largest(target) })
+        call("Kv/Put", "an endless value", move |target| PutRequest { value: filled(5 << 20), ..largest(target) })
             .refused("maximum"),
         call("Kv/Expire", "an endless time", |target| ExpireRequest {
             bucket: target.bucket.clone(),
@@ -250,8 +259,8 @@ fn writes() -> Vec<Input> {
             return_previous: true,
             id: None,
         }),
-        call("Kv/DeleteRange", "many keys", delete_range("small/")).refused("in steps"),
-        call("Kv/DeleteRange", "large values", delete_range("large/")).refused("in steps"),
+        call("Kv/DeleteRange", "many keys", delete_range("gone/")).after(|target| store_small(target, "gone")),
+        call("Kv/DeleteRange", "large values", delete_range("gone/")).after(|target| store_large(target, "gone")),
         call("Kv/OpenSession", "an endless bucket", |_| OpenSessionRequest { bucket: endless() }).refused("bucket"),
         raw("drey.v1.Kv/Load", "empty elements", ALL, |_| vec![field(2, &empty_elements(3))])
             .refused("elements and strings"),
@@ -269,10 +278,10 @@ fn batches() -> Vec<Input> {
     let range = |range| op::Op::DeleteRange(RangeOp { range: prefix(range), return_keys: true });
     let compare = |key| Compare { key, condition: Some(Condition::version_is(0)) };
     let txn = |target: &Target| TxnRequest { bucket: target.bucket.clone(), ..Default::default() };
-    let after_put = |op| [put("new".to_owned(), filled(1)), op];
     vec![
         call("Kv/Batch", "reads of large values", |target| batch(target, large_keys().map(op::Op::Get)))
-            .refused("split it"),
+            .refused("split it")
+            .within(Cost::LARGEST_REPLY),
         call("Kv/Batch", "times to live of large values", move |target| batch(target, large_keys().map(expire)))
             .refused("stores more than"),
         call("Kv/Batch", "times to live of one large value", move |target| {
@@ -283,8 +292,6 @@ fn batches() -> Vec<Input> {
             batch(target, repeat_n(append.clone(), BATCH_OPS_MAX))
         })
         .refused("stores more than"),
-        call("Kv/Batch", "a put before too large a range", move |target| batch(target, after_put(range("large/"))))
-            .refused("in steps"),
         call("Kv/Batch", "many ranges", move |target| batch(target, repeat_n(range("small/1"), BATCH_OPS_MAX)))
             .refused("ranges"),
         raw("drey.v1.Kv/Batch", "empty operations", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
@@ -298,7 +305,8 @@ fn batches() -> Vec<Input> {
             failure: ops([put("new".to_owned(), filled(1))].into_iter().chain(large_keys().take(99).map(op::Op::Get))),
             ..txn(target)
         })
-        .refused("split it"),
+        .refused("split it")
+        .within(Cost::LARGEST_REPLY),
     ]
 }
 

@@ -77,8 +77,9 @@ impl Drop for MeasuredNode {
 fn serve() -> ! {
     IS_COUNTING.store(true, Relaxed);
     std::thread::spawn(report_costs);
+    // With lower limits, less data reaches them. `.ci/acceptance/large-writes` has the highest.
     let options = "drey start --listen 127.0.0.1:0 --groups 1 --shards 1 --memory 1GiB --scrub-interval never \
-         --max-script-time 1m --data-dir";
+         --max-script-time 1m --max-request-size 4MiB --max-reply-size 3MiB --data-dir";
     let words = options.split(' ').map(Into::into).chain(std::env::var_os(DATA_DIR_VARIABLE));
     let Ok(cli) = cli::parse(words.collect()) else { panic!("the options are invalid") };
     let Command::Start(args) = &cli.command else { unreachable!("the command is `start`") };

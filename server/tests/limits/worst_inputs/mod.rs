@@ -39,6 +39,9 @@ impl Cost {
     pub(super) const MAX: Cost =
         Cost { peak_bytes: 64 * MIB, allocated_bytes: 1_024 * MIB, read_records: 200_000, read_bytes: 192 * MIB };
 
+    /// The cost of a call that builds the largest reply, or finds out that it needs more.
+    pub(super) const LARGEST_REPLY: Cost = Cost { peak_bytes: 80 * MIB, ..Cost::MAX };
+
     fn is_within(self, max: Cost) -> bool {
         self.peak_bytes <= max.peak_bytes
             && self.allocated_bytes <= max.allocated_bytes

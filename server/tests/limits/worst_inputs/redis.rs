@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use super::Input;
 use super::target::{Outcome, Target};
+use super::{Cost, Input, MIB};
 
 /// The stored data. A `large` collection is above the limit of a reply. Those named `few` are made
 /// again for each input that changes one.
@@ -47,19 +47,19 @@ const FEW: [&str; 8] = [
 /// Inputs with a part of their error, which is empty if they are served. See [`expand`].
 const ON_KEYS: &[(&str, &str)] = &[
     ("GET bits:sparse", "at once"),
-    ("SET value:few x^1600000", "the value has"),
+    ("SET value:few x^4000000", ""),
     ("SET value:few x^1500000 GET*7000", ""),
     ("GETDEL bits:sparse", "at once"),
     ("GETEX value:few EX 9999999999", "100 years"),
     ("GETSET value:few x^1500000", ""),
     ("MGET value:1*4000", "the"),
     ("MGET bits:sparse*4000", "too large"),
-    ("MSET new:#,x^1000*3000", "the"),
-    ("MSETNX new:#,x^1000*3000", "the"),
+    ("MSET new:#,x^1000*3000", ""),
+    ("MSETNX new:#,x^1000*3000", ""),
     ("SETNX x^5000 a", "the key has"),
     ("SETEX value:few 9999999999 a", "100 years"),
-    ("PSETEX value:few 1 x^1600000", "the value has"),
-    ("APPEND value:1 x^1000000", "exceeds"),
+    ("PSETEX value:few 1 x^4000000", ""),
+    ("APPEND value:few x^3000000", ""),
     ("STRLEN bits:sparse", ""),
     ("GETRANGE bits:sparse 0 -1", "at once"),
     ("SUBSTR bits:sparse 0 -1", "at once"),
@@ -70,7 +70,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("DECRBY x^5000 1", "the key has"),
     ("INCRBYFLOAT bits:sparse 1", "at once"),
     ("DEL value:few*2000 list:few", ""),
-    ("DEL none:#*7000 value:1", "the"),
+    ("DEL none:#*7000 value:few", ""),
     ("DELETE value:few*2000", ""),
     ("UNLINK value:few*2000", ""),
     ("EXISTS value:1*7000 value:#*18", ""),
@@ -97,7 +97,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("PFCOUNT sketch*7000", ""),
     ("PFMERGE sketch*7000", ""),
     // Hashes.
-    ("HSET hash:few #,x^1000*3000", "writes more than"),
+    ("HSET hash:few #,x^1000*3000", ""),
     ("HMSET hash:few a,b*3500", ""),
     ("HEXPIRE hash:few 1000 FIELDS 7000 #*7000", ""),
     ("HPEXPIRE hash:few 9000000000000000 FIELDS 1 a", "100 years"),
@@ -108,9 +108,9 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("HPTTL hash:many FIELDS 7000 1*7000", ""),
     ("HEXPIRETIME hash:large FIELDS 7000 #*7000", ""),
     ("HPEXPIRETIME hash:few FIELDS 3 x^1000000#*3", ""),
-    ("HSETNX hash:few a x^1600000", "the element has"),
+    ("HSETNX hash:few a x^4000000", ""),
     ("HDEL hash:few #*7000", ""),
-    ("HINCRBY hash:few x^1600000 1", "member has"),
+    ("HINCRBY hash:few x^4000000 1", ""),
     ("HINCRBYFLOAT hash:few a 0^1500000", ""),
     ("HGET hash:large 1", ""),
     ("HMGET hash:large 1*7000", "the reply"),
@@ -124,10 +124,10 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("HRANDFIELD hash:many -9000000000000000000", "elements"),
     ("HSCAN hash:many 0 MATCH ?^65000 COUNT 9000000000", ""),
     // Lists.
-    ("LPUSH list:few x^1000*3000", "writes more than"),
+    ("LPUSH list:few x^1000*3000", ""),
     ("RPUSH list:few a*7000", ""),
     ("LPUSHX list:few a*7000", ""),
-    ("RPUSHX list:few x^1600000", "the element has"),
+    ("RPUSHX list:few x^4000000", ""),
     ("LPOP list:large 9000000000", "reply"),
     ("RPOP list:large 9000000000", "reply"),
     ("BLPOP none:#*2000 list:few 1", ""),
@@ -139,7 +139,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("RPOPLPUSH list:large list:large", ""),
     ("BRPOPLPUSH list:large list:large 1", ""),
     ("LINSERT list:large BEFORE x^999999y a", ""),
-    ("LSET list:few 0 x^1600000", "the element has"),
+    ("LSET list:few 0 x^4000000", ""),
     ("LREM list:large 0 x^999999y", ""),
     ("LTRIM list:few -9000000000000000000 1", ""),
     ("LLEN list:large", ""),
@@ -147,9 +147,9 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("LRANGE list:large 0 -1", "reply"),
     ("LPOS list:same 0 RANK -1 COUNT 0", ""),
     // Sets.
-    ("SADD set:few x^1000#*3000", "writes more than"),
+    ("SADD set:few x^1000#*3000", ""),
     ("SREM set:few #*7000", ""),
-    ("SPOP set:large 9000000000", "too large"),
+    ("SPOP set:large 9000000000", "reply"),
     ("SMOVE set:few x^5000 1", "the key has"),
     ("SCARD set:large", ""),
     ("SISMEMBER set:large x^3000000", ""),
@@ -166,9 +166,9 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("SINTERSTORE new set:large*7000", "writes more than"),
     ("SDIFFSTORE new set:large set:many*7000", "writes more than"),
     // Sorted sets.
-    ("ZADD zset:few 1,x^1000#*3000", "writes more than"),
+    ("ZADD zset:few 1,x^1000#*3000", ""),
     ("ZADD zset:few #,a*3500", ""),
-    ("ZINCRBY zset:few 1 x^1600000", "member has"),
+    ("ZINCRBY zset:few 1 x^4000000", ""),
     ("ZREM zset:few #*7000", ""),
     ("ZPOPMIN zset:large 9000000000", "reply"),
     ("ZPOPMAX zset:large 9000000000", "reply"),
@@ -209,18 +209,18 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("SORT_RO list:many BY none LIMIT 0 1", ""),
     ("SORT_RO list:same BY none GET weight:*", "reply"),
     // Positions. The scores of these sets are close to the south pole.
-    ("GEOADD zset:few 1,1,x^1000#*3000", "writes more than"),
+    ("GEOADD zset:few 1,1,x^1000#*3000", ""),
     ("GEOPOS zset:many 1*7000", ""),
     ("GEOHASH zset:many 1*7000", ""),
     ("GEODIST zset:large x^1000000# x^1000000#", ""),
     ("GEOSEARCH zset:many FROMMEMBER 1 BYBOX 1e300 1e300 km ASC*7000 COUNT 10 WITHCOORD WITHDIST", ""),
-    ("GEOSEARCHSTORE new zset:large FROMLONLAT 0 0 BYRADIUS inf m", "too large"),
+    ("GEOSEARCHSTORE new zset:large FROMLONLAT 0 0 BYRADIUS inf m", "writes more than"),
     ("GEORADIUS zset:many 0 0 1e9 km STOREDIST new", ""),
-    ("GEORADIUS_RO zset:large 0 0 1e9 km", "too large"),
+    ("GEORADIUS_RO zset:large 0 0 1e9 km", "reply"),
     ("GEORADIUSBYMEMBER zset:many 1 0 m COUNT 9000000000 ANY", ""),
-    ("GEORADIUSBYMEMBER_RO zset:large x^1000000# 1 km", "too large"),
+    ("GEORADIUSBYMEMBER_RO zset:large x^1000000# 1 km", "reply"),
     // Streams.
-    ("XADD stream:few * x^1000,a*2000", "the element has"),
+    ("XADD stream:few * x^1000,a*2000", ""),
     ("XTRIM stream:few MAXLEN 0", ""),
     ("XDEL stream:few 1-#*7000", ""),
     ("XSETID stream:few 9-9 ENTRIESADDED,9*3000", ""),
@@ -236,7 +236,7 @@ const ON_KEYS: &[(&str, &str)] = &[
     ("XCLAIM stream:few group two 0 1-1*500", "reply"),
     ("XCLAIM stream:few group x^1000000 0 1-1*7000 JUSTID", "writes more than"),
     ("XAUTOCLAIM stream:few group two 0 - COUNT 9000000000", ""),
-    ("XGROUP CREATECONSUMER stream:few group x^1600000", "the name has"),
+    ("XGROUP CREATECONSUMER stream:few group x^4000000", ""),
     ("XINFO STREAM stream:wide FULL COUNT 0", "reply"),
     // Bits.
     ("SETBIT value:few 4294967295 1", ""),
@@ -274,7 +274,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("WAITAOF 1 9000000000 0", ""),
     ("LASTSAVE", ""),
     ("LOLWUT VERSION 9000000000", ""),
-    ("EVAL return(struct.pack('c0',string.rep('x',9e6))) 0", "8 MiB"),
+    ("EVAL return(struct.pack('c0',string.rep('x',2e7))) 0", "MiB"),
     ("EVAL x^600000 0", "the script has"),
     ("EVAL return(string.rep('x',1e9)) 0", "not enough memory"),
     ("EVAL_RO return(^2000 0", "levels"),
@@ -444,6 +444,17 @@ enum Place {
 }
 
 impl Place {
+    fn cost_max(self, template: &str) -> Cost {
+        if self == Place::InScript && template.contains("stream:wide") {
+            // Millions of strings fill the memory of the script.
+            Cost { peak_bytes: 160 * MIB, ..Cost::MAX }
+        } else if template.contains("RAND") {
+            Cost::LARGEST_REPLY
+        } else {
+            Cost::MAX
+        }
+    }
+
     fn commands(self, command: Command) -> Vec<Command> {
         const SCRIPT: &str = "redis.call('INCR', 'before') return redis.call(unpack(ARGV))";
         let short = |line| expand(line, 0);
@@ -468,7 +479,7 @@ pub(super) fn inputs() -> Vec<Input> {
                 let (name, arguments) = template.split_once(' ').unwrap_or((template, ""));
                 let send = move |target: &Target| run(target, &place.commands(expand(template, 0)));
                 let input = Input::new(name, format!("{arguments} ({place:?})"), send);
-                let input = input.after(move |target| restore(target, template));
+                let input = input.after(move |target| restore(target, template)).within(place.cost_max(template));
                 inputs.push(if error.is_empty() { input } else { input.refused(error) });
             }
         }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use drey_core::limits::{BATCH_OPS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use drey_core::internal::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
+use drey_core::limits::KEY_BYTES_MAX;
 use serde_json::{Value, json};
 
-use super::grpc::{LARGE_KEYS, REQUEST_BYTES, current_version, store};
-use super::{Input, Target, walk};
+use super::grpc::{LARGE_KEYS, REQUEST_BYTES, current_version, store, store_large, store_small};
+use super::{Cost, Input, Target, walk};
 
 /// Nearly the longest head of a request.
 const HEAD_BYTES: usize = 60_000;
@@ -128,7 +129,7 @@ fn keys() -> Vec<Input> {
     let longest = "x".repeat(KEY_BYTES_MAX);
     let tags = all_over("\"1\",") + "\"2\"";
     vec![
-        to("PUT /kv/{key}").name("x").body(json!({"value": endless()})).input("an endless value").refused("maximum"),
+        to("PUT /kv/{key}").name("x").body(json!({"value": endless()})).input("an endless value"),
         to("GET /kv/{key}").name(long_name()).input("a long key").refused("maximum"),
         to("DELETE /kv/{key}").name(long_name()).input("a long key").refused("maximum"),
         to("GET /v1/buckets/{bucket}/keys/{key}").name("large/0").header("if-none-match", &tags).input("many tags"),
@@ -158,10 +159,22 @@ fn ranges() -> Vec<Input> {
         read().query(format!("limit={MAX}")).input("everything"),
         read().query("count=true").input("a count"),
         read().query(format!("match={}", "*?".repeat(KEY_BYTES_MAX / 2))).input("a pattern of stars"),
-        read().query(&one_key).input("one large value again and again").refused("ask for fewer keys"),
-        read().with_history().query(one_key + "at_version={now}").input("the same in the past").refused("fewer keys"),
-        delete().query("prefix=small/&return_keys=true").input("many keys").refused("in steps"),
-        delete().query("prefix=large/&return_keys=true").input("large values").refused("in steps"),
+        read()
+            .query(&one_key)
+            .input("one large value again and again")
+            .refused("ask for fewer keys")
+            .within(Cost::LARGEST_REPLY),
+        read()
+            .with_history()
+            .query(one_key + "at_version={now}")
+            .input("the same in the past")
+            .refused("fewer keys")
+            .within(Cost::LARGEST_REPLY),
+        delete().query("prefix=gone/&return_keys=true").input("many keys").after(|target| store_small(target, "gone")),
+        delete()
+            .query("prefix=gone/&return_keys=true")
+            .input("large values")
+            .after(|target| store_large(target, "gone")),
         to("GET /v1/buckets/{bucket}/elements").query(format!("key=list&limit={MAX}")).input("all elements"),
         to("GET /v1/buckets/{bucket}/elements").query(format!("key=list&position={MAX}")).input("the last position"),
         to("GET /v1/buckets/{bucket}/versions")
@@ -178,17 +191,16 @@ fn ranges() -> Vec<Input> {
 fn batches() -> Vec<Input> {
     let batch = |ops: Vec<Value>| to("POST /v1/buckets/{bucket}/batch").body(json!({ "ops": ops }));
     let txn = || to("POST /v1/buckets/{bucket}/txn");
-    let put = json!({"put": {"key": "new", "value": "x"}});
     let many_gets = format!("{{\"ops\":[{}", r#"{"get":"k"},"#.repeat(REQUEST_BYTES / 12));
     let exists = of_large_keys(|key| json!({"key": key, "condition": {"exists": true}}));
     vec![
-        batch(of_large_keys(|key| json!({ "get": key }))).input("reads of large values").refused("split it"),
+        batch(of_large_keys(|key| json!({ "get": key })))
+            .input("reads of large values")
+            .refused("split it")
+            .within(Cost::LARGEST_REPLY),
         batch(vec![json!({"append": {"key": "growing", "value": "x"}}); BATCH_OPS_MAX])
             .input("appends to a large value")
             .refused("stores more than"),
-        batch(vec![put, json!({"delete_range": {"range": {"prefix": "small/"}}})])
-            .input("a put before too large a range")
-            .refused("in steps"),
         to("POST /v1/buckets/{bucket}/batch").body(many_gets).input("many operations").refused("too many elements"),
         txn().body(json!({ "compare": exists })).input("comparisons of large values").refused("compared keys"),
         txn().body(json!({ endless(): 1 })).input("an endless field").refused("unknown field"),

@@ -23,7 +23,7 @@ use crate::support::ports::reserve_address;
 
 /// The largest accepted request. It exceeds the largest value, so that a value that is too large
 /// gets a proper error.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+const MESSAGE_BYTES_MAX: usize = drey_core::limits::COMMAND_BYTES_MAX;
 
 /// A fault of a call on keys or buckets.
 #[derive(Debug, Clone)]

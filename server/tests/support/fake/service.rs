@@ -18,7 +18,7 @@ use super::ClusterState;
 use super::node::{Call, Fault, Shared};
 
 /// The largest message that is forwarded. The real node has its own limit.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const MESSAGE_BYTES_MAX: usize = drey_core::limits::COMMAND_BYTES_MAX;
 
 #[derive(Clone)]
 pub(super) struct Service {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::archive::{ArchivedBucket, Part, Reader, Source, Writer};
-use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::internal::small_limits::VALUE_BYTES_MAX;
 use drey_core::name::KeyRange;
 use drey_core::operation::{Entry, ExtendedRead, ExtendedWrite, Reply, Write};
 

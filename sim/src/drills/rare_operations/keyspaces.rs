@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::internal::Knob;
-use drey_core::limits::{BATCH_OPS_MAX, LEASE_GRACE_MS, LEASE_MS_MAX, TRANSACTION_DEPTH_MAX};
+use drey_core::internal::small_limits::BATCH_OPS_MAX;
+use drey_core::limits::{LEASE_GRACE_MS, LEASE_MS_MAX, TRANSACTION_DEPTH_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::{
     EventsRead, FIRST_VERSION, ImportStep, ImportedChange, KeyspaceRead, KeyspaceWrite, Outcome, Query,
@@ -133,8 +134,7 @@ fn mistakes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let (range, relation, operand) = (KeyRange::default(), Relation::Equal, Operand::Lease(0));
     let of_lease = Transaction::new(vec![Comparison::Range { range, relation, operand }], Vec::new(), Vec::new());
     let query = of_ops([TransactionOp::Query(Query::new(KeyRange::default()))]);
-    let transactions =
-        [deep, of_ops(vec![delete(); BATCH_OPS_MAX + 1]), of_lease, query].map(ExtendedWrite::Transaction);
+    let transactions = [deep, of_lease, query].map(ExtendedWrite::Transaction);
     let renewal = KeyspaceWrite::Renew { ids: vec![1; BATCH_OPS_MAX + 1] };
     let of_leases = [KeyspaceWrite::Grant { id: 0, ttl_ms: 0 }, renewal].map(ExtendedWrite::Keyspace);
     for write in transactions.into_iter().chain(of_leases) {

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use drey_core::collection::{Failure, Kind};
 use drey_core::executor::Overlay;
 use drey_core::executor::internal::TaskView;
-use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::Entry;
 
@@ -12,6 +11,7 @@ use super::pair::{Edit, NAMES, Pair, same};
 use super::{KEYS, PREFIX, key_of, random_key};
 use crate::checkers::collections::{KINDS, Model, model_key, string};
 use crate::rng::Rng;
+use crate::workloads::invalid_requests::TOO_LARGE;
 use crate::workloads::programs::{Program, Stop, Verb, key};
 use crate::workloads::subset::{Subset, actions};
 
@@ -215,7 +215,6 @@ impl Interpreter {
         let (victim, mut list) = (random_key(rng), view.new_collection(Kind::List)?);
         list.insert(0, string(0))?;
         view.save(&victim, &mut list, "change")?;
-        static TOO_LARGE: [u8; VALUE_BYTES_MAX + 1] = [0; VALUE_BYTES_MAX + 1];
         let accepted = || Stop::Differs("an element above the limit was accepted".to_owned());
         list.insert(0, Bytes::from_static(&TOO_LARGE)).err().ok_or_else(accepted)
     }

@@ -1,9 +1,8 @@
 //! Times, limits, and the beginning and the end of a history.
 
 use super::*;
-use crate::limits::{
-    COMPACTED_PER_STAMP, EMPTYINGS_KEPT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEWS_MAX,
-};
+use crate::limits::{COMPACTED_PER_STAMP, EMPTYINGS_KEPT_MAX, KEY_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEWS_MAX};
+use crate::small_limits::VALUE_BYTES_MAX;
 use crate::storage_jobs::tests::snapshots::transfer;
 use crate::store::Store;
 

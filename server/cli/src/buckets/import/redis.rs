@@ -107,7 +107,7 @@ impl Redis {
             let (SimpleString(kind), size) = (self.receive()?, self.receive()?) else { return Err(self.unexpected()) };
             match (&*String::from_utf8_lossy(&kind), size) {
                 ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => {
-                    self.notes.count("strings of more than 1.5 MiB, which become bitmaps", 1);
+                    self.notes.count("strings of more than 16 MiB, which become bitmaps", 1);
                     self.collections.extend(Key::new(key).map(|key| Reading::new(key, Kind::Bitmap)));
                 }
                 ("string", Integer(size)) => self.keys.push_back((key, size as usize)),

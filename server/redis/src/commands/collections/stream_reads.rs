@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::collection::internal::LeanReads;
-use drey_core::limits::BATCH_BYTES_MAX;
+use drey_core::internal::small_limits::BATCH_BYTES_MAX;
 use drey_service::Overlay;
 use drey_service::collections::stream::{Delivery, Id};
 use drey_service::collections::{Kind, check_count};

@@ -1,6 +1,5 @@
 //! Reserves the memory of a large request before it arrives.
 
-use drey_service::budgets::Resource;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 
@@ -35,15 +34,8 @@ impl RequestMemory {
         call.authenticate()?;
         // Round up, because more may follow, and buffers grow in the same steps.
         let (client, bytes) = (call.client(), bytes.next_power_of_two());
-        let reserved = match client.try_reserve_request(bytes) {
-            Some(reserved) => reserved,
-            None => {
-                // Requests that waited while they held memory could wait for each other.
-                let _arrived = client.hold(Resource::BufferBytes, arrived)?;
-                *self = RequestMemory::default();
-                Box::pin(client.reserve_unread_request(bytes, TIMEOUT_DEFAULT_MS)).await?
-            }
-        };
+        let former = self.take();
+        let reserved = client.reserve_longer_request(former, (arrived, bytes), TIMEOUT_DEFAULT_MS).await?;
         self.reserved = Some((bytes, reserved));
         Ok(())
     }

@@ -9,6 +9,7 @@ pub(super) mod memory;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::text::words::split_words;
 
 /// The maximum length of a line of words, as in Redis.
@@ -17,8 +18,8 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum length of a line that has a length.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
 
-/// The maximum number of strings in one request. A batch may have 4,096 keys with a value each.
-const ARGUMENTS_MAX: usize = 16 << 10;
+/// The maximum number of strings in one request. A write may have a value for each of its keys.
+const ARGUMENTS_MAX: usize = 2 * drey_core::limits::BATCH_OPS_MAX + 16;
 
 /// The maximum length of a string that is read to its end, as in Redis. Real clients never announce
 /// more.
@@ -128,7 +129,14 @@ impl Parser {
         };
         if self.buffer.len() < self.received + missing.max(self.space_bytes / 2).max(1) {
             self.buffer.truncate(self.received);
-            self.buffer.resize(self.received + missing.max(self.space_bytes), 0);
+            let len = self.received + missing.max(self.space_bytes);
+            if len > self.buffer.capacity().max(USUAL_BYTES_MAX) {
+                // It would double by itself.
+                let mut grown = Vec::from(std::mem::take(&mut self.buffer));
+                grown.reserve_exact(len + len / 8 - grown.len());
+                self.buffer = Bytes::from(grown).into();
+            }
+            self.buffer.resize(len, 0);
         }
         &mut self.buffer[self.received..]
     }
@@ -345,7 +353,9 @@ impl Parser {
         match why {
             Excess::Bytes(bytes) => {
                 let max = self.request_bytes_max;
-                format!("the command has {bytes} bytes or more; the maximum is {max} (the node's --max-request-size)")
+                format!(
+                    "the command has {bytes} bytes or more; the maximum is {max} (the node's --max-request-size, or an eighth of its --memory)"
+                )
             }
             Excess::Strings(count) => format!("the command has {count} arguments; the maximum is {ARGUMENTS_MAX}"),
         }

@@ -59,12 +59,12 @@ fn requests_are_the_same_however_they_arrive() {
 #[test]
 fn requests_that_are_too_large_are_skipped_with_a_reason() {
     let value = "x".repeat(REQUEST_BYTES_MAX);
-    let many = format!("*20000\r\n{}", "$1\r\nk\r\n".repeat(20_000));
+    let many = format!("*600000\r\n{}", "$1\r\nk\r\n".repeat(600_000));
     let bytes = format!("*3\r\n$3\r\nSET\r\n${}\r\n{value}\r\n$1\r\nv\r\n{many}PING\r\n", value.len());
     for part in [1, 5000, 1 << 22] {
         let requests = parse(bytes.as_bytes(), part).unwrap();
         assert!(requests[0].as_ref().unwrap_err().contains("--max-request-size"), "{requests:?}");
-        assert!(requests[1].as_ref().unwrap_err().starts_with("k: the command has 20000 arguments"), "{requests:?}");
+        assert!(requests[1].as_ref().unwrap_err().starts_with("k: the command has 600000 arguments"), "{requests:?}");
         assert!(requests[0].as_ref().unwrap_err().starts_with("SET: "), "{requests:?}");
         assert_eq!(requests[2], Ok(vec![Bytes::from("PING")]));
     }

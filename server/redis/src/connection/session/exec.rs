@@ -92,7 +92,7 @@ impl Session {
         for &invocation in invocations {
             let Invocation { command, arguments } = invocation;
             let tried = match command.name {
-                "PUBLISH" | "SPUBLISH" => hub::check_published(&arguments[0]).map(|()| Value::Null),
+                "PUBLISH" | "SPUBLISH" => hub::check_published(&arguments[0], &arguments[1]).map(|()| Value::Null),
                 "AUTH" => Ok(Value::OK),
                 "CLIENT" if ["SETNAME", "SETINFO"].iter().any(|name| is(&arguments[0], name)) => Ok(Value::OK),
                 "CLIENT" if is(&arguments[0], "TRACKING") => {

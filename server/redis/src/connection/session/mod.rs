@@ -167,8 +167,8 @@ impl Session {
                 None => Box::pin(self.run_alone(call, invocation)).await,
             },
             Err(refusal) => {
-                if let Some(transaction) = &mut self.transaction {
-                    transaction.is_broken = true;
+                if self.transaction.is_some() || refusal.is_limit() {
+                    self.note_refusal(&requests[0][0]);
                 }
                 Err(refusal)
             }

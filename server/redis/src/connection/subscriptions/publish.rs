@@ -1,7 +1,7 @@
 //! `PUBLISH` and `PUBSUB`, for the whole cluster.
 
 use bytes::Bytes;
-use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
 use drey_service::{Call, TimeSlice};
@@ -21,9 +21,9 @@ pub(crate) async fn publish(call: &Call, bucket: &BucketName, space: Space, pair
     let (mut rest, mut replies, mut slice) = (pairs.as_chunks::<2>().0, Vec::new(), TimeSlice::begin());
     while !rest.is_empty() {
         let mut bytes = 0;
-        let fitting = rest.iter().take(MESSAGES_MAX).take_while(|[channel, _]| {
+        let fitting = rest.iter().take(MESSAGES_MAX).take_while(|[channel, message]| {
             bytes += channel.len();
-            bytes <= CHANNEL_BYTES_MAX && check_published(channel).is_ok()
+            bytes <= CHANNEL_BYTES_MAX && check_published(channel, message).is_ok()
         });
         let part;
         (part, rest) = rest.split_at(fitting.count().max(1));
@@ -38,7 +38,7 @@ pub(crate) async fn publish(call: &Call, bucket: &BucketName, space: Space, pair
 
 async fn publish_part(call: &Call, bucket: &BucketName, space: Space, pairs: &[Bytes]) -> Result<Vec<u32>, Refusal> {
     call.require(Permission::Write, bucket, "publish")?;
-    check_published(&pairs[0])?;
+    check_published(&pairs[0], &pairs[1])?;
     let topic = if space == Space::Plain { Topic::Publish } else { Topic::ShardPublish };
     Ok(ask_all(call, topic, bucket, pairs.to_vec()).await?.counts)
 }

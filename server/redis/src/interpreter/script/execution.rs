@@ -5,13 +5,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::limits::REPLY_BYTES_MAX;
+use drey_core::executor::internal::TaskView;
+use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::{BorrowedBytes, MultiValue};
 
-use super::steps;
+use super::{memory, steps};
 use crate::commands::{Action, Command, Stop, refuse_unknown, time};
 use crate::doubles::redis_text;
 use crate::hub::{self, Space};
@@ -24,8 +25,6 @@ use crate::value::{Protocol, Published, Value};
 /// A script that runs for longer gives way to others, and can be killed.
 const QUICK_MAX: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(1);
-/// The maximum memory of a script.
-pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// The arguments of a command share a buffer up to this size. A key that was read keeps all of it.
 const SHARED_BYTES_MAX: usize = 256;
 
@@ -101,11 +100,11 @@ impl Execution {
         steps::check_after(Duration::ZERO);
     }
 
-    /// `redis.pcall`.
-    pub(super) fn call(&mut self, arguments: &MultiValue) -> mlua::Result<Value> {
+    /// `redis.pcall`, of a script whose own values take `used_bytes`.
+    pub(super) fn call(&mut self, arguments: &MultiValue, used_bytes: usize) -> mlua::Result<Value> {
         let reply = match strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings)) {
             // One value can be in a reply thousands of times.
-            Ok(reply) if reply.bytes() > MEMORY_BYTES_MAX => {
+            Ok(reply) if reply.bytes() > memory::bytes_max() => {
                 Value::Error(Refusal::limit("the reply is larger than the memory of a script"))
             }
             Ok(reply) => reply,
@@ -118,7 +117,12 @@ impl Execution {
         {
             self.stop(refusal.clone());
         } else if self.view.is_too_large() {
-            self.stop(Refusal::limit("the script writes too much: the maximum is 4096 keys and 2 MiB"));
+            self.stop(Refusal::limit("the script writes too much: the maximum is 250000 keys and 64 MiB"));
+        } else if used_bytes + self.view.held_bytes() > 2 * memory::bytes_max() {
+            self.stop(Refusal::limit(format_args!(
+                "the script needs too much memory: the maximum is {} MiB, with all that it reads and writes",
+                (2 * memory::bytes_max()) >> 20
+            )));
         } else if self.published_bytes > REPLY_BYTES_MAX {
             self.stop(Refusal::limit("the script publishes too much: the maximum is 3 MiB"));
         }
@@ -144,7 +148,7 @@ impl Execution {
             }
             ("PUBLISH" | "SPUBLISH", _) => {
                 context.require(Permission::Write)?;
-                hub::check_published(&arguments[0])?;
+                hub::check_published(&arguments[0], &arguments[1])?;
                 let space = Space::of_command(command.name);
                 let Published { plain, sharded } = &mut context.published;
                 if space == Space::Plain { plain } else { sharded }.extend_from_slice(arguments);

@@ -13,7 +13,7 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaOptions, LuaString, Mul
 
 use super::codecs::{self, json, msgpack, structs};
 use super::compiler::compile;
-use super::execution::{Execution, MEMORY_BYTES_MAX};
+use super::execution::Execution;
 use super::memory::{self, KEPT_BYTES_MAX};
 use super::{Check, Name, Script, Start, replies, sha1_hex, steps};
 use crate::interpreter::context::Context;
@@ -36,7 +36,7 @@ thread_local! {
 /// Checks that a script can be compiled.
 pub(super) fn check(source: &[u8]) -> Result<(), Refusal> {
     let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Refusal::error)?;
-    lua.set_memory_limit(MEMORY_BYTES_MAX).map_err(Refusal::error)?;
+    lua.set_memory_limit(memory::bytes_max()).map_err(Refusal::error)?;
     compile(&lua, source).map(drop)
 }
 
@@ -143,7 +143,7 @@ impl Interpreter {
 fn host(lua: &Lua, execution: &Rc<RefCell<Execution>>, is_retired: &Rc<Cell<bool>>) -> mlua::Result<impl IntoLuaMulti> {
     let ([called, checked, changed], retired) = ([execution; 3].map(Rc::clone), Rc::clone(is_retired));
     let call = move |lua: &Lua, arguments: MultiValue| {
-        let reply = called.borrow_mut().call(&arguments)?;
+        let reply = called.borrow_mut().call(&arguments, lua.used_memory())?;
         let protocol = called.borrow().protocol;
         memory::convert(lua, reply.bytes(), || replies::to_lua(lua, reply, protocol))
     };

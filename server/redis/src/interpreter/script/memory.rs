@@ -1,16 +1,22 @@
 //! The memory limit of an interpreter.
 
-use mlua::Lua;
+use std::sync::LazyLock;
 
-use super::execution::MEMORY_BYTES_MAX;
+use mlua::Lua;
 
 /// The most memory with which an interpreter runs a further script.
 pub(super) const KEPT_BYTES_MAX: usize = 12 << 20;
 /// As values of Lua, so many bytes take far less than [`KEPT_BYTES_MAX`].
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
+/// Returns the maximum memory of a script's own values. With enough memory, the largest arguments fit.
+pub(super) fn bytes_max() -> usize {
+    static BYTES: LazyLock<u64> = LazyLock::new(|| (drey_io::memory_budget() / 6).clamp(32 << 20, 128 << 20));
+    *BYTES as usize
+}
+
 pub(super) fn limit(lua: &Lua) -> mlua::Result<()> {
-    lua.set_memory_limit(MEMORY_BYTES_MAX + KEPT_BYTES_MAX).map(drop)
+    lua.set_memory_limit(bytes_max() + KEPT_BYTES_MAX).map(drop)
 }
 
 /// Lets `create` make values of an input with this size. It must run no code of the script.
@@ -18,7 +24,7 @@ pub(super) fn limit(lua: &Lua) -> mlua::Result<()> {
 /// Under a limit, mlua makes a protected call for each string and each field. So the limit is lifted
 /// while it cannot be reached.
 pub(super) fn convert<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> T) -> T {
-    let has_room = bytes <= SMALL_BYTES_MAX && lua.used_memory() <= MEMORY_BYTES_MAX;
+    let has_room = bytes <= SMALL_BYTES_MAX && lua.used_memory() <= bytes_max();
     let _lifted = (has_room && lua.set_memory_limit(0).is_ok()).then(|| Lifted(lua));
     create()
 }
@@ -43,6 +49,6 @@ mod tests {
         let outcome = (0..10_000)
             .try_for_each(|number| convert(&lua, SMALL_BYTES_MAX, || create(number)).map(|string| kept.push(string)));
         assert!(matches!(outcome, Err(mlua::Error::MemoryError(_))), "{outcome:?}");
-        assert!(lua.used_memory() <= MEMORY_BYTES_MAX + KEPT_BYTES_MAX);
+        assert!(lua.used_memory() <= bytes_max() + KEPT_BYTES_MAX);
     }
 }

@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 
 const DEPTH_MAX: usize = 32;
-const TOO_LARGE: &str = "the script's reply is too large: it may have 3 MiB and 32 levels";
+const TOO_LARGE: &str = "the script's reply is too large: it may have 64 MiB and 32 levels";
 
 /// Converts the reply to a command that a script has called.
 pub(super) fn to_lua(lua: &Lua, reply: Value, protocol: Protocol) -> mlua::Result<mlua::Value> {

@@ -7,7 +7,7 @@ pub(super) mod structs;
 use mlua::{Table, Value};
 
 /// The maximum size of a text that is made or read.
-const TEXT_BYTES_MAX: usize = 8 << 20;
+const TEXT_BYTES_MAX: usize = drey_core::limits::VALUE_BYTES_MAX;
 /// The maximum nesting, which is that of serde_json.
 const DEPTH_MAX: usize = 127;
 
@@ -21,7 +21,7 @@ fn limit(why: impl ToString) -> mlua::Error {
 }
 
 fn check_size(bytes: usize) -> mlua::Result<()> {
-    if bytes > TEXT_BYTES_MAX { Err(limit("the encoded value is too large: the maximum is 8 MiB")) } else { Ok(()) }
+    if bytes > TEXT_BYTES_MAX { Err(limit("the encoded value is too large: the maximum is 16 MiB")) } else { Ok(()) }
 }
 
 fn fail<T>(why: impl std::fmt::Display) -> mlua::Result<T> {

@@ -1,0 +1,122 @@
+//! The write that a leader proposes in [pieces](crate::machine::pieces), and those that wait behind it.
+//!
+//! Only a few pieces are under way at a time, so heartbeats and the writes of other buckets go between
+//! them. The writes of one bucket keep the order in which they were accepted: a round relies on that.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use crate::knobs::Knob;
+use crate::machine::entry::put_command;
+use crate::machine::pieces::Piece;
+use crate::machine::receipts::Receipt;
+use crate::name::BucketName;
+use crate::operation::typed::{Command, Write};
+use crate::replica::proposals::Waiter;
+use crate::types::LogIndex;
+
+/// The most pieces that are proposed and not applied.
+const PIECES_UNDER_WAY_MAX: usize = 32;
+/// An encoder makes sure of some room after each value, and would double a buffer without it.
+const SPARE_BYTES: usize = 1 << 10;
+
+#[derive(Default)]
+pub(super) struct LargeWrites {
+    current: Option<LargeWrite>,
+    held: Vec<Held>,
+    /// The size of the current write and of those that are held.
+    bytes: usize,
+    /// Their buckets.
+    buckets: BTreeSet<BucketName>,
+    under_way: VecDeque<LogIndex>,
+}
+
+struct LargeWrite {
+    /// The bytes of the pieces that are not proposed yet.
+    rest: Bytes,
+    offset: usize,
+    waiter: Waiter,
+    stamp_ms: Option<u64>,
+}
+
+/// An accepted write that waits for the current one.
+pub(super) struct Held {
+    pub command: Command,
+    pub receipts: Vec<Receipt>,
+    pub waiter: Waiter,
+}
+
+fn buckets_of(command: &Command) -> impl Iterator<Item = &BucketName> {
+    let other = if let Write::RenameBucket { to, .. } = &command.write { Some(to) } else { None };
+    other.into_iter().chain([&command.bucket])
+}
+
+impl LargeWrites {
+    pub(super) fn is_idle(&self) -> bool {
+        self.current.is_none()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether a write of this bucket is not proposed yet.
+    pub(super) fn has(&self, bucket: &BucketName) -> bool {
+        self.buckets.contains(bucket)
+    }
+
+    /// Returns whether even a small write must wait here.
+    pub(super) fn holds_up(&self, command: &Command) -> bool {
+        !self.is_idle() && buckets_of(command).any(|bucket| self.has(bucket))
+    }
+
+    /// Returns the time at which the current write takes effect, if it has one of its own. No other
+    /// entry may be proposed meanwhile, because it would move the clock.
+    pub(super) fn stamp_ms(&self) -> Option<u64> {
+        self.current.as_ref()?.stamp_ms
+    }
+
+    /// Takes a write of this size that is large, or that [must wait](LargeWrites::holds_up). One that waits
+    /// loses its own time.
+    pub(super) fn push(&mut self, (command, receipts, waiter): Accepted, bytes: usize, stamp_ms: Option<u64>) {
+        self.bytes += bytes;
+        self.buckets.extend(buckets_of(command).cloned());
+        if self.current.is_some() {
+            return self.held.push(Held { command: command.clone(), receipts: receipts.to_vec(), waiter });
+        }
+        let mut encoded = Vec::with_capacity(bytes + SPARE_BYTES);
+        put_command(command, receipts, &mut encoded);
+        self.current = Some(LargeWrite { rest: encoded.into(), offset: 0, waiter, stamp_ms });
+    }
+
+    /// Returns the next piece, unless too many are under way.
+    pub(super) fn next_piece(&mut self, bytes_max: usize, applied: LogIndex) -> Option<Piece> {
+        let LargeWrite { rest, offset, .. } = self.current.as_ref()?;
+        self.under_way.retain(|index| *index > applied);
+        let bytes = rest.slice(..rest.len().min(bytes_max));
+        let piece = Piece { offset: *offset as u32, is_last: bytes.len() == rest.len(), bytes };
+        (self.under_way.len() < Knob::PiecesUnderWay.or(PIECES_UNDER_WAY_MAX)).then_some(piece)
+    }
+
+    /// Notes that Raft has taken that piece. After the last one, returns the write's requester, and the
+    /// writes that were held.
+    pub(super) fn proposed(&mut self, piece: &Piece, index: LogIndex) -> Option<(Waiter, Vec<Held>)> {
+        self.under_way.push_back(index);
+        let current = self.current.as_mut()?;
+        current.rest = current.rest.slice(piece.bytes.len()..);
+        current.offset += piece.bytes.len();
+        let waiter = self.current.take_if(|_| piece.is_last)?.waiter;
+        (self.bytes, self.buckets) = Default::default();
+        Some((waiter, std::mem::take(&mut self.held)))
+    }
+
+    /// Returns the requesters of all writes. None of these can be applied, since each lacks its last piece.
+    pub(super) fn abandon(&mut self) -> impl Iterator<Item = Waiter> + use<> {
+        let LargeWrites { current, held, .. } = std::mem::take(self);
+        current.map(|write| write.waiter).into_iter().chain(held.into_iter().map(|held| held.waiter))
+    }
+}
+
+/// A write with its receipts and its requester.
+pub(crate) type Accepted<'a> = (&'a Command, &'a [Receipt], Waiter);

@@ -1,0 +1,123 @@
+//! Very large blocks come from the system's allocator, which maps each of them by itself.
+//!
+//! mimalloc keeps the space of a freed block for later ones, and a larger block needs new space. So the
+//! copies of a large write would add up, also for a limit on the size of the process's data.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::ffi::c_void;
+use std::ptr;
+
+use mimalloc::MiMalloc;
+
+/// Smaller blocks are too frequent for a system call each.
+const LARGE_BYTES_MIN: usize = 6 << 20;
+/// Before a block of this size is allocated, mimalloc returns what is free.
+const HUGE_BYTES_MIN: usize = 24 << 20;
+
+unsafe extern "C" {
+    fn mi_is_in_heap_region(block: *const c_void) -> bool;
+}
+
+/// Keeps glibc from raising the size from which it maps blocks, which it does when one is freed.
+pub(super) fn always_map() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        use std::ffi::c_int;
+        const M_MMAP_THRESHOLD: c_int = -3;
+        unsafe extern "C" {
+            fn mallopt(parameter: c_int, value: c_int) -> c_int;
+        }
+        // SAFETY: any thread may call it at any time.
+        unsafe { mallopt(M_MMAP_THRESHOLD, 1 << 20) };
+    }
+}
+
+/// Gives each block to the allocator for its size.
+pub(super) struct BySize;
+
+#[inline(always)]
+fn is_of_system(block: *mut u8, layout: Layout) -> bool {
+    // SAFETY: it takes any address.
+    layout.size() >= LARGE_BYTES_MIN && !unsafe { mi_is_in_heap_region(block.cast()) }
+}
+
+#[inline(always)]
+fn allocate(layout: Layout, with: impl Fn(&dyn GlobalAlloc) -> *mut u8) -> *mut u8 {
+    let block = if layout.size() < LARGE_BYTES_MIN { with(&MiMalloc) } else { ptr::null_mut() };
+    if block.is_null() { allocate_rare(layout, &with) } else { block }
+}
+
+/// Allocates a large block, or one for which mimalloc had no room. If the system has none, mimalloc may.
+#[cold]
+fn allocate_rare(layout: Layout, with: &dyn Fn(&dyn GlobalAlloc) -> *mut u8) -> *mut u8 {
+    let is_large = layout.size() >= LARGE_BYTES_MIN;
+    let of_system = || if is_large { with(&System) } else { ptr::null_mut() };
+    let mut block = if layout.size() < HUGE_BYTES_MIN { of_system() } else { ptr::null_mut() };
+    if block.is_null() {
+        // SAFETY: any thread may call it at any time.
+        unsafe { super::mi_collect(true) };
+        block = of_system();
+    }
+    if block.is_null() { with(&MiMalloc) } else { block }
+}
+
+// SAFETY: each block returns to the allocator that it came from. The system's has no small ones.
+unsafe impl GlobalAlloc for BySize {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        allocate(layout, |allocator| unsafe { allocator.alloc(layout) })
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        allocate(layout, |allocator| unsafe { allocator.alloc_zeroed(layout) })
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe {
+            if is_of_system(block, layout) { System.dealloc(block, layout) } else { MiMalloc.dealloc(block, layout) }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let resized = match (is_of_system(block, layout), size >= LARGE_BYTES_MIN) {
+            (false, false) => unsafe { MiMalloc.realloc(block, layout, size) },
+            (true, true) => unsafe { System.realloc(block, layout, size) },
+            _ => ptr::null_mut(),
+        };
+        if resized.is_null() { unsafe { move_block(self, block, layout, size) } } else { resized }
+    }
+}
+
+/// Resizes a block by copying it.
+///
+/// # Safety
+/// As for [`GlobalAlloc::realloc`].
+pub(super) unsafe fn move_block(allocator: &impl GlobalAlloc, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe {
+        let moved = allocator.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+        if !moved.is_null() {
+            ptr::copy_nonoverlapping(block, moved, layout.size().min(size));
+            allocator.dealloc(block, layout);
+        }
+        moved
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_keeps_its_bytes_when_it_changes_its_allocator() {
+        let mut bytes = vec![7_u8; 1 << 20];
+        for (size, is_large) in [(LARGE_BYTES_MIN, true), (3 * LARGE_BYTES_MIN, true), (2 << 20, false)] {
+            bytes.resize(size, 7);
+            bytes.shrink_to_fit();
+            assert_eq!(is_of_system(bytes.as_mut_ptr(), Layout::for_value(&bytes[..])), is_large);
+            assert!(bytes == vec![7; size]);
+        }
+    }
+}
