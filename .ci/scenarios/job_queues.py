@@ -14,6 +14,7 @@ from valkey_comparison import start_cluster
 
 NAMES = [*COMMANDS, "redis-benchmark"]
 TIMEOUT_S = 180
+WITH_LARGE_WRITES = ("bullmq", "celery", "sidekiq")
 # How often each job runs. Streams have no delays, and Channels has no retries either.
 PLAIN = {f"plain-{number}": 1 for number in range(20)}
 WITH_RETRIES = PLAIN | {"retried": 2, "failing": 2}
@@ -31,6 +32,10 @@ def run_application(directory: Path, name: str, addresses: list[str]) -> None:
             producer.wait(TIMEOUT_S)
         runs = Counter(application.runs())
         passed = producer.returncode == 0 and runs == RUNS[name] and all(one.poll() is None for one in workers)
+        if name in WITH_LARGE_WRITES:
+            status = application.start("large", addresses[0]).wait(TIMEOUT_S)
+            check(status == 0, f"{name}: large jobs, or many at once")
+            passed &= status == 0
     check(passed, f"{name}: each job runs as often as it should, and the producer sees its outcome")
     if not passed:
         note(f"runs: {dict(runs)}")

@@ -92,6 +92,7 @@ impl Message {
                 let waiter = (kind == TASK_OF_WAITER).then(|| Waiter::take(&mut input, 0)).transpose()?;
                 let (id, deadline_in_ms, owner) = (take_id(&mut input)?, input.u64()?, Owner(input.u64()?));
                 let task = Task {
+                    extra_ms: 0,
                     bucket: take_bucket(&mut input)?,
                     owner,
                     program: bounded_rest(input, TASK_BYTES_MAX)?,

@@ -47,12 +47,15 @@ pub struct Task {
     pub program: Bytes,
     /// Its place among blocked clients, if it may wait for elements.
     pub waiter: Option<Waiter>,
+    /// How much longer than usual it may take. Its node waits so much longer before it doubts the leader.
+    #[doc(hidden)]
+    pub extra_ms: u64,
 }
 
 impl Task {
     /// Creates a task.
     pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
-        Task { bucket, owner, program, waiter: None }
+        Task { bucket, owner, program, waiter: None, extra_ms: 0 }
     }
 }
 

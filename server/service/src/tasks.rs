@@ -13,7 +13,7 @@ use drey_io::metrics::Started;
 use crate::budgets::Resource;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::NotedCall;
-use crate::{Backend, Call, audit};
+use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, audit};
 
 /// A task up to this size needs no reservation, because each connection has one at a time.
 const SMALL_TASK_BYTES_MAX: usize = 8 << 10;
@@ -51,7 +51,7 @@ impl<B: Backend> Call<B> {
         };
         self.has_changed.set(true);
         let mut task = Task::new(bucket.clone(), self.owner(), program);
-        task.waiter = waiter;
+        (task.waiter, task.extra_ms) = (waiter, left_ms.saturating_sub(TIMEOUT_DEFAULT_MS));
         let reply = self.backend().execute(task, left_ms).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         if let Some(noted) = noted {

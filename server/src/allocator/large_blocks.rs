@@ -41,36 +41,44 @@ fn is_of_system(block: *mut u8, layout: Layout) -> bool {
     layout.size() >= LARGE_BYTES_MIN && !unsafe { mi_is_in_heap_region(block.cast()) }
 }
 
-#[inline(always)]
-fn allocate(layout: Layout, with: impl Fn(&dyn GlobalAlloc) -> *mut u8) -> *mut u8 {
-    let block = if layout.size() < LARGE_BYTES_MIN { with(&MiMalloc) } else { ptr::null_mut() };
-    if block.is_null() { allocate_rare(layout, &with) } else { block }
-}
-
 /// Allocates a large block, or one for which mimalloc had no room. If the system has none, mimalloc may.
+///
+/// # Safety
+/// As for [`GlobalAlloc::alloc`].
 #[cold]
-fn allocate_rare(layout: Layout, with: &dyn Fn(&dyn GlobalAlloc) -> *mut u8) -> *mut u8 {
-    let is_large = layout.size() >= LARGE_BYTES_MIN;
-    let of_system = || if is_large { with(&System) } else { ptr::null_mut() };
+#[inline(never)]
+unsafe fn allocate_rare(layout: Layout, is_zeroed: bool) -> *mut u8 {
+    let of_system = || match layout.size() {
+        ..LARGE_BYTES_MIN => ptr::null_mut(),
+        _ if is_zeroed => unsafe { System.alloc_zeroed(layout) },
+        _ => unsafe { System.alloc(layout) },
+    };
     let mut block = if layout.size() < HUGE_BYTES_MIN { of_system() } else { ptr::null_mut() };
     if block.is_null() {
         // SAFETY: any thread may call it at any time.
         unsafe { super::mi_collect(true) };
         block = of_system();
     }
-    if block.is_null() { with(&MiMalloc) } else { block }
+    match block.is_null() {
+        true if is_zeroed => unsafe { MiMalloc.alloc_zeroed(layout) },
+        true => unsafe { MiMalloc.alloc(layout) },
+        false => block,
+    }
 }
 
 // SAFETY: each block returns to the allocator that it came from. The system's has no small ones.
 unsafe impl GlobalAlloc for BySize {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        allocate(layout, |allocator| unsafe { allocator.alloc(layout) })
+        let block = if layout.size() < LARGE_BYTES_MIN { unsafe { MiMalloc.alloc(layout) } } else { ptr::null_mut() };
+        if block.is_null() { unsafe { allocate_rare(layout, false) } } else { block }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        allocate(layout, |allocator| unsafe { allocator.alloc_zeroed(layout) })
+        let block =
+            if layout.size() < LARGE_BYTES_MIN { unsafe { MiMalloc.alloc_zeroed(layout) } } else { ptr::null_mut() };
+        if block.is_null() { unsafe { allocate_rare(layout, true) } } else { block }
     }
 
     #[inline]

@@ -36,6 +36,11 @@ def check_cache():
     assert cache.touch("hits", 300)
     time.sleep(1.5)
     assert cache.get("brief") is None
+    page, many = "x" * 2_000_000, {f"many{number}": number for number in range(5_000)}
+    cache.set("page", page)
+    cache.set_many(many)
+    assert cache.get("page") == page and cache.get_many(many) == many
+    cache.delete_many(many)
     cache.clear()
     assert "user" not in cache
 

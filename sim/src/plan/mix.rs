@@ -49,7 +49,9 @@ impl Plan {
         let per_mille = *Rng::stream(self.plan_seed, "knobs", 0).pick(&[0, 400, 400, 600, 600, 800, 800, 1_000]);
         let rng = &mut Rng::stream(self.plan_seed, &format!("{knob:?}"), 0);
         let may_turn = !(has_real_sizes && slows_large_work(knob));
-        (may_turn && rng.chance(per_mille)).then(|| *rng.pick(small_values(knob)))
+        // A member must catch up beside these writes, which it cannot if each has a hundred entries.
+        let is_race = knob == Knob::PieceBytes && self.drill == Some(Drill::SlowSnapshot);
+        (may_turn && rng.chance(per_mille)).then(|| if is_race { 2_000 } else { *rng.pick(small_values(knob)) })
     }
 
     pub(crate) fn turn_knobs(&self) -> Knobs {

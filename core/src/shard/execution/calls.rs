@@ -211,8 +211,7 @@ impl Shard {
             }
             (Work::Task(task), Some((peer, id))) => {
                 let waiter = task.waiter.filter(|_| self.cluster_format() >= FORMAT_WITH_COLLECTIONS);
-                // The task may be a long one. Its deadline leaves the time for a second attempt.
-                let until_ms = until_ms.max(deadline_ms.saturating_sub(DOUBT_AFTER_MS));
+                let until_ms = deadline_ms.min(until_ms.saturating_add(task.extra_ms));
                 let content =
                     Content::Task { task: Task { waiter, ..task.clone() }, id, deadline_in_ms: until_ms - now.mono_ms };
                 self.execution.messages.push((peer, Message { group, origin, attempt, content }));

@@ -87,10 +87,19 @@ pub(crate) async fn run(call: &Call, batch: Batch<'_>, mut reply: impl AsyncFnMu
 /// Runs commands atomically. Returns their replies, or `None` if a watched key has another version.
 /// Of a slow pipeline, only the first commands run.
 pub(crate) async fn run_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
+    in_bucket(call, batch.bucket, async || try_atomically(call, batch).await).await
+}
+
+/// Repeats an attempt that has missed a numbered bucket, after creating that.
+pub(super) async fn in_bucket<T>(
+    call: &Call,
+    bucket: &BucketName,
+    mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
     loop {
-        let done = try_atomically(call, batch).await;
+        let done = attempt().await;
         match done.as_ref().map_err(Error::plain) {
-            Err(Error::BucketNotFound(_)) if is_numbered(batch.bucket) => create(call, batch.bucket).await?,
+            Err(Error::BucketNotFound(_)) if is_numbered(bucket) => create(call, bucket).await?,
             _ => return done,
         }
     }

@@ -1,11 +1,14 @@
 //! Sends commands that read, compute and write to the [executor](drey_core::executor) of their
 //! bucket, where the [interpreter](crate::interpreter) runs them.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::internal::small_limits;
 use drey_core::limits::BATCH_BYTES_MAX;
+use drey_core::name::{BucketName, Key};
 use drey_core::system::Permission;
 use drey_io::Extension;
 use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
@@ -32,6 +35,19 @@ pub(super) fn timeout_ms(call: &Call) -> u64 {
     TIMEOUT_DEFAULT_MS + extra_time(script_time_limit(call.client())).as_millis() as u64
 }
 
+/// A program that needs its commands no more.
+pub(super) struct Encoded {
+    program: Bytes,
+    /// Those of its scripts.
+    sources: Vec<Bytes>,
+    reply_bytes_max: u64,
+    /// For the list of calls.
+    first_key: Option<Key>,
+    uses_bucket: bool,
+    /// How many replies it can get.
+    replies: RangeInclusive<usize>,
+}
+
 /// Runs commands atomically: see [`super::batch::run_atomically`].
 pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
     let (program, sources) = prepare(call, batch).await?;
@@ -39,22 +55,7 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
         return Ok(Some(refusals));
     }
-    let (count, is_transaction) = (program.lines.len(), program.is_transaction);
-    let report = complete(call, batch, program, sources, None).await?;
-    if report.has_watched_changed {
-        return Ok(None);
-    }
-    if let Some(limit) = report.limit {
-        return Err(Refusal::of_text(limit).of_transaction());
-    }
-    let fewest = if is_transaction { count } else { 1 };
-    if !(fewest..=count).contains(&report.replies.len()) {
-        return Err(unreadable());
-    }
-    let value = |Reply { encoded, published, published_to_shards }| {
-        Value::encoded(encoded, Published { plain: published, sharded: published_to_shards })
-    };
-    Ok(Some(report.replies.into_iter().map(value).collect()))
+    Encoded::new(call, batch, program, sources).await?.execute(call, batch.bucket).await
 }
 
 /// Runs a blocking command once.
@@ -66,7 +67,8 @@ pub(crate) async fn attempt(
     is_poll: bool,
 ) -> Result<Attempt, Error> {
     let program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
-    let Report { wait, mut replies, .. } = complete(call, batch, program, Vec::new(), Some(waiter)).await?;
+    let Report { wait, mut replies, .. } =
+        Encoded::new(call, batch, program, Vec::new()).await?.complete(call, batch.bucket, Some(waiter)).await?;
     match (wait, replies.pop()) {
         (Some(wait), _) => Ok(Attempt::Blocked(wait)),
         (None, Some(reply)) => Ok(Attempt::Done(Value::Encoded(reply.encoded))),
@@ -105,50 +107,6 @@ fn expected_reply_bytes(call: &Call, batch: Batch<'_>) -> usize {
     }
 }
 
-/// Sends a program until its executor has its scripts, and its reply has room.
-async fn complete(
-    call: &Call,
-    batch: Batch<'_>,
-    program: Program,
-    mut sources: Vec<Bytes>,
-    waiter: Option<Waiter>,
-) -> Result<Report, Error> {
-    // A large program waits for its turn before it is copied.
-    if program.lines.len() > small_limits::BATCH_OPS_MAX
-        || program.lines.iter().flat_map(|line| &line.arguments).map(Bytes::len).sum::<usize>() > USUAL_BYTES_MAX
-    {
-        Box::pin(call.reserve_items(program.encoded_len(), program.lines.len())).await?;
-    }
-    let uses_bucket = program.read_denial.is_none() || !program.watched.is_empty();
-    let (mut encoded, mut reply_bytes_max) = (Bytes::from(program.encode_to_vec()), program.reply_bytes_max);
-    drop(program);
-    let report = loop {
-        let report = send(call, batch, encoded.clone(), uses_bucket, waiter).await?;
-        let mut changes = Program::default();
-        if report.lacks_source && !sources.is_empty() {
-            sources.sort_unstable();
-            sources.dedup();
-            changes.sources = std::mem::take(&mut sources);
-        } else if report.excess_reply_bytes > reply_bytes_max {
-            let needed = report.excess_reply_bytes as usize;
-            reply_bytes_max = match report.uses_collections {
-                true => call.reserve_collection_reply(needed).await?,
-                false => call.reserve_task_reply(needed).await?,
-            };
-            changes.reply_bytes_max = reply_bytes_max;
-        } else {
-            break report;
-        }
-        // In protobuf, a later field replaces an earlier one.
-        encoded = [&encoded, &changes.encode_to_vec()[..]].concat().into();
-    };
-    if report.was_denied {
-        // The replies have the error already. This adds it to the audit log.
-        let _ = call.require(Permission::Write, batch.bucket, "txn");
-    }
-    Ok(report)
-}
-
 fn line_of(
     call: &Call,
     batch: Batch<'_>,
@@ -171,26 +129,90 @@ fn line_of(
     Ok(line)
 }
 
-async fn send(
-    call: &Call,
-    batch: Batch<'_>,
-    encoded: Bytes,
-    uses_bucket: bool,
-    waiter: Option<Waiter>,
-) -> Result<Report, Error> {
-    let report = if uses_bucket {
-        let first_key = batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok());
-        call.execute(batch.bucket, first_key, encoded, waiter).await?
-    } else {
-        // The client may run scripts without keys, but must not hold up this bucket.
-        let task = Task::new(batch.bucket.clone(), call.owner(), encoded);
-        match call.backend().node()?.compute(task.owner, move || Redis.run(&task, &mut Overlay::default())).await? {
-            Outcome::Replied(report) | Outcome::Stopped(report) => report,
-            Outcome::Failed(error) => return Err(error),
-            _ => return Err(unreadable()),
+impl Encoded {
+    pub(super) async fn of(call: &Call, batch: Batch<'_>) -> Result<Encoded, Error> {
+        let (program, sources) = prepare(call, batch).await?;
+        Encoded::new(call, batch, program, sources).await
+    }
+
+    async fn new(call: &Call, batch: Batch<'_>, program: Program, sources: Vec<Bytes>) -> Result<Encoded, Error> {
+        let count = program.lines.len();
+        // A large program waits for its turn before it is copied.
+        if count > small_limits::BATCH_OPS_MAX
+            || program.lines.iter().flat_map(|line| &line.arguments).map(Bytes::len).sum::<usize>() > USUAL_BYTES_MAX
+        {
+            Box::pin(call.reserve_items(program.encoded_len(), count)).await?;
         }
-    };
-    Report::decode(report).map_err(|_| unreadable())
+        Ok(Encoded {
+            program: program.encode_to_vec().into(),
+            sources,
+            reply_bytes_max: program.reply_bytes_max,
+            first_key: batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok()),
+            uses_bucket: program.read_denial.is_none() || !program.watched.is_empty(),
+            replies: if program.is_transaction { count..=count } else { 1..=count },
+        })
+    }
+
+    pub(super) async fn execute(&mut self, call: &Call, bucket: &BucketName) -> Result<Option<Vec<Value>>, Error> {
+        let report = self.complete(call, bucket, None).await?;
+        if report.has_watched_changed {
+            return Ok(None);
+        }
+        if let Some(limit) = report.limit {
+            return Err(Refusal::of_text(limit).of_transaction());
+        }
+        if !self.replies.contains(&report.replies.len()) {
+            return Err(unreadable());
+        }
+        let value = |Reply { encoded, published, published_to_shards }| {
+            Value::encoded(encoded, Published { plain: published, sharded: published_to_shards })
+        };
+        Ok(Some(report.replies.into_iter().map(value).collect()))
+    }
+
+    /// Sends it until its executor has its scripts, and its reply has room.
+    async fn complete(&mut self, call: &Call, bucket: &BucketName, waiter: Option<Waiter>) -> Result<Report, Error> {
+        let report = loop {
+            let report = self.send(call, bucket, waiter).await?;
+            let mut changes = Program::default();
+            if report.lacks_source && !self.sources.is_empty() {
+                changes.sources = std::mem::take(&mut self.sources);
+                changes.sources.sort_unstable();
+                changes.sources.dedup();
+            } else if report.excess_reply_bytes > self.reply_bytes_max {
+                let needed = report.excess_reply_bytes as usize;
+                self.reply_bytes_max = match report.uses_collections {
+                    true => call.reserve_collection_reply(needed).await?,
+                    false => call.reserve_task_reply(needed).await?,
+                };
+                changes.reply_bytes_max = self.reply_bytes_max;
+            } else {
+                break report;
+            }
+            // In protobuf, a later field replaces an earlier one.
+            self.program = [&self.program, &changes.encode_to_vec()[..]].concat().into();
+        };
+        if report.was_denied {
+            // The replies have the error already. This adds it to the audit log.
+            let _ = call.require(Permission::Write, bucket, "txn");
+        }
+        Ok(report)
+    }
+
+    async fn send(&self, call: &Call, bucket: &BucketName, waiter: Option<Waiter>) -> Result<Report, Error> {
+        let report = if self.uses_bucket {
+            call.execute(bucket, self.first_key.clone(), self.program.clone(), waiter).await?
+        } else {
+            // The client may run scripts without keys, but must not hold up this bucket.
+            let task = Task::new(bucket.clone(), call.owner(), self.program.clone());
+            match call.backend().node()?.compute(task.owner, move || Redis.run(&task, &mut Overlay::default())).await? {
+                Outcome::Replied(report) | Outcome::Stopped(report) => report,
+                Outcome::Failed(error) => return Err(error),
+                _ => return Err(unreadable()),
+            }
+        };
+        Report::decode(report).map_err(|_| unreadable())
+    }
 }
 
 fn unreadable() -> Error {

@@ -12,7 +12,7 @@ use drey_service::internal::USUAL_BYTES_MAX;
 
 use super::request::ARGUMENT_BYTES;
 use super::subscriptions;
-use crate::commands::{Command, Invocation, is};
+use crate::commands::{Action, Command, Invocation, is};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -97,6 +97,17 @@ impl Transaction {
         let copies = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
         self.commands.push((command, copies));
         Ok(())
+    }
+
+    /// Returns whether its copies would take much memory.
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes > USUAL_BYTES_MAX
+    }
+
+    /// Frees the arguments of the commands on keys.
+    pub(crate) fn forget_arguments(&mut self) {
+        let on_keys = self.commands.iter_mut().filter(|(command, _)| !matches!(command.action, Action::Session));
+        on_keys.for_each(|(_, arguments)| *arguments = Vec::new());
     }
 
     /// The commands, in order.

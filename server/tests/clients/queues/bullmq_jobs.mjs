@@ -49,6 +49,18 @@ async function check() {
   assert.equal(await queue.getCompletedCount(), 0);
 }
 
+async function large() {
+  const bulk = new Queue("bulk", { connection });
+  const jobs = Array.from({ length: 20_000 }, (_, number) => ({ name: "bulk", data: { number } }));
+  for (const empty of [() => bulk.drain(), () => bulk.clean(0, 0, "wait")]) {
+    await bulk.addBulk(jobs);
+    assert.equal(await bulk.getWaitingCount(), jobs.length);
+    await setTimeout(100);
+    await empty();
+    assert.equal(await bulk.getWaitingCount(), 0);
+  }
+}
+
 // Each attempt has its own name, so that an earlier one cannot hide the loss of the last.
 async function enqueue(line, attempt) {
   try {
@@ -87,5 +99,5 @@ function concurrently(length, task) {
   return Promise.all(Array.from({ length }, task));
 }
 
-await { work, check, produce, measure }[role]();
+await { work, check, large, produce, measure }[role]();
 process.exit();

@@ -41,6 +41,11 @@ def check() -> None:
     assert app.control.ping(timeout=TIMEOUT_S, limit=1)
 
 
+def large() -> None:
+    pages = ["x" * 2_000_000, "y" * 8_000_000]
+    assert collect.delay(pages).get(TIMEOUT_S) == pages
+
+
 def produce() -> None:
     for line in sys.stdin:
         # Each attempt has its own name, so that an earlier one cannot hide the loss of the last.
@@ -54,4 +59,4 @@ def produce() -> None:
             time.sleep(0.1)
 
 
-{"work": work, "check": check, "produce": produce}[ROLE]()
+{"work": work, "check": check, "large": large, "produce": produce}[ROLE]()

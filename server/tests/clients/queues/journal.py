@@ -3,6 +3,7 @@
 Each application takes ROLE ADDRESS. The role `work` runs jobs, and appends the name of each to the
 file `runs` in the current directory. The role `check` enqueues jobs, and asserts their outcomes.
 The role `produce` enqueues a job for each line of its input, and prints the acknowledged names.
+The role `large` of BullMQ, Celery and Sidekiq asserts that their largest usual writes work.
 With the variables SENTINELS and PASSWORD, BullMQ, Celery and Sidekiq ask these Sentinels for a node.
 """
 

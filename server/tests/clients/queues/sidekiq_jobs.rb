@@ -40,6 +40,12 @@ if ARGV[0] == "produce"
   exit
 end
 
+if ARGV[0] == "large"
+  Sidekiq::Client.push_bulk("class" => Job, "queue" => "bulk", "args" => Array.new(1_000) { ["x" * 2_500] })
+  raise "jobs are missing" unless Sidekiq::Queue.new("bulk").size == 1_000
+  exit
+end
+
 Job.perform_in(2, "delayed")
 %w[retried failing].each { |name| Job.perform_async(name) }
 Job.perform_bulk(Array.new(20) { |number| ["plain-#{number}"] })

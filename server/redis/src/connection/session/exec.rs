@@ -11,6 +11,7 @@ use super::Session;
 use crate::commands::{Action, Invocation, is, key};
 use crate::connection::batch::{self, Batch};
 use crate::connection::subscriptions::publish;
+use crate::connection::task::Encoded;
 use crate::connection::tracking::Options;
 use crate::connection::transaction::{Transaction, Watched};
 use crate::databases::is_unwritten;
@@ -34,27 +35,38 @@ impl Session {
     pub(super) async fn execute(
         &mut self,
         call: &Call,
-        transaction: Transaction,
+        mut transaction: Transaction,
         watched: Watched,
     ) -> Result<Value, Refusal> {
         if transaction.is_broken {
             return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
         }
         let watched = watched.for_exec(&self.bucket)?;
-        let invocations = transaction.invocations();
         let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
-        let (on_keys, others): (Vec<_>, Vec<_>) = invocations.iter().copied().partition(is_on_keys);
+        let (on_keys, others): (Vec<_>, Vec<_>) = transaction.invocations().into_iter().partition(is_on_keys);
+        // The reads precede the new options.
+        let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
+        let tracks_late = !on_keys.is_empty() && others.iter().any(tracks);
         let mut early_replies = self.run_before_commit(call, &others).await?.into_iter();
         if let Some(tracking) = &mut self.tracking {
             tracking.before(call, &self.bucket, &on_keys, true).await;
         }
         let batch =
             Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
-        let Some(done) = batch::run_atomically(call, batch).await? else { return Ok(Value::NullArray) };
-        if let Some(tracking) = &mut self.tracking {
-            tracking.after(&self.bucket, &on_keys);
-        }
-        let mut done = done.into_iter();
+        let done = if transaction.is_large() && !on_keys.is_empty() && self.tracking.is_none() {
+            let mut encoded = Encoded::of(call, batch).await?;
+            drop(on_keys);
+            transaction.forget_arguments();
+            batch::in_bucket(call, &self.bucket, async || encoded.execute(call, &self.bucket).await).await?
+        } else {
+            let done = batch::run_atomically(call, batch).await?;
+            if let Some(tracking) = self.tracking.as_mut().filter(|_| done.is_some()) {
+                tracking.after(&self.bucket, &on_keys);
+            }
+            done
+        };
+        let Some(mut done) = done.map(Vec::into_iter) else { return Ok(Value::NullArray) };
+        let invocations = transaction.invocations();
         let mut replies = Vec::with_capacity(invocations.len());
         let mut slice = TimeSlice::begin();
         for &invocation in &invocations {
@@ -67,12 +79,7 @@ impl Session {
             replies.push(reply);
             slice.yield_if_used().await;
         }
-        // The reads have preceded the new options.
-        let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
-        if let Some(tracking) = &mut self.tracking
-            && !on_keys.is_empty()
-            && others.iter().any(tracks)
-        {
+        if let Some(tracking) = self.tracking.as_mut().filter(|_| tracks_late) {
             tracking.lose_all();
         }
         Ok(Value::Array(replies))
