@@ -195,7 +195,7 @@ def kinds(cluster: Cluster, _: pathlib.Path) -> None:
             reply = etcd(node, "kv/put", {"key": text(b"v"), "value": text(value(2))})
             found = etcd(node, "kv/range", {"key": text(b"v")}).get("kvs", [reply])[0]
             check(found.get("value") == text(value(2)), "etcd's API returns a value")
-    for count, node in [(KEYS // 10, cluster.nodes[0]), (KEYS, cluster.nodes[0]), (KEYS, cluster.nodes[2])]:
+    for count, node in [(KEYS // 10, cluster.nodes[0]), *((KEYS, node) for node in cluster.nodes)]:
         redis_writes(cluster, Connection(node.address, 60), count)
         etcd_writes(cluster, node, count)
         native_writes(cluster, node, count)

@@ -48,6 +48,8 @@ pub struct Outbox {
     /// Whether the last frame has notices. They share no frame with entries.
     has_notices: bool,
     fragmenter: Fragmenter,
+    /// Whether a question may wait among the fragments. Later ones must not overtake it.
+    has_large_question: bool,
 }
 
 impl Default for Outbox {
@@ -60,7 +62,16 @@ impl Outbox {
     /// Creates an outbox that accepts envelopes while at most `bytes_max` bytes wait.
     pub fn bounded(bytes_max: usize) -> Outbox {
         let (bytes, fragmenter) = Default::default();
-        Outbox { bytes_max, link: None, sequence: 0, bytes, open: None, has_notices: false, fragmenter }
+        Outbox {
+            bytes_max,
+            link: None,
+            sequence: 0,
+            bytes,
+            open: None,
+            has_notices: false,
+            fragmenter,
+            has_large_question: false,
+        }
     }
 
     /// A new link is up, with this number and this format. Its frames are counted from 1.
@@ -104,7 +115,7 @@ impl Outbox {
         frame::put_envelope(envelope, &mut self.bytes);
         // The messages of Raft are bounded, and keep their order.
         if !matches!(envelope.body, Body::Raft(_))
-            && let Some(message) = self.take_if_large(start)?
+            && let Some(message) = self.take_if_large(start, false)?
         {
             return Ok((self.sequence, self.fragmenter.push(message).ok_or(SendError::Full)?));
         }
@@ -124,16 +135,17 @@ impl Outbox {
         self.has_notices = true;
         let start = self.bytes.len();
         frame::encode_notice(notice, &mut self.bytes);
-        match self.take_if_large(start)? {
-            Some(message) => self.fragmenter.push(message).map(drop).ok_or(SendError::Full),
-            None => Ok(()),
-        }
+        let is_question = matches!(notice, Notice::Question(..));
+        self.has_large_question &= self.has_fragments();
+        let Some(message) = self.take_if_large(start, is_question && self.has_large_question)? else { return Ok(()) };
+        self.has_large_question |= is_question;
+        self.fragmenter.push(message).map(drop).ok_or(SendError::Full)
     }
 
-    /// Takes the last message, which begins at `start`, out of its frame if it needs fragments. Fails if
-    /// the link has none, and the frame is too large.
-    fn take_if_large(&mut self, start: usize) -> Result<Option<Bytes>, SendError> {
-        if !fragments::are_needed_for(self.bytes.len() - start) {
+    /// Takes the last message, which begins at `start`, out of its frame if it needs fragments or must
+    /// follow them. Fails if the link has none, and the frame is too large.
+    fn take_if_large(&mut self, start: usize, follows_fragments: bool) -> Result<Option<Bytes>, SendError> {
+        if !follows_fragments && !fragments::are_needed_for(self.bytes.len() - start) {
             return Ok(None);
         }
         if self.link.is_some_and(|(_, format)| format >= FORMAT_WITH_BOUNDS) {
@@ -277,6 +289,22 @@ mod tests {
             }
         }
         assert!(large == [chunk(3)]);
+    }
+
+    #[test]
+    fn no_question_overtakes_a_large_one() {
+        let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
+        outbox.up(5, FORMAT);
+        let sent = [(1, 5 << 20), (2, 1)].map(|(number, size)| Notice::Question(number, vec![7; size].into()));
+        sent.iter().for_each(|question| outbox.push_notice(question).unwrap());
+        let mut received = Vec::new();
+        while outbox.waiting_bytes() > 0 {
+            outbox.take(&mut bytes);
+            for frame in frames(bytes.clone().into()) {
+                reader.receive(frame, &mut received).unwrap();
+            }
+        }
+        assert!(received == sent);
     }
 
     #[test]

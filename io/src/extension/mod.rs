@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
 use drey_core::internal::Reply;
-use drey_core::internal::small_limits::TASK_BYTES_MAX;
+use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::operation::Owner;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};
@@ -95,8 +95,10 @@ impl NodeHandle {
             return Ok(Vec::new());
         }
         let (question, (sender, answers)) = (question(), reply());
-        if question.len() > TASK_BYTES_MAX {
-            return Err(Error::invalid(format!("a message between nodes may have {TASK_BYTES_MAX} bytes")));
+        /// It has room for any value.
+        const QUESTION_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
+        if question.len() > QUESTION_BYTES_MAX {
+            return Err(Error::invalid(format!("a message between nodes may have {QUESTION_BYTES_MAX} bytes")));
         }
         self.send_mail(ShardId(0), Mail::Ask(Request::Ask(question, sender)))?;
         answers.await.map_err(|_| unanswered(false))

@@ -116,7 +116,7 @@ const REDIS: &[Row] = &[
     (
         "a command that can block, or is not about keys",
         Bytes(USUAL_BYTES_MAX),
-        "And 16,384 arguments. That includes `PUBLISH`",
+        "And 16,384 arguments. `PUBLISH` takes a message as large as a value",
     ),
     ("a pattern", Words("64 KiB"), ""),
 ];

@@ -212,6 +212,21 @@ async fn each_collection_takes_what_a_list_takes() {
     }
 }
 
+/// Celery publishes each result that it stores.
+#[tokio::test]
+async fn a_message_can_be_as_large_as_a_value() {
+    let cluster = start().await;
+    cluster.wait_until_reachable(0, TIMEOUT).await;
+    let (mut publisher, mut subscriber) = (connect(&cluster, 0), connect(&cluster, 1));
+    assert_eq!(subscriber.request("SUBSCRIBE results"), "subscribe results :1");
+    assert!(call(&mut publisher, &["PUBLISH", "results", &x(VALUE_BYTES_MAX + 1)]).contains("the maximum is"));
+    let message = x(VALUE_BYTES_MAX);
+    call(&mut publisher, &["PUBLISH", "results", &message]);
+    call(&mut publisher, &["PUBLISH", "results", "next"]);
+    assert!(subscriber.reply() == format!("message results {message}"));
+    assert_eq!(subscriber.reply(), "message results next");
+}
+
 #[test]
 fn workers_empty_a_full_bucket_that_nothing_else_lets_grow() {
     const TAKE: &str = "local job = redis.call('LPOP', 'waiting') redis.call('SET', 'lock', job, 'EX', 100) \

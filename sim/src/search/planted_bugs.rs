@@ -75,7 +75,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 0),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
-    bug(Mutation::LargeWriteHalved, "large values are as they were written", 0),
+    bug(Mutation::LargeWriteHalved, "an owner finds what it wrote", 28),
 ];
 
 #[cfg(test)]
@@ -100,7 +100,6 @@ mod tests {
                 "a lease has the time of its grant, until it ends for good",
                 "a task takes effect in the state that it has read",
                 "a time names the state that was current then",
-                "an owner finds what it wrote",
                 "no entry is lost",
                 "no more time is left than was given",
             ],
@@ -143,6 +142,7 @@ mod tests {
                 "an identity exists from its creation until it is revoked",
                 "each element of a queue is taken once",
                 "each request is answered once",
+                "large values are as they were written",
                 "leaders are spread evenly",
                 "other writes starve no task",
                 "queues are bounded",

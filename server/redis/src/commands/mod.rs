@@ -320,7 +320,8 @@ impl Command {
         // These run on the thread of their connection, or keep their arguments while they wait.
         let size = || arguments.iter().map(Bytes::len).sum::<usize>();
         let is_large = arguments.len() > SMALL_ARGUMENTS_MAX || size() > USUAL_BYTES_MAX;
-        if is_large && (matches!(self.action, Action::Session) || self.can_block()) {
+        let publishes = || matches!(self.name, "PUBLISH" | "SPUBLISH");
+        if is_large && (matches!(self.action, Action::Session) || self.can_block()) && !publishes() {
             return Err(Refusal::limit(format_args!(
                 "{} has {} arguments with {} bytes; the maximum is {SMALL_ARGUMENTS_MAX} with {USUAL_BYTES_MAX} bytes",
                 self.name,

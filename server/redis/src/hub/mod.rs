@@ -16,12 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::internal::small_limits::REPLY_BYTES_MAX;
+use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::{Grant, Permission};
 use drey_io::mailbox::{Mailbox, mailbox};
 use drey_service::budgets::Held;
-use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::pattern::{CompiledPattern, Pattern};
 
 use crate::refusal::Refusal;
@@ -243,8 +243,8 @@ pub(crate) fn check_channel(channel: &[u8]) -> Result<(), Refusal> {
 /// Fails if clients cannot publish on a channel. A message on a Sentinel's would send others anywhere.
 pub(crate) fn check_published(channel: &[u8], message: &[u8]) -> Result<(), Refusal> {
     let bytes = message.len();
-    if bytes > USUAL_BYTES_MAX {
-        return Err(Refusal::limit(format_args!("the message has {bytes} bytes; the maximum is {USUAL_BYTES_MAX}")));
+    if bytes > VALUE_BYTES_MAX {
+        return Err(Refusal::limit(format_args!("the message has {bytes} bytes; the maximum is {VALUE_BYTES_MAX}")));
     }
     match SENTINEL_CHANNELS.iter().find(|own| own.as_bytes() == channel) {
         Some(own) => Err(Refusal::limit(format_args!("only the nodes publish on {own}"))),

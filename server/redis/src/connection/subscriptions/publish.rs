@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
+use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TimeSlice};
 
 use crate::commands::is;
@@ -20,10 +21,10 @@ const MESSAGES_MAX: usize = 64;
 pub(crate) async fn publish(call: &Call, bucket: &BucketName, space: Space, pairs: &[Bytes]) -> Vec<Value> {
     let (mut rest, mut replies, mut slice) = (pairs.as_chunks::<2>().0, Vec::new(), TimeSlice::begin());
     while !rest.is_empty() {
-        let mut bytes = 0;
+        let (mut bytes, mut message_bytes) = (0, 0);
         let fitting = rest.iter().take(MESSAGES_MAX).take_while(|[channel, message]| {
-            bytes += channel.len();
-            bytes <= CHANNEL_BYTES_MAX && check_published(channel, message).is_ok()
+            (bytes, message_bytes) = (bytes + channel.len(), message_bytes + message.len());
+            bytes <= CHANNEL_BYTES_MAX && message_bytes <= USUAL_BYTES_MAX && check_published(channel, message).is_ok()
         });
         let part;
         (part, rest) = rest.split_at(fitting.count().max(1));
