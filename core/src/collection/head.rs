@@ -25,7 +25,7 @@ pub(crate) struct Head {
 }
 
 impl Kind {
-    fn tables(self) -> usize {
+    pub(crate) fn tables(self) -> usize {
         match self {
             Kind::Hash | Kind::List | Kind::Set | Kind::Bitmap => 1,
             Kind::SortedSet => 2,

@@ -118,17 +118,18 @@ const REDIS: &[Row] = &[
         Bytes(USUAL_BYTES_MAX),
         "And 16,384 arguments. `PUBLISH` takes a message as large as a value",
     ),
+    (
+        "the memory of a transaction or a script, with all that it reads and writes",
+        Words("256 MiB"),
+        "A third of a `--memory` below 768 MiB; a twelfth of one above 3 GiB, up to 1 GiB. Each changed collection counts about 2 KiB",
+    ),
     ("a pattern", Words("64 KiB"), ""),
 ];
 
 const SCRIPTS: &[Row] = &[
     ("the time of a script", Words("5 s"), "8 s for a transaction. `--max-script-time` changes this"),
     ("its source, or that of a library", Words("512 KiB"), "1,200 operators, calls and brackets inside each other"),
-    (
-        "its own values",
-        Words("128 MiB"),
-        "A sixth of `--memory`, but at least 32 MiB. Twice as much with all that it reads and writes",
-    ),
+    ("its own values", Words("128 MiB"), "A sixth of `--memory`, but at least 32 MiB"),
     ("the messages that it publishes", Bytes(small_limits::REPLY_BYTES_MAX), ""),
     ("levels of its reply", Count(32), ""),
     ("results of `unpack`", Count(250_000), "Redis has this error too, from 8,000 on, so `pcall` can catch this one"),

@@ -23,6 +23,9 @@ use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS};
 
 /// A task that has written so much buffers no more changes: a removal by rank takes less room in the log.
 const BUFFERED_BYTES_MAX: usize = 64 << 10;
+/// About the memory of a changed collection until its round ends, and that of each of its tables.
+const HEAD_BYTES: usize = 1 << 10;
+const TABLE_BYTES: usize = 256;
 
 impl Overlay {
     /// Returns a copy of the collection at a key, if there is one. See [`Overlay::save`].
@@ -71,6 +74,10 @@ impl Overlay {
             && (before.is_none() || self.head(key).is_none_or(|former| former.len() < head.len()))
         {
             self.wake(key, head.kind);
+        }
+        if !self.pending.by_key.contains_key(key) {
+            // Its first page can have a copy of the elements, in two tables.
+            self.head_bytes += HEAD_BYTES + TABLE_BYTES * head.kind.tables() + 2 * collection.edits.len().min(4 << 10);
         }
         self.pending.growth += bytes as i64 - before.unwrap_or(0) as i64;
         self.set_head(key, Some(head).filter(Head::exists), ttl_ms);
@@ -133,7 +140,7 @@ impl Overlay {
 
     pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
         (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
-        (self.is_worker, self.edit_bytes_max) = (false, None);
+        (self.is_worker, self.edit_bytes_max, self.head_bytes) = (false, None, 0);
         task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
     }
 

@@ -133,7 +133,7 @@ impl TaskView for Overlay {
     }
 
     fn held_bytes(&self) -> usize {
-        self.pending.bytes + self.source.as_ref().map_or(0, Source::held_bytes)
+        self.pending.bytes + self.head_bytes + self.source.as_ref().map_or(0, Source::held_bytes)
     }
 
     fn writes(&self) -> u64 {

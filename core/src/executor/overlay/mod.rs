@@ -78,6 +78,8 @@ pub struct Overlay {
     owner: Option<Owner>,
     waiter: Option<Waiter>,
     edit_bytes_max: Option<usize>,
+    /// About the memory of the collections that it has changed, without their edits.
+    head_bytes: usize,
     /// The entry to which [`Overlay::get`] has returned a reference.
     pub(crate) lent: Option<crate::released::Entry>,
 }

@@ -39,6 +39,7 @@ use bytes::Bytes;
 use drey_core::Version;
 use drey_core::executor::internal::TaskView;
 use drey_core::internal::Entry;
+use drey_core::limits::BATCH_OPS_MAX;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::store::StoreError;
@@ -334,6 +335,12 @@ impl Command {
             false => arguments.len() == self.required,
         };
         let fits = has_enough && (self.keys != Keys::Alternate || arguments.len().is_multiple_of(2));
+        if fits && arguments.len() > BATCH_OPS_MAX && self.keys(arguments).count() > BATCH_OPS_MAX {
+            return Err(Refusal::limit(format_args!(
+                "{} has too many keys: the maximum is {BATCH_OPS_MAX}",
+                self.name
+            )));
+        }
         if fits { collections::subcommands::check(self.name, arguments) } else { Err(Refusal::arity(self.name)) }
     }
 

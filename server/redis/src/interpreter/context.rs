@@ -1,5 +1,6 @@
 //! Runs single commands for a program or a script, with the permissions of its client.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,21 @@ pub(crate) struct Context {
     pub(super) read_denial: Option<String>,
     pub(super) write_denial: Option<String>,
     pub(super) was_denied: bool,
+}
+
+/// Fails if a command, a transaction or a script holds too much.
+pub(super) fn check_memory(bytes: usize) -> Result<(), Refusal> {
+    static BYTES_MAX: LazyLock<u64> = LazyLock::new(|| {
+        let budget = drey_io::memory_budget();
+        (budget / 3).clamp(64 << 20, 256 << 20).max((budget / 12).min(1 << 30))
+    });
+    if bytes as u64 <= *BYTES_MAX {
+        return Ok(());
+    }
+    Err(Refusal::limit(format_args!(
+        "the request needs too much memory: the maximum is {} MiB, with all that it reads and writes (see --memory)",
+        *BYTES_MAX >> 20
+    )))
 }
 
 impl Default for Context {
@@ -73,6 +89,7 @@ impl Context {
         let reply = command.run(arguments, view);
         if view.writes() != writes {
             self.begins_by_taking.get_or_insert_with(|| command.takes());
+            check_memory(view.held_bytes())?;
             if let Some(max) = self.write_bytes_max.filter(|max| view.pending_bytes() > self.earlier_bytes + max) {
                 return Err(Refusal::limit(format_args!(
                     "the request writes more than {max} bytes: see --max-request-size and --memory"

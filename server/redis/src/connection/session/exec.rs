@@ -1,11 +1,13 @@
 //! `WATCH` and `EXEC`. A transaction that meets a limit of drey, at any step, has no effects.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
 use drey_service::internal::kv;
-use drey_service::{Call, TimeSlice};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, TimeSlice};
 
 use super::Session;
 use crate::commands::{Action, Invocation, is, key};
@@ -96,7 +98,11 @@ impl Session {
         let mut bytes = 0;
         let mut tracking = self.tracking.as_ref().map(|tracking| tracking.options.clone());
         let mut slice = TimeSlice::begin();
+        let began = Instant::now();
         for &invocation in invocations {
+            if began.elapsed() > Duration::from_millis(TIMEOUT_DEFAULT_MS / 2) {
+                return Err(Refusal::limit("the commands without keys may run for 5 seconds").of_transaction());
+            }
             let Invocation { command, arguments } = invocation;
             let tried = match command.name {
                 "PUBLISH" | "SPUBLISH" => hub::check_published(&arguments[0], &arguments[1]).map(|()| Value::Null),

@@ -17,6 +17,7 @@ use crate::commands::{Action, Command, Stop, refuse_unknown, time};
 use crate::doubles::redis_text;
 use crate::hub::{self, Space};
 use crate::interpreter::context::Context;
+use crate::interpreter::context::check_memory;
 use crate::interpreter::listing;
 use crate::interpreter::time_limit::TimeLimit;
 use crate::refusal::Refusal;
@@ -118,11 +119,8 @@ impl Execution {
             self.stop(refusal.clone());
         } else if self.view.is_too_large() {
             self.stop(Refusal::limit("the script writes too much: the maximum is 250000 keys and 64 MiB"));
-        } else if used_bytes + self.view.held_bytes() > 2 * memory::bytes_max() {
-            self.stop(Refusal::limit(format_args!(
-                "the script needs too much memory: the maximum is {} MiB, with all that it reads and writes",
-                (2 * memory::bytes_max()) >> 20
-            )));
+        } else if let Err(refusal) = check_memory(used_bytes + self.view.held_bytes()) {
+            self.stop(refusal);
         } else if self.published_bytes > REPLY_BYTES_MAX {
             self.stop(Refusal::limit("the script publishes too much: the maximum is 3 MiB"));
         }
