@@ -7,6 +7,7 @@ import contextlib
 import functools
 import hashlib
 import http.client
+import itertools
 import json
 import multiprocessing
 import pathlib
@@ -27,6 +28,7 @@ MEMORY_BYTES = 768 << 20
 VALUE_BYTES = 16 << 20
 WRITE_BYTES = 64 << 20
 KEYS = 250_000
+SMALL_CLIENTS = 20
 OK = ("+", b"OK")
 OPTIONS = ["--max-txn-ops", str(KEYS), "--max-request-bytes", str(WRITE_BYTES)]
 WITHIN = ["prlimit", f"--data={MEMORY_BYTES}", "--core=0"]
@@ -253,20 +255,29 @@ def copies(cluster: Cluster, directory: pathlib.Path) -> None:
         check(is_whole, f"large values and elements are {copy}")
 
 
-def p99_ms(connection: Connection, is_running: Callable[[], bool]) -> float:
-    """Sends a write every 10 ms. One that is late counts from the time at which it was due."""
-    latencies, own, due = [], [], time.monotonic()
+def small_writes(address: str, is_running: Callable[[], bool], begins: float, every: float) -> list[float]:
+    """Returns the latencies of one client's writes. With `every`, a late write counts from when it was due."""
+    connection, latencies, due = Connection(address), [], begins
     while is_running():
         time.sleep(max(due - time.monotonic(), 0))
-        began = time.monotonic()
         if (reply := connection.call("SET", "small", "1")) != OK:
             raise Failed(f"a small write gets {reply}")
         latencies.append(time.monotonic() - due)
-        own.append(time.monotonic() - began)
-        due += 0.01
-    note(f"{len(own)} small writes; from their sending, p99 is {sorted(own)[len(own) * 99 // 100] * 1000:.0f} ms, "
-         f"and the slowest took {max(own) * 1000:.0f} ms")
-    return sorted(latencies)[len(latencies) * 99 // 100] * 1000
+        due = due + every if every else time.monotonic() + 0.005
+    return latencies
+
+
+def p99s(address: str, is_running: Callable[[], bool]) -> str:
+    """Measures a client that waits for each reply, and writes that come every 10 ms however long they take."""
+    def p99_ms(latencies: list[float]) -> int:
+        return round(sorted(latencies)[len(latencies) * 99 // 100] * 1000)
+
+    send, now = functools.partial(small_writes, address, is_running), time.monotonic()
+    with concurrent.futures.ThreadPoolExecutor(SMALL_CLIENTS + 1) as pool:
+        waiting = pool.submit(send, now, 0)
+        steady = [pool.submit(send, now + client / 100, SMALL_CLIENTS / 100) for client in range(SMALL_CLIENTS)]
+    of_steady = [latency for client in steady for latency in client.result()]
+    return f"{p99_ms(waiting.result())} ms for one client, and {p99_ms(of_steady)} ms for 100 a second"
 
 
 def stream(address: str, stubs: str, count: int, size: int) -> None:
@@ -274,23 +285,23 @@ def stream(address: str, stubs: str, count: int, size: int) -> None:
     generate_stubs(pathlib.Path(stubs))
     entries = [(b"k/%08d" % key, random.Random(key).randbytes(size)) for key in range(count)]
     write = batch(Node("", address, None, None), "stream", entries)
-    for _ in range(6):
+    for _ in range(4):
         write()
 
 
 def neighbor(cluster: Cluster, directory: pathlib.Path) -> None:
     drey(cluster.nodes[0], "create", "stream")
-    connection, before = Connection(cluster.nodes[1].address), elections(cluster)
+    address, before = cluster.nodes[1].address, elections(cluster)
     timer = threading.Timer(3, lambda: None)
     timer.start()
-    alone = p99_ms(connection, timer.is_alive)
-    for count, size in [(4, VALUE_BYTES - 16), (KEYS, WRITE_BYTES // KEYS - 14)]:
+    note(f"alone, the p99 of small writes through n2 is {p99s(address, timer.is_alive)}")
+    sizes = [(4, VALUE_BYTES - 16), (KEYS, WRITE_BYTES // KEYS - 14)]
+    for node, (count, size) in itertools.product(cluster.nodes[:2], sizes):
         with concurrent.futures.ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as pool:
-            writes = pool.submit(stream, cluster.nodes[0].address, str(directory / "stubs"), count, size)
-            with measured(cluster, f"a stream of writes of {count} keys"):
-                beside = p99_ms(connection, lambda running=writes: not running.done())  # type: ignore[misc]
+            writes = pool.submit(stream, node.address, str(directory / "stubs"), count, size)
+            with measured(cluster, f"four writes of {count} keys to another group, through {node.name}"):
+                note(p99s(address, lambda running=writes: not running.done()))  # type: ignore[misc]
             writes.result()
-        note(f"the p99 of small writes to another group is {beside:.0f} ms, and {alone:.0f} ms alone")
     check(elections(cluster) == before, f"there were {elections(cluster) - before} elections")
 
 

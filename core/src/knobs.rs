@@ -50,7 +50,9 @@ knobs! {
     CountBlockKeys: "The keys in a new block of counts.";
     LeasePageItems: "The leases, or the keys of a lease, in one reply.";
     RemovedKeys: "The keys that one version of a keyspace removes.";
+    ScannedKeys: "The number of neighboring keys from which on they are read with a scan.";
     PieceBytes: "The size of a write above which it is proposed in pieces, and that of a piece.";
+    SlicesPerPortion: "The pieces or fragments that are encoded at a time.";
     PiecesUnderWay: "The pieces that are proposed and not applied.";
     FragmentBytes: "The size of a message above which it is sent in fragments, and that of a fragment.";
 }

@@ -10,6 +10,10 @@ macro_rules! codec {
                 $($crate::codec::Codec::put(&self.$field, out);)*
             }
 
+            fn put_parts(&self, parts: $crate::codec::Parts<'_>) {
+                $($crate::codec::Codec::put_parts(&self.$field, parts);)*
+            }
+
             fn take(
                 input: &mut $crate::codec::Cursor,
                 depth: usize,
@@ -29,6 +33,10 @@ macro_rules! codec {
         impl $crate::codec::Codec for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 $crate::codec::Tagged::put_tagged(self, out);
+            }
+
+            fn put_parts(&self, parts: $crate::codec::Parts<'_>) {
+                $crate::codec::Tagged::put_tagged_parts(self, parts);
             }
 
             fn take(
@@ -56,6 +64,17 @@ macro_rules! tagged {
                         out.push($tag);
                         $($($crate::codec::Codec::put($field, out);)*)?
                         $($crate::codec::Codec::put($inner, out);)?
+                    })*
+                    _ => {}
+                }
+            }
+
+            fn put_tagged_parts(&self, parts: $crate::codec::Parts<'_>) {
+                match self {
+                    $($name::$variant $({ $($field),* })? $(($inner))? => {
+                        parts(1, &|out| out.push($tag));
+                        $($($crate::codec::Codec::put_parts($field, parts);)*)?
+                        $($crate::codec::Codec::put_parts($inner, parts);)?
                     })*
                     _ => {}
                 }

@@ -26,8 +26,19 @@ pub(crate) const ITEMS_MAX: usize = 1 << 20;
 /// The most lists inside each other. It protects the stack.
 const DEPTH_MAX: usize = 32;
 
+/// An encoder makes sure of this much room after a value, and would double a buffer without it.
+pub(crate) const SPARE_BYTES: usize = 256;
+
+/// Takes the next part of a value: its length, and a function that appends it.
+pub(crate) type Parts<'a> = &'a mut dyn FnMut(usize, &dyn Fn(&mut Vec<u8>));
+
 pub(crate) trait Codec: Sized {
     fn put(&self, out: &mut Vec<u8>);
+
+    /// Offers the same bytes in parts, so that the caller can encode a long list in several passes.
+    fn put_parts(&self, parts: Parts<'_>) {
+        parts(self.encoded_len(), &|out| self.put(out));
+    }
 
     /// `depth` is the number of lists around the value.
     fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError>;
@@ -53,6 +64,9 @@ pub(crate) trait Codec: Sized {
 pub(crate) trait Tagged: Sized {
     /// Appends the number and the fields of such a variant, and nothing for another one.
     fn put_tagged(&self, out: &mut Vec<u8>);
+
+    /// See [`Codec::put_parts`].
+    fn put_tagged_parts(&self, parts: Parts<'_>);
 
     /// Reads such a variant.
     fn take_tagged(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError>;
@@ -114,7 +128,7 @@ fixed! {
 impl Codec for Bytes {
     fn put(&self, out: &mut Vec<u8>) {
         // Otherwise, the small fields after a large value would double the buffer.
-        out.reserve(self.len() + self.len().min(256));
+        out.reserve(self.len() + self.len().min(SPARE_BYTES));
         out.put_u32_le(self.len() as u32);
         out.put_slice(self);
     }
@@ -146,6 +160,10 @@ impl<T: Codec> Codec for RangeInclusive<T> {
 impl<T: Codec> Codec for Box<T> {
     fn put(&self, out: &mut Vec<u8>) {
         T::put(self, out);
+    }
+
+    fn put_parts(&self, parts: Parts<'_>) {
+        T::put_parts(self, parts);
     }
 
     fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError> {
@@ -194,6 +212,11 @@ impl<T: Codec> Codec for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u32_le(self.len() as u32);
         self.iter().for_each(|value| value.put(out));
+    }
+
+    fn put_parts(&self, parts: Parts<'_>) {
+        (self.len() as u32).put_parts(parts);
+        self.iter().for_each(|value| parts(value.encoded_len(), &|out| value.put(out)));
     }
 
     fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError> {

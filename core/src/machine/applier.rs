@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
-use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, Undo};
+use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, SortedReads, Undo};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
 use crate::machine::reply_sizes::ReplySizes;
 use crate::machine::state::Machine;
@@ -87,6 +87,8 @@ pub(super) struct Applier<'a> {
     pub(super) replies: ReplySizes,
     /// Some while the present command can still be refused.
     pub(super) undo: Option<Undo>,
+    /// The key that is about to change, with its record from [`SortedReads`].
+    pub(super) read_ahead: Option<(Bytes, Option<Bytes>)>,
 }
 
 /// The effect of a write on a key.
@@ -163,6 +165,7 @@ impl<'a> Applier<'a> {
             recorder: Recorder::default(),
             replies: ReplySizes::default(),
             undo: None,
+            read_ahead: None,
         }
     }
 
@@ -286,6 +289,35 @@ impl<'a> Applier<'a> {
         } else {
             self.release(target, &store_key)?;
             self.store_value(target, store_key, old_expiry_ms, new, lineage);
+        }
+        Ok(())
+    }
+
+    /// Returns whether each [change](Applier::change) reads the value that it replaces.
+    pub(super) fn reads_replaced_values(&self, target: &TargetBucket) -> bool {
+        target.has_history
+            || self.machine.recent_changes.wants_previous()
+            || self.heap(target.data_version).collections > 0
+    }
+
+    /// Removes keys that are in ascending order. Each has the expiry time of its stored value.
+    pub(super) fn remove_keys(
+        &mut self,
+        target: &TargetBucket,
+        keys: Vec<(Bytes, Option<u64>)>,
+        version: Version,
+    ) -> Result<(), StoreError> {
+        let reads_values = self.reads_replaced_values(target);
+        let mut reads = SortedReads::default();
+        let mut keys = keys.into_iter();
+        while let Some((store_key, expiry_ms)) = keys.next() {
+            if reads_values {
+                let later = keys.as_slice().iter().map(|(key, _)| key);
+                self.read_ahead = Some((store_key.clone(), reads.next(self, [&store_key].into_iter().chain(later))?));
+            }
+            let has_expired = expiry_ms.is_some_and(|expiry_ms| expiry_ms <= target.hidden_ms);
+            let change = if has_expired { NewValue::Expire } else { NewValue::Delete };
+            self.change(target, store_key, expiry_ms, change, version)?;
         }
         Ok(())
     }

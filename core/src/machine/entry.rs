@@ -170,6 +170,14 @@ pub(crate) fn put_command(command: &Command, receipts: &[Receipt], out: &mut Vec
     out[at..at + COMMAND_HEADER_BYTES].copy_from_slice(&len.to_le_bytes());
 }
 
+/// Appends what [`put_command`] has before a command. All of it has `bytes`.
+pub(crate) fn put_command_head(bytes: usize, receipts: &[Receipt], out: &mut Vec<u8>) {
+    out.extend_from_slice(&((bytes - COMMAND_HEADER_BYTES) as u32).to_le_bytes());
+    if !receipts.is_empty() {
+        receipts::encode(receipts, out);
+    }
+}
+
 /// Returns the cluster's format that a reader of this payload must know. 0: every program can read
 /// it.
 pub(crate) fn format_of(payload: &[u8]) -> u16 {
@@ -178,8 +186,16 @@ pub(crate) fn format_of(payload: &[u8]) -> u16 {
 
 /// Returns whether the leader has said that an entry may take long to apply.
 pub(crate) fn is_long(payload: &[u8]) -> bool {
+    has_flag(payload, IS_LONG)
+}
+
+pub(crate) fn is_piece(payload: &[u8]) -> bool {
+    has_flag(payload, IS_PIECE)
+}
+
+fn has_flag(payload: &[u8], flag: u32) -> bool {
     let count = payload.get(COUNT_AT..).and_then(<[u8]>::first_chunk).map_or(0, |count| u32::from_le_bytes(*count));
-    format_of(payload) >= FORMAT_WITH_BOUNDS && count & IS_LONG != 0
+    format_of(payload) >= FORMAT_WITH_BOUNDS && count & flag != 0
 }
 
 /// Returns the stamp of an entry's payload without reading the commands. None if it has no stamp.

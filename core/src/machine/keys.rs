@@ -194,6 +194,15 @@ pub(crate) fn generation_of(key: &[u8]) -> Option<u32> {
     generation.try_into().ok()
 }
 
+/// Returns the part of a key of a state up to its data version or its history, if it has one.
+pub(super) fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
+    let (_, rest) = take_number(key.strip_prefix(&[STATE])?)?;
+    let (kind, rest) = take_number(rest)?.1.split_first()?;
+    let (_, rest) = take_number(rest)?;
+    let is_numbered = [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES, KIND_HEAP].contains(kind);
+    is_numbered.then(|| &key[..key.len() - rest.len()])
+}
+
 /// The prefix of one generation of a group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation(Prefix);

@@ -86,4 +86,5 @@ pub(crate) use pending::{MemoryBounds, Writable};
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;
+pub(crate) use writes::Portions;
 pub(crate) use writes::op_bytes;

@@ -31,8 +31,8 @@ pub(crate) struct RefusedCounts {
 
 impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
-    pub(crate) fn write(&mut self, command: &Command, waiter: Waiter, turn: &mut Turn) {
-        match self.admit(command, &[], turn) {
+    pub(crate) fn write(&mut self, command: Command, waiter: Waiter, turn: &mut Turn) {
+        match self.admit(&command, &[], turn) {
             Ok(()) => self.write_admitted((command, &[], waiter), None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }

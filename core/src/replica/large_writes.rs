@@ -5,10 +5,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::Bytes;
-
 use crate::knobs::Knob;
-use crate::machine::entry::put_command;
+use crate::machine::Portions;
+use crate::machine::entry::put_command_head;
 use crate::machine::pieces::Piece;
 use crate::machine::receipts::Receipt;
 use crate::name::BucketName;
@@ -18,8 +17,9 @@ use crate::types::LogIndex;
 
 /// The most pieces that are proposed and not applied.
 const PIECES_UNDER_WAY_MAX: usize = 32;
-/// An encoder makes sure of some room after each value, and would double a buffer without it.
-const SPARE_BYTES: usize = 1 << 10;
+
+/// The size of those that are not committed. Other writes wait behind these, in the log and on the links.
+const UNCOMMITTED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct LargeWrites {
@@ -33,9 +33,7 @@ pub(super) struct LargeWrites {
 }
 
 struct LargeWrite {
-    /// The bytes of the pieces that are not proposed yet.
-    rest: Bytes,
-    offset: usize,
+    bytes: Portions,
     waiter: Waiter,
     stamp_ms: Option<u64>,
 }
@@ -81,31 +79,34 @@ impl LargeWrites {
     /// loses its own time.
     pub(super) fn push(&mut self, (command, receipts, waiter): Accepted, bytes: usize, stamp_ms: Option<u64>) {
         self.bytes += bytes;
-        self.buckets.extend(buckets_of(command).cloned());
+        self.buckets.extend(buckets_of(&command).cloned());
         if self.current.is_some() {
-            return self.held.push(Held { command: command.clone(), receipts: receipts.to_vec(), waiter });
+            return self.held.push(Held { command, receipts: receipts.to_vec(), waiter });
         }
-        let mut encoded = Vec::with_capacity(bytes + SPARE_BYTES);
-        put_command(command, receipts, &mut encoded);
-        self.current = Some(LargeWrite { rest: encoded.into(), offset: 0, waiter, stamp_ms });
+        let mut head = Vec::new();
+        put_command_head(bytes, receipts, &mut head);
+        self.current = Some(LargeWrite { bytes: Portions::of_command(head, command, bytes), waiter, stamp_ms });
     }
 
     /// Returns the next piece, unless too many are under way.
-    pub(super) fn next_piece(&mut self, bytes_max: usize, applied: LogIndex) -> Option<Piece> {
-        let LargeWrite { rest, offset, .. } = self.current.as_ref()?;
+    pub(super) fn next_piece(&mut self, bytes_max: usize, committed: LogIndex, applied: LogIndex) -> Option<Piece> {
+        let write = &mut self.current.as_mut()?.bytes;
         self.under_way.retain(|index| *index > applied);
-        let bytes = rest.slice(..rest.len().min(bytes_max));
-        let piece = Piece { offset: *offset as u32, is_last: bytes.len() == rest.len(), bytes };
-        (self.under_way.len() < Knob::PiecesUnderWay.or(PIECES_UNDER_WAY_MAX)).then_some(piece)
+        let uncommitted = self.under_way.iter().filter(|index| **index > committed).count();
+        if self.under_way.len() >= Knob::PiecesUnderWay.or(PIECES_UNDER_WAY_MAX)
+            || uncommitted * bytes_max >= UNCOMMITTED_BYTES_MAX
+        {
+            return None;
+        }
+        let bytes = write.peek(bytes_max);
+        Some(Piece { offset: write.offset() as u32, is_last: write.offset() + bytes.len() == write.len(), bytes })
     }
 
     /// Notes that Raft has taken that piece. After the last one, returns the write's requester, and the
     /// writes that were held.
     pub(super) fn proposed(&mut self, piece: &Piece, index: LogIndex) -> Option<(Waiter, Vec<Held>)> {
         self.under_way.push_back(index);
-        let current = self.current.as_mut()?;
-        current.rest = current.rest.slice(piece.bytes.len()..);
-        current.offset += piece.bytes.len();
+        self.current.as_mut()?.bytes.advance(piece.bytes.len());
         let waiter = self.current.take_if(|_| piece.is_last)?.waiter;
         (self.bytes, self.buckets) = Default::default();
         Some((waiter, std::mem::take(&mut self.held)))
@@ -119,4 +120,4 @@ impl LargeWrites {
 }
 
 /// A write with its receipts and its requester.
-pub(crate) type Accepted<'a> = (&'a Command, &'a [Receipt], Waiter);
+pub(crate) type Accepted<'a> = (Command, &'a [Receipt], Waiter);

@@ -112,7 +112,7 @@ impl Proposals {
 
     /// Adds a write. With `stamp_ms`, its time has come since the last turn.
     pub(super) fn push(&mut self, write: Accepted, stamp_ms: Option<u64>, cluster_format: u16) {
-        let (command, receipts, _) = write;
+        let (command, receipts, _) = &write;
         let bytes = bytes_in_entry(command, receipts);
         match stamp_ms {
             _ if self.large.holds_up(command) || self.is_large(command, bytes, cluster_format) => {
@@ -136,7 +136,7 @@ impl Proposals {
             self.gathered.push_back(GatheredEntry::default());
         }
         let last = self.gathered.back_mut().expect("just made");
-        last.entry.push_with_receipts(command, receipts);
+        last.entry.push_with_receipts(&command, receipts);
         last.deletes_ranges |= deletes_ranges;
         last.is_long |= command.may_take_long();
         last.waiters.push(waiter);
@@ -145,7 +145,7 @@ impl Proposals {
     /// Gives a write an entry that precedes those with later stamps.
     fn gather_at(&mut self, stamp_ms: u64, (command, receipts, waiter): Accepted) {
         let mut entry = EntryBuilder::new();
-        entry.push_with_receipts(command, receipts);
+        entry.push_with_receipts(&command, receipts);
         let place = self.gathered.partition_point(|other| other.stamp_ms.is_some_and(|other_ms| other_ms <= stamp_ms));
         let gathered = GatheredEntry { entry, waiters: vec![waiter], stamp_ms: Some(stamp_ms), ..Default::default() };
         self.gathered.insert(place, gathered);
@@ -253,7 +253,8 @@ impl Replica {
     fn propose_pieces(&mut self, header: EntryHeader, turn: &Turn) -> bool {
         let (applied, proposals) = (self.applied_index(), &mut self.proposals);
         let room = proposals.entry_bytes_max - ENTRY_HEADER_BYTES - PIECE_HEADER_BYTES;
-        while let Some(piece) = proposals.large.next_piece(Knob::PieceBytes.or(PIECE_BYTES).min(room), applied) {
+        let piece_bytes = Knob::PieceBytes.or(PIECE_BYTES).min(room);
+        while let Some(piece) = proposals.large.next_piece(piece_bytes, self.raft.committed(), applied) {
             let payload = header.not_after(proposals.large.stamp_ms()).payload(EntryBuilder::of_piece(&piece));
             // If Raft refuses it, a later turn tries again.
             let Ok((term, index)) = self.raft.propose(payload) else { break };
@@ -261,7 +262,7 @@ impl Replica {
             if let Some((waiter, held)) = proposals.large.proposed(&piece, index) {
                 proposals.proposed.push_back(ProposedEntry { index, term, waiters: vec![waiter] });
                 for Held { command, receipts, waiter } in held {
-                    proposals.push((&command, &receipts, waiter), None, turn.cluster_format);
+                    proposals.push((command, &receipts, waiter), None, turn.cluster_format);
                 }
                 return true;
             }

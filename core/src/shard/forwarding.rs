@@ -88,7 +88,7 @@ impl Shard {
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
         if leader.is_none_or(|leader| leader == forwarder.peer) && !self.is_fenced(group, &command) {
-            return self.with_replica(now, group, out, |replica, turn| replica.write(&command, waiter, turn));
+            return self.with_replica(now, group, out, |replica, turn| replica.write(command, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
             return self.answers.push((waiter, Err(error)));
@@ -148,7 +148,7 @@ impl Shard {
             match self.preflight(now, &command) {
                 Err(error) => self.answers.push((Waiter::Local(id), Err(error))),
                 Ok(()) => {
-                    self.with_replica(now, group, out, |replica, turn| replica.write(&command, Waiter::Local(id), turn))
+                    self.with_replica(now, group, out, |replica, turn| replica.write(command, Waiter::Local(id), turn))
                 }
             }
         } else if let Some(peer) = peer {

@@ -58,7 +58,7 @@ impl Shard {
         {
             out.push(Output::Report(Event::JoinTimedOut(member)));
             // Only this leader may propose it: under the next one, the member may have started.
-            self.write_as_system_leader(now, &leave, out);
+            self.write_as_system_leader(now, leave, out);
         }
     }
 
@@ -75,7 +75,7 @@ impl Shard {
             self.system_leader.raised_ms = Some(now.mono_ms);
             out.push(Output::Report(Event::FormatRaised(format)));
             let raise = Command::system(SystemWrite::RaiseFormat { format, changes: members.changes() });
-            self.write_as_system_leader(now, &raise, out);
+            self.write_as_system_leader(now, raise, out);
         }
     }
 
@@ -93,11 +93,11 @@ impl Shard {
             return;
         }
         self.system_leader.vote_given = Some((changes, now.mono_ms));
-        self.write_as_system_leader(now, &Command::system(SystemWrite::GiveVote { member, changes }), out);
+        self.write_as_system_leader(now, Command::system(SystemWrite::GiveVote { member, changes }), out);
     }
 
     /// Proposes a write that has no requester.
-    fn write_as_system_leader(&mut self, now: Tick, command: &Command, out: &mut Vec<Output>) {
+    fn write_as_system_leader(&mut self, now: Tick, command: Command, out: &mut Vec<Output>) {
         self.with_replica(now, SYSTEM_GROUP, out, |replica, turn| replica.write(command, Waiter::Nobody, turn));
     }
 

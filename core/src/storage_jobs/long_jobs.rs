@@ -1,39 +1,33 @@
 //! Lets the other groups of a shard go on while it applies a large write.
 //!
-//! The job *pauses* between its reads and writes of the store, and its caller can do other jobs
-//! meanwhile. Groups share no key, so that changes no result. Until the job ends, views show its
+//! The job reads from views, and locks the worker only to write a batch. So another thread can do other
+//! jobs meanwhile. Groups share no key, so that changes no result. Until the job ends, views show its
 //! group as it was before.
 
-use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
-use std::sync::{Arc, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::machine::entry::is_long;
+use crate::machine::entry::{is_long, is_piece};
 use crate::machine::keys::{StoreRange, group_range};
-use crate::machine::{Catalog, MemoryBounds, Writable};
+use crate::machine::{Catalog, Writable};
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, StorageWorker};
 use crate::store::{Read, Store, StoreError, Visit, WriteSet};
 use crate::types::GroupId;
 
-/// A job pauses after it has read so many records.
-const READS_PER_PAUSE: usize = 256;
-/// A record counts once more for so many bytes.
-const BYTES_PER_READ: usize = 4 << 10;
-
-/// Why a job pauses.
+/// Why a job has given up the worker's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// It has done some of its work.
+    /// It has written a batch.
     Step,
-    /// It waits for the store, or for the large entry of another shard. So the caller should take its time.
+    /// The store is busy with earlier batches. So the caller should take its time.
     Wait,
 }
 
-/// A group as it was before the job that has paused.
+/// A group as it was before its long job.
 #[derive(Clone)]
 pub(super) struct PausedGroup {
     pub catalog: Catalog,
@@ -41,10 +35,15 @@ pub(super) struct PausedGroup {
 }
 
 impl StorageJob {
-    /// Returns whether it is a job for [`StorageWorker::perform_with_pauses`].
+    /// Returns whether it is a job for [`StorageWorker::perform_long`].
+    /// Pieces take little work, but may have to wait for the store.
     #[doc(hidden)]
     pub fn is_long(&self) -> bool {
-        matches!(self, StorageJob::Apply { entries, .. } if entries.iter().any(|entry| is_long(&entry.commands)))
+        self.has_entry(|payload| is_long(payload) || is_piece(payload))
+    }
+
+    fn has_entry(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
+        matches!(self, StorageJob::Apply { entries, .. } if entries.iter().any(|entry| is_wanted(&entry.commands)))
     }
 
     /// Returns its group, if it must keep its order with that group's other jobs.
@@ -64,86 +63,74 @@ impl StorageJob {
         }
     }
 
-    /// Returns whether it can be done in the pause of another group's job.
+    /// Returns whether it can be done during the long job of another group.
     #[doc(hidden)]
-    pub fn fits_into_pause(&self) -> bool {
-        matches!(self, StorageJob::Apply { .. } | StorageJob::Read { .. }) && !self.is_long()
+    pub fn may_overtake(&self) -> bool {
+        matches!(self, StorageJob::Apply { .. } | StorageJob::Read { .. }) && !self.has_entry(is_long)
     }
 }
 
 impl<S: Store<View: Sync>> StorageWorker<S> {
-    /// Like [`StorageWorker::perform`]. In a pause, the caller can take views, and do the jobs of other
-    /// groups that [fit](StorageJob::fits_into_pause).
+    /// Like [`StorageWorker::perform`]. Meanwhile, others can take views, and do the jobs of other groups
+    /// that [may overtake](StorageJob::may_overtake) it.
     #[doc(hidden)]
-    pub fn perform_with_pauses(&mut self, job: StorageJob, pause: &mut dyn FnMut(&mut Self, Pause)) -> StorageDone {
-        let StorageJob::Apply { group, entries } = job else { return self.perform(job) };
-        self.guarded(|worker| worker.apply_with_pauses(group, &entries, pause)).unwrap_or_else(StorageDone::Failed)
+    pub fn perform_long(worker: &Mutex<Self>, job: StorageJob, pause: &mut dyn FnMut(Pause)) -> StorageDone {
+        let StorageJob::Apply { group, entries } = job else { return locked(worker).perform(job) };
+        Self::apply_long(worker, group, entries, pause).unwrap_or_else(StorageDone::Failed)
     }
 
-    fn apply_with_pauses(
-        &mut self,
+    fn apply_long(
+        worker: &Mutex<Self>,
         group: GroupId,
-        entries: &[Committed],
-        pause: &mut dyn FnMut(&mut Self, Pause),
+        entries: Vec<Committed>,
+        pause: &mut dyn FnMut(Pause),
     ) -> Result<StorageDone, StoreError> {
-        let catalog = self.machine(group)?.catalog();
-        let mut machine = self.machines.remove(&group).expect("it has a catalog");
-        self.paused = Some(PausedGroup { catalog, store: Arc::new(self.store.view()) });
-        // This thread holds the lock for all jobs until this one ends.
-        let lock = std::mem::take(&mut self.memory.large_entries);
-        let bounds = MemoryBounds { large_entries: Arc::default(), ..self.memory.clone() };
-        let mut store = PausingStore { parts: RefCell::new((self, pause)), reads: Cell::new(0) };
-        let _guard = loop {
-            match lock.try_lock() {
-                Err(TryLockError::WouldBlock) => store.pause(Pause::Wait)?,
-                guard => break guard,
-            }
-        };
+        let (mut machine, view, lock, mut bounds) = locked(worker).guarded(|worker| {
+            let catalog = worker.machine(group)?.catalog();
+            let machine = worker.machines.remove(&group).expect("it has a catalog");
+            worker.paused = Some(PausedGroup { catalog, store: Arc::new(worker.store.view()) });
+            // The jobs that overtake this one must not wait for the lock, because it needs the worker.
+            let bounds = worker.memory.clone();
+            let lock = std::mem::take(&mut worker.memory.large_entries);
+            Ok((machine, worker.store.view(), lock, bounds))
+        })?;
+        let _turn = entries.iter().any(|entry| is_long(&entry.commands)).then(|| {
+            bounds.large_entries = Arc::default();
+            locked(&lock)
+        });
         let before = Before::of(&machine);
-        let replies = machine.apply_to(&mut store, entries, &bounds);
-        self.machines.insert(group, machine);
-        (self.paused, self.memory.large_entries) = (None, Arc::clone(&lock));
-        self.report_applied(group, &before, replies?)
+        let replies = machine.apply_to(&mut SharedStore { worker, view: Some(view), pause }, &entries, &bounds);
+        drop(entries);
+        locked(worker).guarded(|worker| {
+            worker.machines.insert(group, machine);
+            (worker.paused, worker.memory.large_entries) = (None, Arc::clone(&lock));
+            worker.report_applied(group, &before, replies?)
+        })
     }
 }
 
-/// The worker's store, for a job that pauses.
-struct PausingStore<'a, S: Store> {
-    parts: RefCell<(&'a mut StorageWorker<S>, Between<'a, S>)>,
-    /// The reads since the last pause.
-    reads: Cell<usize>,
+/// After a panic in the middle of a change, the worker itself refuses all jobs.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-type Between<'a, S> = &'a mut dyn FnMut(&mut StorageWorker<S>, Pause);
+/// The worker's store, for a long job.
+struct SharedStore<'a, S: Store> {
+    worker: &'a Mutex<StorageWorker<S>>,
+    /// Has all batches of the job. None after one has failed.
+    view: Option<S::View>,
+    pause: &'a mut dyn FnMut(Pause),
+}
 
-impl<S: Store> PausingStore<'_, S> {
-    /// Does nothing in the middle of a scan.
-    fn pause(&self, why: Pause) -> Result<(), StoreError> {
-        let Ok(mut parts) = self.parts.try_borrow_mut() else { return Ok(()) };
-        let (worker, between) = &mut *parts;
-        self.reads.set(0);
-        worker.is_broken = false;
-        between(worker, why);
-        match std::mem::replace(&mut worker.is_broken, true) {
-            true => Err(StoreError::Failed("an earlier job has failed".to_owned())),
-            false => Ok(()),
-        }
-    }
-
-    /// Counts a record of this size. Returns whether it is time for a pause.
-    fn count(&self, bytes: usize) -> bool {
-        self.reads.update(|reads| reads + 1 + bytes / BYTES_PER_READ);
-        self.reads.get() >= READS_PER_PAUSE
+impl<S: Store> SharedStore<'_, S> {
+    fn view(&self) -> Result<&S::View, StoreError> {
+        self.view.as_ref().ok_or_else(|| StoreError::Failed("an earlier batch has failed".to_owned()))
     }
 }
 
-impl<S: Store> Read for PausingStore<'_, S> {
+impl<S: Store> Read for SharedStore<'_, S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let value = self.parts.borrow().0.store.get(key)?;
-        if self.count(value.as_ref().map_or(0, Bytes::len)) {
-            self.pause(Pause::Step)?;
-        }
-        Ok(value)
+        self.view()?.get(key)
     }
 
     fn scan(
@@ -153,33 +140,27 @@ impl<S: Store> Read for PausingStore<'_, S> {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let (mut start, mut end) = (start.to_vec(), end.to_vec());
-        loop {
-            let mut paused_after = None;
-            self.parts.borrow().0.store.scan(&start, &end, reverse, &mut |key, value| {
-                let last = self.count(value.len()).then(|| key.to_vec());
-                visit(key, value)?;
-                paused_after = last;
-                if paused_after.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            })?;
-            match paused_after {
-                None => return Ok(()),
-                Some(key) if reverse => end = key,
-                Some(key) => start = [&key[..], &[0]].concat(),
-            }
-            self.pause(Pause::Step)?;
-            self.reads.set(0);
-        }
+        self.view()?.scan(start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.view()?.scan_borrowed(start, end, reverse, visit)
     }
 }
 
-impl<S: Store> Writable for PausingStore<'_, S> {
+impl<S: Store> Writable for SharedStore<'_, S> {
     fn write_batch(&mut self, batch: WriteSet) -> Result<(), StoreError> {
-        while self.parts.get_mut().0.store.is_congested()? {
-            self.pause(Pause::Wait)?;
+        self.view = None;
+        let mut worker = locked(self.worker);
+        while worker.guarded(|worker| worker.store.is_congested_for(&batch))? {
+            drop(worker);
+            (self.pause)(Pause::Wait);
+            worker = locked(self.worker);
         }
-        self.parts.get_mut().0.store.write(batch)?;
-        self.pause(Pause::Step)
+        self.view = Some(worker.guarded(|worker| worker.store.write(batch).map(|()| worker.store.view()))?);
+        drop(worker);
+        (self.pause)(Pause::Step);
+        Ok(())
     }
 }
 

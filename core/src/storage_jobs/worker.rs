@@ -39,7 +39,7 @@ pub struct StorageWorker<S: Store> {
     pub(super) machines: BTreeMap<GroupId, Machine>,
     pub(super) watches: Watches,
     pub(super) changes_budget: ChangesBudget,
-    /// The group of a long job that has paused. `machines` lacks it.
+    /// The group of the long job in progress. `machines` lacks it.
     pub(super) paused: Option<PausedGroup>,
     pub(super) memory: MemoryBounds,
     /// For a caller that has no reader of its own.
@@ -104,12 +104,16 @@ impl<S: Store> StorageWorker<S> {
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
     #[doc(hidden)]
     pub fn perform(&mut self, job: StorageJob) -> StorageDone {
+        // Such a job meets a long one only if that has panicked.
+        self.is_broken |= self.paused.is_some() && !job.may_overtake();
         self.guarded(|worker| worker.dispatch(job)).unwrap_or_else(StorageDone::Failed)
     }
 
     /// Like the job [`StorageJob::Persist`], but waits until all changes so far are durable.
     #[doc(hidden)]
     pub fn persist_all(&mut self) -> StorageDone {
+        // Only a panic leaves a long job unfinished.
+        self.is_broken |= self.paused.is_some();
         let persisted = self.guarded(StorageWorker::persist_now);
         persisted.map_or_else(StorageDone::Failed, |()| StorageDone::Persisted { applied: self.applied() })
     }

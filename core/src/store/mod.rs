@@ -98,7 +98,7 @@ pub trait Store: Read + Send + 'static {
 
     /// Returns whether a large batch should wait for the engine's background work, so that small ones need not.
     #[doc(hidden)]
-    fn is_congested(&mut self) -> Result<bool, StoreError> {
+    fn is_congested_for(&mut self, _batch: &WriteSet) -> Result<bool, StoreError> {
         Ok(false)
     }
 

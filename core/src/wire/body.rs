@@ -20,7 +20,7 @@ use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::envelope::Body;
 
 const RAFT: u8 = 1;
-const FORWARD: u8 = 2;
+pub(super) const FORWARD: u8 = 2;
 const FORWARD_REPLY: u8 = 3;
 const SNAPSHOT_CHUNK: u8 = 4;
 const SNAPSHOT_ACK: u8 = 5;

@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::frame::FrameError;
 use crate::knobs::Knob;
 use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
+use crate::machine::Portions;
 use crate::storage_jobs::RECORD_VALUE_BYTES_MAX;
 
 /// The kind in the header of a fragment.
@@ -32,38 +33,36 @@ pub(super) fn are_needed_for(message_bytes: usize) -> bool {
 /// The large messages that wait for a link.
 #[derive(Debug, Default)]
 pub(super) struct Fragmenter {
-    messages: VecDeque<Bytes>,
+    messages: VecDeque<Portions>,
     bytes: usize,
-    /// How much of the first one was sent.
-    offset: usize,
 }
 
 impl Fragmenter {
     /// Takes a message with its header, unless too many wait.
-    pub(super) fn push(&mut self, message: Bytes) -> Option<&[u8]> {
+    pub(super) fn push(&mut self, message: Portions) -> Option<&mut Portions> {
         if self.bytes > WAITING_BYTES_MAX || message.len() > MESSAGE_BYTES_MAX {
             return None;
         }
         self.bytes += message.len();
         self.messages.push_back(message);
-        self.messages.back().map(|message| &message[..])
+        self.messages.back_mut()
     }
 
     /// Returns the size of the next fragment, or 0 if there is none.
     pub(super) fn next_bytes(&self) -> usize {
-        let rest = self.messages.front().map_or(0, |message| message.len() - self.offset);
+        let rest = self.messages.front().map_or(0, |message| message.len() - message.offset());
         rest.min(Knob::FragmentBytes.or(FRAGMENT_BYTES))
     }
 
     /// Appends the next fragment, which must exist.
     pub(super) fn put_next(&mut self, out: &mut Vec<u8>) {
-        let (message, end) = (&self.messages[0], self.offset + self.next_bytes());
+        let (bytes, message) = (self.next_bytes(), &mut self.messages[0]);
         out.put_u32_le(message.len() as u32);
-        out.put_u32_le(self.offset as u32);
-        out.put_slice(&message[self.offset..end]);
-        self.offset = end;
-        if self.messages.pop_front_if(|message| message.len() == end).is_some() {
-            (self.bytes, self.offset) = (self.bytes - end, 0);
+        out.put_u32_le(message.offset() as u32);
+        out.put_slice(&message.peek(bytes));
+        message.advance(bytes);
+        if let Some(sent) = self.messages.pop_front_if(|message| message.offset() == message.len()) {
+            self.bytes -= sent.len();
         }
     }
 }

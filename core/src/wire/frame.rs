@@ -18,6 +18,8 @@ use super::fragments::{self, Assembly, Fragmenter};
 pub use crate::released::{encode, encode_envelope};
 
 use crate::limits::FRAME_BYTES_MAX;
+use crate::machine::Portions;
+use crate::operation::typed::Command;
 use crate::types::GroupId;
 use crate::wire::envelope::{Body, Envelope};
 
@@ -57,6 +59,17 @@ pub(crate) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
 /// Appends an envelope as a part of a frame.
 pub(crate) fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
     encode_part((envelope.group, body::kind(&envelope.body)), |out| body::encode(&envelope.body, out), out);
+}
+
+/// Returns what [`put_envelope`] appends for a forwarded write.
+pub(super) fn forward_in_portions(group: GroupId, (id, deadline_in_ms): (u64, u64), command: Command) -> Portions {
+    let (mut head, numbers) = (Vec::new(), [id, deadline_in_ms].map(u64::to_le_bytes).concat());
+    let body_bytes = numbers.len() + command.encoded_len();
+    head.extend_from_slice(&group.0.to_le_bytes());
+    head.push(body::FORWARD);
+    head.extend_from_slice(&(body_bytes as u32).to_le_bytes());
+    let len = head.len() + body_bytes;
+    Portions::of_command([head, numbers].concat(), command, len)
 }
 
 pub(super) fn encode_notice(notice: &Notice, out: &mut Vec<u8>) {

@@ -9,6 +9,7 @@ use super::fragments::{self, Fragmenter};
 use super::read::READ_BYTES_MAX;
 use super::{Notice, body, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
+use crate::operation::typed::Command;
 use crate::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::wire::envelope::{Body, Envelope};
 
@@ -117,12 +118,28 @@ impl Outbox {
         if !matches!(envelope.body, Body::Raft(_))
             && let Some(message) = self.take_if_large(start, false)?
         {
-            return Ok((self.sequence, self.fragmenter.push(message).ok_or(SendError::Full)?));
+            return Ok((self.sequence, self.fragmenter.push(message.into()).ok_or(SendError::Full)?.encoded()));
         }
         if is_alone {
             self.close();
         }
         Ok((self.sequence, &self.bytes[start..]))
+    }
+
+    /// Like [`Outbox::add`]. A large forwarded write is encoded only when its fragments are taken.
+    #[doc(hidden)]
+    pub fn add_owned(&mut self, envelope: Envelope) -> Result<(), SendError> {
+        let is_readable =
+            |command: &Command| self.link.is_some_and(|(_, format)| format >= FORMAT_WITH_BOUNDS.max(command.format()));
+        match envelope.body {
+            Body::Forward { id, deadline_in_ms, command }
+                if fragments::are_needed_for(command.encoded_len()) && is_readable(&command) =>
+            {
+                let message = frame::forward_in_portions(envelope.group, (id, deadline_in_ms), command);
+                self.fragmenter.push(message).map(drop).ok_or(SendError::Full)
+            }
+            _ => self.add(&envelope).map(drop),
+        }
     }
 
     /// Adds a notice. Notices leave half of the outbox to the messages of Raft.
@@ -139,7 +156,7 @@ impl Outbox {
         self.has_large_question &= self.has_fragments();
         let Some(message) = self.take_if_large(start, is_question && self.has_large_question)? else { return Ok(()) };
         self.has_large_question |= is_question;
-        self.fragmenter.push(message).map(drop).ok_or(SendError::Full)
+        self.fragmenter.push(message.into()).map(drop).ok_or(SendError::Full)
     }
 
     /// Takes the last message, which begins at `start`, out of its frame if it needs fragments or must
@@ -206,6 +223,8 @@ impl Outbox {
 mod tests {
     use super::*;
     use crate::disk_space::DiskSpaceLevel;
+    use crate::name::{BucketName, Key};
+    use crate::operation::{BatchOp, Command, Write};
     use crate::storage_jobs::SnapshotMeta;
     use crate::types::{GroupId, NodeId};
     use crate::wire::format::{FORMAT, FORMAT_OLDEST};
@@ -289,6 +308,24 @@ mod tests {
             }
         }
         assert!(large == [chunk(3)]);
+    }
+
+    #[test]
+    fn a_forwarded_write_arrives_whole_although_it_is_encoded_in_portions() {
+        let put =
+            |number| BatchOp::Put { key: Key::new("k").unwrap(), value: vec![number; 99_999].into(), ttl_ms: None };
+        let write = Write::Batch { ops: (0..=255).map(put).collect() };
+        let command = Command { bucket: BucketName::DEFAULT, id: None, write };
+        let sent = Envelope { group: GroupId(2), body: Body::Forward { id: 3, deadline_in_ms: 4, command } };
+        let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
+        outbox.up(5, FORMAT);
+        outbox.add_owned(sent.clone().into()).unwrap();
+        let mut received = Vec::new();
+        while outbox.waiting_bytes() > 0 {
+            outbox.take(&mut bytes);
+            received.extend(frames(bytes.clone().into()).into_iter().flat_map(|it| reader.read(it).unwrap().unwrap()));
+        }
+        assert!(received == [sent]);
     }
 
     #[test]

@@ -92,6 +92,12 @@ impl PeerLink {
         self.note_sent(sent, urgency, shared)
     }
 
+    /// Like [`PeerLink::send`], for a forwarded write.
+    pub(crate) fn forward(&self, envelope: Envelope, shared: &Shared) {
+        let sent = self.outbox.borrow_mut().add_owned(envelope);
+        self.note_sent(sent, Urgency::Now, shared);
+    }
+
     /// Like [`PeerLink::send`], for a notice.
     pub(crate) fn send_notice(&self, notice: &Notice, shared: &Shared) -> bool {
         let sent = self.outbox.borrow_mut().push_notice(notice);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
-use drey_core::internal::{Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
+use drey_core::internal::{Body, Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::system::Members;
 use drey_core::wire::Notice;
@@ -61,6 +61,11 @@ impl Effects for ShardEffects {
             Output::ReleaseEarlierEpochs => {
                 if self.handle.node.shared.need_earlier_epochs.fetch_sub(1, Ordering::AcqRel) == 1 {
                     self.release(self.earlier_segments.clone());
+                }
+            }
+            Output::Send(peer, envelope @ Envelope { body: Body::Forward { .. }, .. }) => {
+                if let Some(link) = self.links.get(&peer) {
+                    link.forward(envelope, &self.handle.node.shared);
                 }
             }
             Output::Send(peer, envelope) => {

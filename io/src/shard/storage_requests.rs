@@ -8,9 +8,6 @@ use drey_core::GroupId;
 
 use super::storage_jobs::ToThread;
 
-/// The most requests that one pause takes, so that the long job advances under any load.
-const REQUESTS_PER_PAUSE_MAX: usize = 16;
-
 pub(super) struct Requests {
     channel: Receiver<ToThread>,
     /// Those that came during a long job, and had to wait for its end.
@@ -51,28 +48,31 @@ impl Iterator for Requests {
 }
 
 impl Overtaking<'_> {
-    /// Returns the jobs and requests for views that can be answered in a pause. Waits for one at most
-    /// for `time`.
-    pub(super) fn take(&mut self, time: Duration) -> Vec<ToThread> {
+    /// Returns the next job or request for a view that need not wait for the long job. Returns None after
+    /// `time`, or when another request has come.
+    pub(super) fn take(&mut self, time: Duration) -> Option<ToThread> {
         let Requests { channel, postponed } = &mut *self.requests;
-        postponed.extend((!time.is_zero()).then(|| channel.recv_timeout(time).ok()).flatten());
-        postponed.extend(channel.try_iter());
-        let mut taken = Vec::new();
-        while let Some(request) = postponed.get(self.examined).filter(|_| taken.len() < REQUESTS_PER_PAUSE_MAX) {
+        if self.examined == postponed.len() {
+            match channel.recv_timeout(time) {
+                Ok(request) => postponed.push_back(request),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => std::thread::sleep(time),
+            }
+        }
+        while let Some(request) = postponed.get(self.examined) {
             let group = if let ToThread::Job(job) = request { job.group() } else { None };
             let overtakes = match request {
-                ToThread::Job(job) => job.fits_into_pause() && group.is_some_and(|it| !self.waiting.contains(&it)),
+                ToThread::Job(job) => job.may_overtake() && group.is_some_and(|it| !self.waiting.contains(&it)),
                 ToThread::Publish => true,
                 ToThread::Prepare(_) | ToThread::Rewind(..) => false,
             };
             if overtakes {
-                taken.extend(postponed.remove(self.examined));
-            } else {
-                self.waiting.extend(group);
-                self.examined += 1;
+                return postponed.remove(self.examined);
             }
+            self.waiting.extend(group);
+            self.examined += 1;
         }
-        taken
+        None
     }
 }
 
@@ -93,7 +93,8 @@ mod tests {
             sender.send(request).unwrap();
         }
         let mut requests = Requests::new(channel);
-        let overtaken = requests.overtaking(Some(GroupId(1))).take(Duration::ZERO);
+        let mut overtaking = requests.overtaking(Some(GroupId(1)));
+        let overtaken: Vec<_> = (0..6).filter_map(|_| overtaking.take(Duration::ZERO)).collect();
         assert_eq!(overtaken, [apply(2), apply(3), ToThread::Publish]);
         assert_eq!(requests.collect::<Vec<_>>(), [apply(1), forget(), apply(2)]);
     }

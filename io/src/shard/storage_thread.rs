@@ -4,10 +4,10 @@
 //! one message, because waking the executor costs more than a small job. The thread publishes a
 //! view after each job that changes the state, and leaves all long reads to the [`ReadPool`].
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::internal::{Pause, StorageDone, StorageJob};
@@ -38,8 +38,8 @@ const MAINTAIN_EVERY_MS: u64 = 5_000;
 const RENEW_EVERY_MS: u64 = 50;
 /// The estimated time of a job up to which a read may have to wait for its end.
 const PAUSE_US_MAX: usize = 100;
-/// How long a long job rests before it tries again to get its turn.
-const PAUSED_WAIT: Duration = Duration::from_millis(2);
+/// How often a long job asks a busy store again, and how often the thread beside it looks for its end.
+const PAUSED_WAIT: Duration = Duration::from_millis(1);
 /// How long keys are fetched for writes after the applier has waited for the disk.
 const PREFETCH_FOR_MS: u64 = 1_000;
 
@@ -135,7 +135,7 @@ impl<S: Store<View: Sync>> Storage<S> {
         let is_heard = count == 0 || self.report(Stored::Jobs(finished, count));
         match other.filter(|_| is_heard) {
             Some(ToThread::Publish) => return self.report(self.publish(&self.worker())),
-            Some(ToThread::Job(job)) => return self.report(Stored::Jobs(vec![self.run_long(job, requests)], 1)),
+            Some(ToThread::Job(job)) => return self.run_long(job, requests),
             // The job that applies the entry meets the same panic, and reports it.
             Some(ToThread::Prepare(entry)) => drop(without_panic(|| self.worker().prepare(entry))),
             Some(ToThread::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
@@ -144,28 +144,36 @@ impl<S: Store<View: Sync>> Storage<S> {
         is_heard
     }
 
-    /// Does a long job. In its pauses, it answers the requests that need not wait for its end.
-    fn run_long(&self, job: StorageJob, requests: &mut Requests) -> StorageDone {
+    /// Does a long job, and reports it. Meanwhile, a second thread answers the requests that need not wait for
+    /// its end. Returns whether the shard still listens.
+    fn run_long(&self, job: StorageJob, requests: &mut Requests) -> bool {
         let (began, mut overtaking) = (Instant::now(), requests.overtaking(job.group()));
-        let mut between = |worker: &mut StorageWorker<S>, pause: Pause| {
-            let wait = if pause == Pause::Wait { PAUSED_WAIT } else { Duration::ZERO };
-            for request in overtaking.take(wait) {
+        let is_running = AtomicBool::new(true);
+        let overtake = || {
+            // Many such jobs are short after all, and then this thread ends at once.
+            thread::park_timeout(PAUSED_WAIT);
+            while is_running.load(Ordering::Relaxed) {
                 // If the shard has ended, the long job's report finds that out.
-                self.report(match request {
-                    ToThread::Job(job) => {
-                        let (began, done) = (Instant::now(), worker.perform(job));
-                        Stored::Jobs(vec![self.finish(Ok(self.renew_view(worker, done)), began)], 1)
-                    }
-                    _ => self.publish(worker),
-                });
+                match overtaking.take(PAUSED_WAIT) {
+                    Some(ToThread::Job(job)) => self.report(Stored::Jobs(self.run(job).into_iter().collect(), 1)),
+                    // The lock lasts until the report, so that no later batch is reported before the view.
+                    Some(_) => self.report(self.publish(&self.worker())),
+                    None => continue,
+                };
             }
         };
-        let done = without_panic(|| {
-            let mut worker = self.worker();
-            let done = worker.perform_with_pauses(job, &mut between);
-            self.renew_view(&worker, done)
-        });
-        self.finish(done, began)
+        thread::scope(|scope| {
+            // If no thread can be started, the others wait.
+            let second = thread::Builder::new().name("drey-overtake".to_owned()).spawn_scoped(scope, overtake);
+            let mut pause = |why| thread::sleep(if why == Pause::Wait { PAUSED_WAIT } else { Duration::ZERO });
+            let done = without_panic(|| {
+                let done = StorageWorker::perform_long(&self.worker, job, &mut pause);
+                self.renew_view(&self.worker(), done)
+            });
+            is_running.store(false, Ordering::Relaxed);
+            second.iter().for_each(|second| second.thread().unpark());
+            self.report(Stored::Jobs(vec![self.finish(done, began)], 1))
+        })
     }
 
     fn publish(&self, worker: &StorageWorker<S>) -> Stored {

@@ -118,8 +118,8 @@ impl<S: Store> Store for Counted<S> {
         self.inner.writes_at_once()
     }
 
-    fn is_congested(&mut self) -> Result<bool, StoreError> {
-        self.inner.is_congested()
+    fn is_congested_for(&mut self, batch: &WriteSet) -> Result<bool, StoreError> {
+        self.inner.is_congested_for(batch)
     }
 
     fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {

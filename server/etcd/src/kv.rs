@@ -9,6 +9,7 @@ use drey_etcd_api::{
 use drey_service::Outgoing;
 use drey_service::internal::EtcdLimits;
 use drey_service::keyspace::Keyspace;
+use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::rpc::Code;
 use futures_lite::StreamExt;
 use futures_lite::stream::BoxedLocal;
@@ -26,8 +27,13 @@ pub(crate) async fn txn(keyspace: Keyspace<'_>, request: TxnRequest) -> Served<T
     let is_serializable = |op: &RequestOp| op.request_range.as_ref().is_some_and(|range| range.serializable);
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     let mode = requests::mode(ops.peek().is_some() && ops.all(is_serializable));
-    let (position, branch) =
-        keyspace.transaction(mode, requests::txn(request, EtcdLimits::of(keyspace.call.client()))?).await?;
+    let limits = EtcdLimits::of(keyspace.call.client());
+    let transaction = if request.compare.len() + request.success.len() + request.failure.len() > ITEMS_ON_EXECUTOR_MAX {
+        Box::pin(on_own_thread(move || requests::txn(request, limits))).await?
+    } else {
+        requests::txn(request, limits)?
+    };
+    let (position, branch) = keyspace.transaction(mode, transaction).await?;
     Ok(responses::txn(header(keyspace, position), branch))
 }
 

@@ -36,10 +36,11 @@ pub(crate) async fn decode<Q: Request>(call: &Call, format: Format, bytes: Bytes
         Box::pin(admit::<Q>(call, format, &bytes)).await?;
     }
     match format {
-        Format::Grpc => from_protobuf(bytes),
+        Format::Grpc if bytes.len() <= USUAL_BYTES_MAX => from_protobuf(bytes),
+        Format::Grpc => Box::pin(large_json::on_own_thread(|| from_protobuf(bytes))).await,
         Format::Json => {
             let (len, first) = (bytes.len(), move || from_json(&mut { bytes }).map(Option::unwrap_or_default));
-            Box::pin(large_json::process_any(len, first)).await?
+            Box::pin(large_json::process_any(len, first)).await
         }
     }
 }
@@ -127,7 +128,7 @@ pub(crate) async fn encode<A: Response>(format: Format, response: A, is_streamed
         return Ok(encode()?);
     }
     let encode: Box<dyn FnOnce() -> Result<Bytes, Error> + Send> = Box::new(encode);
-    Ok(Box::pin(large_json::process_any(length, encode)).await??)
+    Ok(Box::pin(large_json::process_any(length, encode)).await?)
 }
 
 /// Allocates the buffer of a response. No other block of a node is so large, so a limit on the

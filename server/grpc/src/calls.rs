@@ -15,6 +15,7 @@ use drey_core::{Error, Version, ViewId};
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
 use drey_service::internal::{kv, wrong_reply};
+use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
 use drey_service::status;
 use drey_service::{Call, collections};
@@ -107,9 +108,14 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
 
 /// A message that requests a write. A new write needs an implementation of this trait, and a line
 /// in the table.
-pub(crate) trait WriteRequest: Message + Default {
+pub(crate) trait WriteRequest: Message + Default + 'static {
     /// The message with the reply.
-    type Response: Message;
+    type Response: Message + 'static;
+
+    /// Returns the number of its operations.
+    fn items(&self) -> usize {
+        1
+    }
 
     /// Converts the message into a command.
     fn into_command(self) -> Result<Command, Error>;
@@ -218,6 +224,10 @@ impl WriteRequest for DeleteRangeRequest {
 impl WriteRequest for BatchRequest {
     type Response = BatchResponse;
 
+    fn items(&self) -> usize {
+        self.ops.len()
+    }
+
     fn into_command(self) -> Result<Command, Error> {
         Ok(Command {
             bucket: BucketName::new(self.bucket)?,
@@ -238,6 +248,10 @@ impl WriteRequest for BatchRequest {
 
 impl WriteRequest for TxnRequest {
     type Response = TxnResponse;
+
+    fn items(&self) -> usize {
+        self.compare.len() + self.success.len() + self.failure.len()
+    }
 
     fn into_command(self) -> Result<Command, Error> {
         Ok(Command {
@@ -263,8 +277,17 @@ impl WriteRequest for TxnRequest {
 
 /// Any write.
 pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {
+    if request.items() > ITEMS_ON_EXECUTOR_MAX {
+        return Box::pin(write_oversized(call, request)).await;
+    }
     let reply = kv::write(call, request.into_command()?).await?;
     Q::response(reply)
+}
+
+async fn write_oversized<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {
+    let command = on_own_thread(|| request.into_command()).await?;
+    let reply = kv::write(call, command).await?;
+    on_own_thread(|| Q::response(reply)).await
 }
 
 /// `Kv.Get`.

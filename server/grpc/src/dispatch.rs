@@ -3,6 +3,7 @@
 use drey_service::budgets::in_transit::CallGuard;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::{Call, TIMEOUT_MAX_MS};
 use http::{Method, Request, Response, Uri, header};
 use hyper::body::Incoming;
@@ -73,6 +74,14 @@ pub(crate) struct IncomingCall<'a> {
     body: RequestBody,
 }
 
+/// The only message of a call.
+struct Decoded<Q> {
+    request: Q,
+    guard: CallGuard,
+    /// It has so many operations that its reply has a thread of its own, too.
+    is_oversized: bool,
+}
+
 impl IncomingCall<'_> {
     /// Returns the path of the call: `/package.Service/Method`.
     pub(crate) fn path(&self) -> &str {
@@ -92,7 +101,7 @@ impl IncomingCall<'_> {
 
     /// Receives the message of the call. Its memory stays reserved until the shards have processed
     /// it.
-    async fn receive<Q: Message + Default>(self) -> Result<(Q, CallGuard), Refusal> {
+    async fn receive<Q: Message + Default + 'static>(self) -> Result<Decoded<Q>, Refusal> {
         let timeout_ms = timeout::of_call(self.client_timeout_ms);
         let wait_ms = timeout_ms.min(TIMEOUT_MAX_MS);
         let bytes_max = if calls::has_values(self.path()) { REQUEST_BYTES_MAX } else { USUAL_BYTES_MAX };
@@ -102,32 +111,37 @@ impl IncomingCall<'_> {
         self.call.begin(received.reserved, left_ms, self.client_timeout_ms.is_some());
         if let fields @ 1.. = message::count_fields(&received.bytes)? {
             Box::pin(self.call.reserve_items(received.bytes.len(), fields)).await?;
+            if fields > ITEMS_ON_EXECUTOR_MAX {
+                let request = Box::pin(on_own_thread(|| message::decode(received.bytes))).await?;
+                return Ok(Decoded { request, guard: self.guard, is_oversized: true });
+            }
         }
-        Ok((message::decode(received.bytes)?, self.guard))
+        Ok(Decoded { request: message::decode(received.bytes)?, guard: self.guard, is_oversized: false })
     }
 
     /// Serves a call with one request message and one response message.
     pub(crate) async fn unary<Q, A, E, F>(self, serve: F) -> Result<ResponseBody, Refusal>
     where
-        Q: Message + Default,
-        A: Message,
+        Q: Message + Default + 'static,
+        A: Message + 'static,
         E: Into<Refusal>,
         F: AsyncFnOnce(&Call, Q) -> Result<A, E>,
     {
         let call = self.call;
-        let (request, guard) = self.receive().await?;
+        let Decoded { request, guard, is_oversized } = self.receive().await?;
         let answer = serve(call, request).await.map_err(Into::into)?;
-        Ok(ResponseBody::Unary(call.reply(frame(&answer)?, guard)?))
+        let framed = if is_oversized { Box::pin(on_own_thread(move || frame(&answer))).await } else { frame(&answer) };
+        Ok(ResponseBody::Unary(call.reply(framed?, guard)?))
     }
 
     /// Serves a call with one request message and any number of response messages.
     pub(crate) async fn stream<Q, F>(self, serve: F) -> Result<ResponseBody, Refusal>
     where
-        Q: Message + Default,
+        Q: Message + Default + 'static,
         F: AsyncFnOnce(&Call, Q) -> Result<Messages, Refusal>,
     {
         let call = self.call;
-        let (request, guard) = self.receive().await?;
+        let Decoded { request, guard, .. } = self.receive().await?;
         call.release_items();
         Ok(ResponseBody::Stream { messages: serve(call, request).await?, _call: guard })
     }

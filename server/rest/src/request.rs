@@ -84,7 +84,7 @@ impl MatchedRequest<'_> {
         let parsed = if T::IS_PARSED { &bytes[..] } else { &[] };
         // An operation is an object in an object.
         call.reserve_items(parsed.len(), large_json::count_parts(parsed) / 2).await?;
-        let body = large_json::process_any(parsed.len(), || T::parse(bytes)).await??;
+        let body = large_json::process_any(parsed.len(), || T::parse(bytes)).await?;
         let input = Input { path, query, headers, body, id };
         let mut answer = serve(call, input).await?;
         let events = answer.take_events();

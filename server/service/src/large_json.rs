@@ -4,10 +4,10 @@
 //! else. Many connections with large JSON could delay all others, and the shards. So each executor
 //! processes one large text at a time, and spends at most half of its time on them.
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use drey_core::Error;
 use drey_io::{mailbox, runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -15,6 +15,10 @@ use crate::budgets::USUAL_BYTES_MAX;
 
 /// Up to this size, data is processed without waiting.
 const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// A request with more operations is oversized, and is decoded [on its own thread](on_own_thread).
+#[doc(hidden)]
+pub const ITEMS_ON_EXECUTOR_MAX: usize = 20_000;
 
 thread_local! {
     static TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
@@ -37,16 +41,27 @@ pub async fn process<T>(data_bytes: usize, work: impl FnOnce() -> T) -> T {
 /// Like [`process`], but oversized data gets a thread of its own. The memory for requests and replies limits
 /// the number of these threads.
 #[doc(hidden)]
-pub async fn process_any<T: Send + 'static>(
-    data_bytes: usize,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    if data_bytes <= USUAL_BYTES_MAX {
-        return Ok(process(data_bytes, work).await);
+pub async fn process_any<T: Send + 'static>(data_bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+    if data_bytes <= USUAL_BYTES_MAX { process(data_bytes, work).await } else { on_own_thread(work).await }
+}
+
+/// Runs work on an oversized request or reply. If no thread can be started, it runs here: the write may
+/// have been applied already.
+#[doc(hidden)]
+pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // All types share one copy of the code that starts the thread.
+    type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
+    async fn run(work: Work) -> Box<dyn Any + Send> {
+        let (to_thread, works) = mpsc::channel::<Work>();
+        let (sender, done) = mailbox::reply();
+        let serve = move || drop(works.recv().map(|work| sender.send(work())));
+        drop(std::thread::Builder::new().name("drey-codec".to_owned()).spawn(serve));
+        match to_thread.send(work) {
+            Ok(()) => done.await.expect("the thread does not panic"),
+            Err(mpsc::SendError(work)) => work(),
+        }
     }
-    let (sender, done) = mailbox::reply();
-    drop(std::thread::Builder::new().name("drey-codec".to_owned()).spawn(move || drop(sender.send(work()))));
-    done.await.map_err(|_| Error::Overloaded("no thread can be started".to_owned()))
+    *run(Box::new(|| Box::new(work()))).await.downcast().expect("the work returns this type")
 }
 
 /// Returns the most objects and lists that a text can have, if they can matter.

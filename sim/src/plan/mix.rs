@@ -51,7 +51,13 @@ impl Plan {
         let may_turn = !(has_real_sizes && slows_large_work(knob));
         // A member must catch up beside these writes, which it cannot if each has a hundred entries.
         let is_race = knob == Knob::PieceBytes && self.drill == Some(Drill::SlowSnapshot);
-        (may_turn && rng.chance(per_mille)).then(|| if is_race { 2_000 } else { *rng.pick(small_values(knob)) })
+        let value = (may_turn && rng.chance(per_mille)).then(|| *rng.pick(small_values(knob)))?;
+        Some(match knob {
+            _ if is_race => 2_000,
+            // With fewer bytes for each round trip, a group could not take what its clients write.
+            Knob::PiecesUnderWay => value * (400 / self.knob(Knob::PieceBytes).unwrap_or(400)).max(1),
+            _ => value,
+        })
     }
 
     pub(crate) fn turn_knobs(&self) -> Knobs {
@@ -70,7 +76,7 @@ impl Drop for Knobs {
 fn slows_large_work(knob: Knob) -> bool {
     use Knob::*;
     matches!(knob, ExpiredPerEntry | PendingBytes | AppliedChangesBytes | CountedBytes | ExaminedChanges | PastPageKeys)
-        || matches!(knob, PieceBytes | PiecesUnderWay | FragmentBytes)
+        || matches!(knob, PieceBytes | SlicesPerPortion | PiecesUnderWay | FragmentBytes)
 }
 
 fn small_values(knob: Knob) -> &'static [usize] {
@@ -80,7 +86,7 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::BufferedEditBytes => &[40, 400],
         Knob::GarbageListPages | Knob::ChangesPerRecord | Knob::CompactionScanKeys => &[1, 2, 5],
         Knob::PreparedReadBytes | Knob::ElementPageBytes => &[300, 2_000],
-        Knob::InnerScanKeys | Knob::PastPageKeys | Knob::CountBlockKeys => &[1, 2, 5],
+        Knob::InnerScanKeys | Knob::ScannedKeys | Knob::PastPageKeys | Knob::CountBlockKeys => &[1, 2, 5],
         Knob::RoundTasks | Knob::BalancedTasks | Knob::FencedRounds | Knob::WritingRounds => &[1, 2],
         Knob::RoundsBeforeRest | Knob::CallWindow | Knob::EmptyingsKept => &[1, 2],
         Knob::RoundOperations => &[4, 12],
@@ -93,7 +99,7 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::QueryCost => &[1, 20_000],
         Knob::RemovedKeys => &[2, 6],
         Knob::PieceBytes => &[64, 128, 400],
-        Knob::PiecesUnderWay => &[1, 2, 4],
+        Knob::PiecesUnderWay | Knob::SlicesPerPortion => &[1, 2, 4],
         Knob::FragmentBytes => &[300, 3_000],
     }
 }

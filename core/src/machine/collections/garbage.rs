@@ -17,7 +17,7 @@ use crate::types::Version;
 const LIST_MAX: usize = 128;
 
 impl Applier<'_> {
-    pub(super) fn heap(&self, data_version: Version) -> Heap {
+    pub(in crate::machine) fn heap(&self, data_version: Version) -> Heap {
         self.machine.heaps.get(&data_version).copied().unwrap_or_default()
     }
 

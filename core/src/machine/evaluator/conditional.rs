@@ -37,6 +37,21 @@ pub(in crate::machine) enum Op<'a> {
     Collection(&'a Step),
 }
 
+impl<'a> Op<'a> {
+    /// Returns the key of a put or a delete, and whether it needs the key's record in any bucket.
+    pub(super) fn changed_key(self) -> Option<(&'a Key, bool)> {
+        match self {
+            Op::Batch(op) | Op::Transaction(TransactionOp::Op(op)) | Op::Collection(Step::Op(op)) => match op {
+                BatchOp::Put { key, ttl_ms, .. } => Some((key, ttl_ms.is_some())),
+                BatchOp::Delete { key } => Some((key, true)),
+                _ => None,
+            },
+            Op::Transaction(TransactionOp::Set { key, .. }) => Some((key, true)),
+            Op::Transaction(_) | Op::Collection(_) => None,
+        }
+    }
+}
+
 impl<'a> Conditional<'a> {
     pub(super) fn tests(self) -> Vec<Test<'a>> {
         match self {

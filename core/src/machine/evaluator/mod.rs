@@ -14,14 +14,19 @@ mod transaction_ops;
 pub(super) use conditional::{Conditional, Op};
 pub(super) use decision::{Effort, Grounds, Path};
 
+use bytes::Bytes;
+
 use crate::collection::write::Step;
 use crate::error::Error;
+use crate::knobs::Knob;
 use crate::limits::COMPARED_BYTES_MAX;
 use crate::machine::applier::{Applier, Failure, TargetBucket};
 use crate::machine::collections::OpenCollections;
+use crate::machine::pending::SortedReads;
 use crate::machine::writes::RunningBatch;
 use crate::name::BucketName;
 use crate::operation::{BatchOp, Branch, OpResult, TransactionOp, TransactionResult};
+use crate::small_limits;
 use crate::types::Version;
 
 /// The outcome of a write that was applied.
@@ -84,7 +89,9 @@ impl Applier<'_> {
             removed_keys: 0,
             removed_bytes: 0,
         };
-        let branch = self.apply_path(&mut running, path).inspect_err(|_| self.roll_back())?;
+        let branch = self.apply_path(&mut running, path);
+        self.read_ahead = None;
+        let branch = branch.inspect_err(|_| self.roll_back())?;
         if running.batch.reply_bytes > reply_bytes_max {
             self.roll_back();
             return Ok(None);
@@ -128,7 +135,11 @@ impl Applier<'_> {
     fn apply_path(&mut self, running: &mut Running, path: Path) -> Result<Branch, Failure> {
         let mut nested = path.nested.into_iter();
         let mut results = Vec::with_capacity(path.ops.len());
-        for op in path.ops {
+        let (keys, mut reads) = (self.keys_to_read_ahead(running.target, &path.ops), SortedReads::default());
+        for (at, op) in path.ops.into_iter().enumerate() {
+            if let Some(key) = keys.get(at) {
+                self.read_ahead = Some((key.clone(), reads.next(self, keys[at..].iter())?));
+            }
             match op {
                 Op::Batch(op) => results.push(TransactionResult::Op(self.apply_op(&mut running.batch, op)?)),
                 Op::Transaction(op) => results.push(self.apply_transaction_op(running, op, &mut nested)?),
@@ -136,6 +147,20 @@ impl Applier<'_> {
             }
         }
         Ok(Branch { succeeded: path.succeeded, results })
+    }
+
+    /// Returns the keys of the store for all operations, if these are many, and each reads a later key.
+    fn keys_to_read_ahead(&self, target: &TargetBucket, ops: &[Op]) -> Vec<Bytes> {
+        // A scan may have to pass many deleted keys, for which only a long job has the time.
+        if ops.len() <= Knob::ScannedKeys.or(small_limits::BATCH_OPS_MAX) {
+            return Vec::new();
+        }
+        let reads_all = self.reads_replaced_values(target);
+        let keys = ops.iter().map(|op| op.changed_key().filter(|(_, reads)| *reads || reads_all).map(|(key, _)| key));
+        match keys.clone().is_sorted_by(|one, next| one.is_some() && one < next) {
+            true => keys.flatten().map(|key| target.store_key(key)).collect(),
+            false => Vec::new(),
+        }
     }
 
     fn apply_transaction_op<'w>(

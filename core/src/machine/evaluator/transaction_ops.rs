@@ -134,9 +134,7 @@ impl Applier<'_> {
         })?;
         running.add_result(&previous)?;
         let count = keys.len() as u64;
-        for (store_key, expiry_ms) in keys {
-            self.change(target, store_key, expiry_ms, NewValue::Delete, running.batch.version)?;
-        }
+        self.remove_keys(target, keys, running.batch.version)?;
         Ok(TransactionResult::Removed { count, previous })
     }
 }

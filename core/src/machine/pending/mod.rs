@@ -7,9 +7,11 @@
 //!
 //! - `spill` has the applier's part, and the rollback of a refused command.
 //! - `undo_log` takes spilled changes back, also after a crash.
+//! - `sorted_reads` finds the former values of many keys.
 //! - `footprint` lets only one shard of a node apply an entry that reads much.
 
 mod footprint;
+mod sorted_reads;
 mod spill;
 mod undo_log;
 
@@ -21,6 +23,7 @@ use bytes::Bytes;
 use crate::store::WriteSet;
 pub(super) use footprint::Footprint;
 pub(crate) use footprint::MemoryBounds;
+pub(super) use sorted_reads::SortedReads;
 pub(super) use spill::{Access, Undo};
 pub(super) use undo_log::UndoLog;
 pub(crate) use undo_log::Writable;

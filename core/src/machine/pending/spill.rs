@@ -47,6 +47,7 @@ pub(in crate::machine) struct Undo {
 impl Applier<'_> {
     /// Changes a record of the store, so that [`Applier::roll_back`] can restore it.
     pub(in crate::machine) fn put_record(&mut self, store_key: Bytes, change: Option<Bytes>) {
+        self.read_ahead.take_if(|(key, _)| *key == store_key);
         match &mut self.undo {
             Some(undo) => {
                 let before = self.writes.insert(store_key.clone(), change);
@@ -60,6 +61,9 @@ impl Applier<'_> {
     /// Reads a record of the store, with the changes so far.
     pub(in crate::machine) fn find(&self, store_key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.check_spills()?;
+        if let Some((_, value)) = self.read_ahead.as_ref().filter(|(key, _)| key == store_key) {
+            return Ok(value.clone());
+        }
         let value = match self.writes.get(store_key) {
             Some(change) => change.clone(),
             None => self.store.reader().get(store_key)?,

@@ -8,13 +8,13 @@
 //! meta record by a mark that no version can decode, so that none takes half an entry for a state.
 //! The commit writes the meta record and removes the stack, in one batch.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::change_bytes;
-use crate::codec::DecodeError;
-use crate::codec::{Codec, codec};
+use super::{SortedReads, change_bytes};
+use crate::codec::{Codec, DecodeError, SPARE_BYTES, codec};
 use crate::machine::keys;
 use crate::machine::record::{META_WHILE_SPILLED, damaged};
 use crate::store::{Read, Store, StoreError, WriteSet};
@@ -91,20 +91,24 @@ impl<'a> UndoLog<'a> {
     /// Writes changes so that they can be taken back.
     pub(super) fn spill(&mut self, writes: WriteSet, observe: Observer) -> Result<(), StoreError> {
         let mark = (self.len == 0).then(|| (keys::meta(self.group), Some(Bytes::from_static(META_WHILE_SPILLED))));
-        let mut changes = mark.into_iter().chain(writes.changes).peekable();
-        while changes.peek().is_some() {
+        let mut changes: VecDeque<_> = mark.into_iter().chain(writes.changes).collect();
+        let mut reads = SortedReads::default();
+        while !changes.is_empty() {
             let mut batch = WriteSet::default();
             let mut record = Vec::new();
             let mut bytes = 0;
-            while let Some((key, change)) = changes.next_if(|_| bytes < BATCH_BYTES) {
-                let value = self.store.get(&key)?;
+            while bytes < BATCH_BYTES && !changes.is_empty() {
+                let value = reads.next(self.store, changes.iter().map(|(key, _)| key))?;
+                let (key, change) = changes.pop_front().expect("it was read");
                 bytes += change_bytes(key.len(), change.as_ref()) + change_bytes(key.len(), value.as_ref());
                 record.push(Former { key: key.clone(), value });
                 batch.changes.insert(key, change);
             }
             // The store counts the length of a value, and not the capacity of its buffer.
-            let record = Bytes::copy_from_slice(&record.to_bytes());
-            batch.changes.insert(keys::undo(self.group, self.len), Some(record));
+            let mut encoded = Vec::with_capacity(record.encoded_len() + SPARE_BYTES);
+            record.put(&mut encoded);
+            drop(record);
+            batch.changes.insert(keys::undo(self.group, self.len), Some(encoded.into()));
             self.write(batch, observe)?;
             self.len += 1;
         }

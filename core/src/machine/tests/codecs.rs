@@ -13,7 +13,7 @@ use crate::limits::{
 use crate::machine::entry::{EntryBuilder, EntryCommands, Stamp, stamp_of};
 use crate::machine::{Bucket, Meta, ValueRecord, reply};
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Command, Condition, Write};
+use crate::operation::{BatchOp, Command, Condition, Transaction, TransactionOp, Write, typed};
 use crate::types::{Term, Version};
 
 const STAMP: Stamp = Stamp { clock_ms: 7, walls_ahead_ms: -3, counted_since: Term(5) };
@@ -50,6 +50,21 @@ proptest! {
         let bytes = encoded(&command);
         prop_assert_eq!(bytes.len(), command.encoded_len());
         prop_assert_eq!(Command::decode(bytes.into()), Ok(command));
+    }
+
+    #[test]
+    fn the_portions_of_a_command_are_its_bytes(command in any_command(), bytes in 1..60_usize, nests in any::<bool>()) {
+        let mut command = typed::Command::from(command);
+        if let (typed::Write::Batch { ops }, true) = (&command.write, nests) {
+            let ops: Vec<_> = ops.iter().cloned().map(TransactionOp::Op).collect();
+            command.write = typed::Write::Transaction(Transaction::new(Vec::new(), ops.clone(), ops));
+        }
+        let (mut whole, mut joined) = (Vec::new(), Vec::new());
+        command.encode(&mut whole);
+        while joined.len() < whole.len() {
+            command.encode_portion(joined.len()..joined.len() + bytes, &mut joined);
+        }
+        prop_assert_eq!(joined, whole);
     }
 
     #[test]

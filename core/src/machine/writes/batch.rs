@@ -103,11 +103,11 @@ pub(super) fn put_results(results: &[OpResult], out: &mut Vec<u8>) {
 
 pub(super) fn take_results(input: &mut Cursor, with_keys: bool) -> Result<Vec<OpResult>, DecodeError> {
     let count = take_count(input, BATCH_OPS_MAX, 9)?;
-    let result = |_| {
+    let mut results = Vec::with_capacity(count);
+    for _ in 0..count {
         let (affected, entry) = (input.u64()?, take_entry(input)?.map(Into::into));
-        Ok(OpResult { affected, entry, keys: if with_keys { take_keys(input)? } else { Vec::new() } })
-    };
-    let results: Vec<OpResult> = (0..count).map(result).collect::<Result<_, _>>()?;
+        results.push(OpResult { affected, entry, keys: if with_keys { take_keys(input)? } else { Vec::new() } });
+    }
     if with_keys && !have_keys(&results) {
         return Err(DecodeError("an answer with keys that has none"));
     }

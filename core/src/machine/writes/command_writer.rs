@@ -1,5 +1,7 @@
 //! The parts of a command's bytes that several writes have.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::machine::fields::put_count;
@@ -26,6 +28,8 @@ impl Flags {
 /// Appends a command's bytes to a buffer, or only counts them. Numbers are little-endian.
 pub(super) struct CommandWriter<'a> {
     out: Option<&'a mut Vec<u8>>,
+    /// The buffer gets the parts that begin at these offsets.
+    portion: Range<usize>,
     len: usize,
     flags: u8,
 }
@@ -33,7 +37,16 @@ pub(super) struct CommandWriter<'a> {
 impl<'a> CommandWriter<'a> {
     /// Without a buffer, the bytes are only counted.
     pub(super) fn new(out: Option<&'a mut Vec<u8>>) -> CommandWriter<'a> {
-        CommandWriter { out, len: 0, flags: 0 }
+        CommandWriter { out, portion: 0..usize::MAX, len: 0, flags: 0 }
+    }
+
+    pub(super) fn of_portion(out: &'a mut Vec<u8>, portion: Range<usize>) -> CommandWriter<'a> {
+        CommandWriter { out: Some(out), portion, len: 0, flags: 0 }
+    }
+
+    /// Returns whether it leaves out some of the bytes.
+    pub(super) fn is_of_portion(&self) -> bool {
+        self.portion != (0..usize::MAX)
     }
 
     /// Returns how many bytes were written.
@@ -54,10 +67,7 @@ impl<'a> CommandWriter<'a> {
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        self.len += bytes.len();
-        if let Some(out) = &mut self.out {
-            out.extend_from_slice(bytes);
-        }
+        self.encoded(bytes.len(), |out| out.extend_from_slice(bytes));
     }
 
     pub(super) fn u8(&mut self, number: u8) {
@@ -93,9 +103,11 @@ impl<'a> CommandWriter<'a> {
 
     /// Writes bytes of a type that encodes itself.
     pub(super) fn encoded(&mut self, len: usize, encode: impl FnOnce(&mut Vec<u8>)) {
-        self.len += len;
-        if let Some(out) = &mut self.out {
+        if let Some(out) = &mut self.out
+            && self.portion.contains(&self.len)
+        {
             encode(out);
         }
+        self.len += len;
     }
 }

@@ -22,7 +22,7 @@ use crate::limits::{
     DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, DELETE_STEP_BYTES_MAX, DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX,
     REPLY_BYTES_MAX,
 };
-use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
+use crate::machine::applier::{Applier, Outcome, TargetBucket};
 use crate::machine::feed::RecentKind;
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
 use crate::machine::record::{Bucket, ValueRecord, damaged};
@@ -222,14 +222,11 @@ impl Applier<'_> {
         found: FoundRecords,
         version: Version,
     ) -> Result<u64, StoreError> {
-        let mut removed = 0;
         let count = found.records.len() - usize::from(is_on(Mutation::RangeLeavesLast) && !found.records.is_empty());
-        for record in found.records.into_iter().take(count) {
-            removed += u64::from(record.is_live);
-            let change = if record.is_live { NewValue::Delete } else { NewValue::Expire };
-            self.change(target, record.store_key, record.expiry_ms, change, version)?;
-        }
-        Ok(removed)
+        let removed = found.records[..count].iter().filter(|record| record.is_live).count();
+        let keys = found.records.into_iter().take(count).map(|record| (record.store_key, record.expiry_ms));
+        self.remove_keys(target, keys.collect(), version)?;
+        Ok(removed as u64)
     }
 
     fn empty_bucket(&mut self, target: &TargetBucket) -> Outcome {

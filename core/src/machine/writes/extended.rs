@@ -31,6 +31,9 @@ pub(super) fn encode(write: &Write, out: &mut CommandWriter) {
     let len = write.tagged_len();
     assert!(len > 0, "the write `{}` has no number", write.name());
     out.bytes(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
+    if out.is_of_portion() {
+        return write.put_tagged_parts(&mut |len, encode| out.encoded(len, encode));
+    }
     out.encoded(len, |out| {
         out.reserve(len);
         write.put_tagged(out);

@@ -31,6 +31,7 @@ mod history;
 mod keys_read;
 pub(super) mod limits;
 mod members;
+mod portions;
 mod put;
 mod rename_bucket;
 mod replay;
@@ -38,6 +39,8 @@ mod session;
 mod skip_versions;
 pub(super) mod transaction;
 mod txn;
+
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
 
@@ -54,6 +57,7 @@ use crate::operation::{BatchOp, WriteId};
 use crate::system::SystemWrite;
 pub(super) use batch_op::RunningBatch;
 pub(crate) use batch_op::size as op_bytes;
+pub(crate) use portions::Portions;
 
 const FORMAT: u8 = 1;
 const KIND_AT: usize = 1;
@@ -96,12 +100,20 @@ impl Command {
     /// # Panics
     /// [`Command::validate`] must accept the command.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        let mut writer = CommandWriter::new(Some(out));
+        self.encode_portion(0..usize::MAX, out);
+    }
+
+    /// Appends the command's bytes from the first offset on, to the end of the key, value or operation that
+    /// reaches the second. The first offset is 0, or where the last portion has ended.
+    pub(in crate::machine) fn encode_portion(&self, portion: Range<usize>, out: &mut Vec<u8>) {
+        let (start, has_head) = (out.len(), portion.start == 0);
+        let mut writer = CommandWriter::of_portion(out, portion);
         let kind = self.write_to(&mut writer);
         let flags = writer.flags();
-        out[start + KIND_AT] = kind;
-        out[start + FLAGS_AT] = flags;
+        if has_head {
+            out[start + KIND_AT] = kind;
+            out[start + FLAGS_AT] = flags;
+        }
     }
 
     /// Returns how many bytes [`Command::encode`] appends.

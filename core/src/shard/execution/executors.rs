@@ -350,7 +350,7 @@ impl Shard {
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
         replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
         let id = self.request_for(Purpose::Executor(name.clone()), deadline_ms, Stage::Here);
-        let write = (&command, &receipts[..], Waiter::Local(id));
+        let write = (command, &receipts[..], Waiter::Local(id));
         self.with_replica(now, group, out, |replica, turn| replica.write_admitted(write, stamp_ms, turn));
         Ok(())
     }

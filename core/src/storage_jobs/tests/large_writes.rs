@@ -1,5 +1,7 @@
 //! Writes in pieces, and the pauses of the job that applies one.
 
+use std::sync::Mutex;
+
 use super::snapshots::{target, transfer};
 use super::*;
 use crate::machine::entry::put_command;
@@ -74,18 +76,20 @@ fn the_next_term_discards_the_pieces() {
 
 #[test]
 fn other_groups_go_on_in_the_pauses_and_views_lack_the_large_write() {
-    let (mut paused, mut plain) = (worker(MemoryStore::new()), worker(MemoryStore::new()));
+    let (paused, mut plain) = (Mutex::new(worker(MemoryStore::new())), worker(MemoryStore::new()));
     let job = job::StorageJob::Apply { group: GROUP, entries: pieces(1) };
-    assert!(job.is_long() && !job.fits_into_pause());
+    assert!(job.is_long() && !job.may_overtake());
     let mut pauses = 0;
-    let done = paused.perform_with_pauses(job.clone(), &mut |worker, _| {
+    let done = StorageWorker::perform_long(&paused, job.clone(), &mut |_| {
+        let mut worker = paused.try_lock().unwrap();
         pauses += 1;
         worker.run(StorageJob::Apply { group: GroupId(0), entries: vec![entry(pauses, &[])] });
         let view = worker.view().unwrap();
         assert_eq!([GroupId(0), GROUP].map(|group| view.applied(group).unwrap().0), [pauses, 0]);
         assert_eq!(count_keys(&view), 0);
     });
-    assert!(pauses as usize > KEYS / 256, "{pauses}");
+    assert!(pauses > 8, "a spill of 8 MiB has only {pauses} batches");
+    let paused = paused.into_inner().unwrap();
     assert!(done == plain.perform(job));
     assert_eq!((count_keys(&paused.view().unwrap()), paused.hash()), (KEYS, plain.hash()));
 }

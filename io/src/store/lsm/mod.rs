@@ -347,8 +347,16 @@ impl Store for LsmStore {
         self.flush.is_none() || !self.is_half_full()
     }
 
-    fn is_congested(&mut self) -> Result<bool, StoreError> {
-        self.poll().map(|()| !self.writes_at_once())
+    fn is_congested_for(&mut self, batch: &WriteSet) -> Result<bool, StoreError> {
+        self.poll()?;
+        let is_half_full = self.is_half_full();
+        let Some(flush) = &mut self.flush else { return Ok(false) };
+        let values = || batch.changes.values().flatten().map(Bytes::len).sum::<usize>();
+        let is_congested = is_half_full || 2 * (self.buffer.bytes() + values()) >= self.buffer_bytes_max;
+        if is_congested {
+            flush.unthrottle(self.tree.budget());
+        }
+        Ok(is_congested)
     }
 
     fn waits_for_disk(&self) -> u64 {

@@ -2,9 +2,9 @@
 //!
 //! After each step, the thread pauses as its [`CpuBudget`] says. After several steps, it starts to
 //! send its table to the disk. fjall syncs a table only at its end, and the small syncs of the log
-//! would wait behind all of it. The thread does not wait for the disk here, and sees no errors:
-//! fjall's sync does both. A compaction also looks at the free space then, and ends if it is too
-//! little.
+//! would wait behind all of it. The thread first waits for the part that it sent before, so the disk's
+//! queue stays short. It ignores errors, which fjall's descriptor gets, too. A compaction also looks
+//! at the free space then, and ends if it is too little.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -26,7 +26,7 @@ const STEP_BYTES: usize = 64 << 10;
 /// A pair takes as long as this many further bytes.
 const PAIR_BYTES: usize = 100;
 /// The work after which the new part of a table is sent to the disk.
-const WRITEBACK_BYTES: usize = 1 << 20;
+const WRITEBACK_BYTES: usize = 512 << 10;
 /// The number of newest tables that are sent. fjall does not tell which of them a thread writes.
 const TABLES_WRITTEN_BACK: u64 = 4;
 
@@ -170,8 +170,10 @@ impl Factory for CompactionFilters {
 #[allow(unsafe_code)]
 fn start_writeback(file: &File) {
     use std::os::fd::AsRawFd;
+
+    use libc::{SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
     // SAFETY: the call takes no pointer, and the descriptor is open. A length of 0 means all.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Does nothing. A sync could take an error away from fjall, which must see it.
