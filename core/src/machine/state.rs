@@ -12,7 +12,7 @@ use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::collections::{Heap, Prepared};
 use crate::machine::feed::RecentChanges;
-use crate::machine::history::{Histories, History};
+use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
     KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_REPLACED, KIND_SESSION, StoreRange,
@@ -46,6 +46,9 @@ pub struct Machine {
     /// Views share them.
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
+    pub(super) schedule: Schedule,
+    /// The number of histories that have ended since the start. One that has just begun leaves no other trace.
+    pub(crate) ended_histories: u64,
     /// The data versions of dropped and emptied buckets whose keys are still in the store.
     pub(super) dropped: BTreeSet<Version>,
     pub(super) purge: PurgePosition,
@@ -99,6 +102,8 @@ impl Machine {
             meta: Meta::read(reader, group)?.unwrap_or_default(),
             buckets: Arc::default(),
             histories: Arc::default(),
+            schedule: Schedule::default(),
+            ended_histories: 0,
             watched_histories: BTreeMap::new(),
             key_counts: KeyCounts::default(),
             former_names: None,
@@ -196,6 +201,7 @@ impl Machine {
             let history = History::decode_named(&self.generation().suffix(&key)[1..], record);
             Arc::make_mut(&mut self.histories).extend([history.map_err(|error| damaged(&key, error))?]);
         }
+        self.schedule = Schedule::of(&self.histories);
         self.former_names = reader.get(&self.generation().key(&[KIND_FORMER_NAMES]))?;
         self.sizes = Sizes::uncounted(self.bounded_data_versions(), self.generation());
         (self.sessions, self.idempotency) = sessions::load(reader, self.generation())?;
@@ -281,9 +287,8 @@ impl Machine {
 
     /// Returns the clock, and when the next entry of the expiry index, lease, compaction or garbage is due.
     pub fn clock(&self) -> AppliedClock {
-        let of_histories = self.histories.values().flat_map(|history| [history.due_ms(), history.leases_due_ms()]);
         let of_garbage = self.heaps.values().any(|heap| heap.garbage > 0).then_some(0);
-        let next_due_ms = of_histories.flatten().chain(of_garbage).chain(self.due.first_ms()).min();
+        let next_due_ms = [self.schedule.first_ms(), of_garbage, self.due.first_ms()].into_iter().flatten().min();
         AppliedClock { stamp: self.meta.stamp, next_due_ms, version: self.meta.version }
     }
 
@@ -380,6 +385,7 @@ impl Machine {
         self.due = NextExpiries::default();
         self.sizes = Sizes::default();
         self.histories = Arc::default();
+        self.schedule = Schedule::default();
         self.watched_histories.clear();
         self.heaps.clear();
         self.forget_prepared();

@@ -16,6 +16,7 @@ impl Machine {
             ("what is applied", self.meta == stored.meta),
             ("the buckets", self.buckets == stored.buckets),
             ("the histories", self.histories == stored.histories),
+            ("the schedule of the histories", self.schedule == stored.schedule),
             ("the former keyspaces", self.former_names == stored.former_names),
             ("the buckets with functions", self.with_functions == stored.with_functions),
             ("the staged pieces", self.pieces == stored.pieces),

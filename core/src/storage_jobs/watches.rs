@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
+
 use crate::error::Error;
 use crate::machine::{Bucket, Histories, History, Machine, Watch};
 use crate::mutation::{Mutation, is_on};
@@ -22,6 +24,7 @@ pub(super) struct Before {
     version: Version,
     buckets: Arc<BTreeMap<BucketName, Bucket>>,
     histories: Arc<Histories>,
+    ended_histories: u64,
     pub members: Option<Arc<Members>>,
     /// The memory of its recent changes.
     pub changes_bytes: usize,
@@ -33,6 +36,7 @@ impl Before {
             version: machine.version(),
             buckets: Arc::clone(machine.shared_buckets()),
             histories: Arc::clone(machine.histories()),
+            ended_histories: machine.ended_histories,
             members: machine.members().cloned(),
             changes_bytes: machine.recent_changes().bytes(),
         }
@@ -136,11 +140,12 @@ impl Watches {
             true => self.all_of(group, |name| !machine.histories().contains_key(name)),
             false => self.that_want(group, recent.since(before.version)),
         };
-        if Arc::ptr_eq(&before.histories, machine.histories()) && Arc::ptr_eq(&before.buckets, machine.shared_buckets())
-        {
-            return tickets;
-        }
-        for name in self.buckets(group) {
+        let has_same_buckets = Arc::ptr_eq(&before.buckets, machine.shared_buckets());
+        let names = match has_same_buckets && before.ended_histories == machine.ended_histories {
+            true => changed(&before.histories, machine.histories()),
+            false => self.buckets(group),
+        };
+        for name in names {
             tickets.extend(match (before.histories.get(&name), machine.watched_history(&name)) {
                 (Some(history), Some(recent)) => self.that_want(group, recent.since(history.version())),
                 _ if before.is_still_plain(machine, &name) => continue,
@@ -152,6 +157,14 @@ impl Watches {
     }
 }
 
+/// Returns the buckets whose history has begun, changed or ended. It skips what the two maps share.
+fn changed(before: &Histories, after: &Histories) -> Vec<BucketName> {
+    let name = |(DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. })| {
+        BucketName::clone(name)
+    };
+    before.diff(after).map(name).collect()
+}
+
 /// Returns the reply to a read that has waited, and has missed nothing up to `seen`.
 fn read_again(machine: &Machine, mut watch: Watch, seen: Version) -> Reply {
     let from = watch.skip_to(seen.next());
@@ -160,5 +173,34 @@ fn read_again(machine: &Machine, mut watch: Watch, seen: Version) -> Reply {
         Ok(Reply::ChangesOnDisk(rest)) => Reply::no_changes(rest.from.unwrap_or(from)),
         Err(_) => Reply::no_changes(from),
         Ok(reply) => reply,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// The simulator has too few histories for a map of several levels.
+        #[test]
+        fn each_changed_history_is_found(
+            count in 0..700_u64, steps in prop::collection::vec((0..700_u64, 0..3_u64), 0..40)
+        ) {
+            let name = |number| BucketName::new(format!("b{number}")).unwrap();
+            let before: Histories = (0..count).map(|number| (name(number), History::default())).collect();
+            let mut after = before.clone();
+            for &(number, keep_ms) in &steps {
+                match keep_ms {
+                    2 => drop(after.remove(&name(number))),
+                    _ => after.entry(name(number)).or_default().keep_ms = keep_ms,
+                }
+            }
+            let names: BTreeSet<_> = steps.iter().map(|(number, _)| name(*number)).collect();
+            let expected: Vec<_> = names.into_iter().filter(|name| before.get(name) != after.get(name)).collect();
+            prop_assert_eq!(changed(&before, &after), expected);
+        }
     }
 }

@@ -21,9 +21,8 @@ impl Applier<'_> {
     pub(in crate::machine) fn compact_histories(&mut self, mut limit: usize) -> Result<(), StoreError> {
         let clock_ms = self.machine.clock_ms();
         while limit > 0 {
-            let due = self.machine.histories.iter().filter_map(|(name, history)| Some((history.due_ms()?, name)));
-            let Some((_, name)) = due.min().filter(|(due_ms, _)| *due_ms <= clock_ms) else { break };
-            limit = limit.saturating_sub(self.compact_history(&name.clone(), limit)?.max(1));
+            let Some(name) = self.schedule().due_compaction(clock_ms) else { break };
+            limit = limit.saturating_sub(self.compact_history(&name, limit)?.max(1));
         }
         self.write_histories();
         Ok(())

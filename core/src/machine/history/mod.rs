@@ -4,7 +4,7 @@
 //! to an `h` record, and is listed in a `c` record ([`keys`](crate::machine::keys)).
 //!
 //! - `records` has the bytes of these records.
-//! - `recorder` writes them, and `compaction` removes them.
+//! - `recorder` writes them, and `compaction` removes them when the `schedule` says so.
 //! - `state` reads the keys at a version, `changes` the changes from a version on, and `reads`
 //!   answers the reads of clients with both. `scan` reads a state page by page.
 //! - `export` reads a whole history for a backup.
@@ -25,9 +25,8 @@ mod reads;
 mod recorder;
 mod records;
 mod scan;
+mod schedule;
 mod state;
-
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -39,6 +38,7 @@ pub(super) use recorder::{Recorder, Savepoint};
 pub(super) use records::{Kind, Listed};
 pub(crate) use records::{check_changes_record, check_replaced_record};
 pub(crate) use scan::PastScan;
+pub(super) use schedule::Schedule;
 pub(super) use state::{Order, State, visit_records};
 
 use crate::codec::DecodeError;
@@ -52,7 +52,8 @@ use crate::types::Version;
 /// How much later than possible a compaction begins, so that it removes many changes at once.
 const COMPACTION_DELAY_MS: u64 = 1_000;
 
-pub(crate) type Histories = BTreeMap<BucketName, History>;
+/// Each view has a copy, so a change must not copy them all.
+pub(crate) type Histories = imbl::OrdMap<BucketName, History>;
 
 /// The state of a bucket's history. Its times are on the group's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

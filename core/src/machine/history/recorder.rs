@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::records::{HistoryKeys, Kind, Listed, encode_changes, last_list_start};
-use super::{Emptying, History, Mark, Position};
+use super::{Emptying, History, Mark, Position, Schedule};
 use crate::archive::is_unfinished;
 use crate::codec::Codec;
 use crate::error::Error;
@@ -92,9 +92,10 @@ impl Machine {
         self.meta.enter_epoch(epoch);
         self.watched_histories.clear();
         let generation = self.generation();
-        for (name, history) in Arc::make_mut(&mut self.histories) {
+        for (name, mut history) in Arc::unwrap_or_clone(std::mem::take(&mut self.histories)) {
             history.skip_to(self.meta.version);
-            writes.changes.insert(generation.history(name), Some(history.to_bytes()));
+            writes.changes.insert(generation.history(&name), Some(history.to_bytes()));
+            Arc::make_mut(&mut self.histories).insert(name, history);
         }
     }
 }
@@ -104,6 +105,13 @@ impl Applier<'_> {
     pub(in crate::machine) fn history_mut(&mut self, name: &BucketName) -> &mut History {
         self.recorder.of(name);
         Arc::make_mut(&mut self.machine.histories).get_mut(name).expect("the bucket has history")
+    }
+
+    /// Returns the schedule, with the changes of this entry so far.
+    pub(in crate::machine) fn schedule(&mut self) -> &Schedule {
+        let Machine { schedule, histories, .. } = &mut *self.machine;
+        self.recorder.changed.keys().for_each(|name| schedule.update(name, histories.get(name)));
+        schedule
     }
 
     /// Gives a history to a bucket that has none.
@@ -119,6 +127,8 @@ impl Applier<'_> {
         self.machine.histories.get(name)?;
         self.write_histories();
         let history = Arc::make_mut(&mut self.machine.histories).remove(name)?;
+        self.machine.schedule.update(name, None);
+        self.machine.ended_histories += 1;
         self.writes.insert(self.machine.generation().history(name), None);
         self.machine.watched_histories.remove(name);
         if history.keyspace.0.is_some() {
@@ -309,6 +319,7 @@ impl Applier<'_> {
             history.bytes = history.bytes.saturating_add(bytes);
             history.oldest = history.oldest.or(first_written).or(first);
             self.writes.insert(generation.history(&name), Some(history.to_bytes()));
+            self.machine.schedule.update(&name, Some(history));
             if let Some(watched) = self.machine.watched_histories.get_mut(&name) {
                 watched.push(recent, self.recorder.entry_bytes);
             }

@@ -149,13 +149,7 @@ impl Applier<'_> {
     /// Ends about `limit` leases that are due, each in a version of its own.
     pub(in crate::machine) fn expire_leases(&mut self, mut limit: usize) -> Result<(), StoreError> {
         let (clock_ms, term) = (self.machine.clock_ms(), self.term);
-        let concerned = self.machine.histories.iter().filter_map(|(name, history)| {
-            let due_ms = history.leases_due_ms()?;
-            (due_ms <= clock_ms || history.keyspace.0?.term != term).then(|| (due_ms, name.clone()))
-        });
-        let mut concerned: Vec<_> = concerned.collect();
-        concerned.sort_unstable();
-        for (_, name) in concerned {
+        for (_, name) in self.schedule().due_leases(clock_ms, term) {
             // Nobody could renew a lease while the group had no leader.
             if std::mem::replace(&mut self.keyspace_mut(&name).term, term) != term {
                 self.resume_leases(&name);

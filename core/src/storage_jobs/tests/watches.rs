@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
 use crate::name::KeyRange;
-use crate::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply};
+use crate::operation::{BatchOp, Changes, ChangesRead, ExtendedWrite, ReadOp, Reply};
 use crate::types::Version;
 
 /// A watcher that comes from another replica can be ahead of this one.
@@ -24,4 +24,23 @@ fn changes_that_are_too_large_to_keep_end_only_the_watches_that_want_them() {
     let forgotten = Reply::ChangesForgotten { first: Version(4) };
     let nothing = Reply::Changes(Changes { changes: Vec::new(), next: Version(9) });
     assert_eq!(watched, [(Ticket(3), forgotten), (Ticket(9), nothing)]);
+}
+
+#[test]
+fn a_history_that_begins_and_ends_within_a_job_ends_the_wait() {
+    let mut worker = worker(MemoryStore::new());
+    worker.apply_next(&[create("b")]);
+    let (bucket, range, from) = (name("b"), KeyRange::default(), Some(Version(2)));
+    let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: 100 };
+    let reads = vec![(Ticket(1), ReadOp::Changes(read.into()))];
+    worker.run(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
+
+    let keep = |keep_ms| Command {
+        bucket: name("b"),
+        id: None,
+        write: ExtendedWrite::SetHistory { keep_ms }.into_write().unwrap(),
+    };
+    let done = worker.run(apply_job(2, &[keep(Some(60_000)), put("b", "k", "v"), keep(None)]));
+    let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
+    assert_eq!(watched, [(Ticket(1), Reply::ChangesForgotten { first: Version(4) })]);
 }
