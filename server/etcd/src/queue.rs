@@ -104,6 +104,22 @@ pub(crate) async fn next_change(
     }
 }
 
+/// Waits until the key in front has changed after a version, or one of the two keys is gone. Meanwhile it reads
+/// only these, because all waiters together would read the square of the queue's length.
+async fn wait_behind(keyspace: Keyspace<'_>, own: &KeyValue, ahead: &KeyValue, mut seen: Version) -> Result<(), Error> {
+    while next_change(keyspace, KeyRange::of_key(ahead.entry.key.clone()), seen).await?.is_none() {
+        let both_exist = [own, ahead].map(|found| is_created_at(&found.entry.key, found.created));
+        let check = Transaction::new(both_exist.into(), Vec::new(), Vec::new());
+        let part = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
+        let (header, branch) = Keyspace { call: &part, ..keyspace }.transaction(Linearizable, check).await?;
+        if !branch.succeeded {
+            break;
+        }
+        seen = header.version;
+    }
+    Ok(())
+}
+
 fn found_entry(mut results: Vec<TransactionResult>) -> Option<KeyValue> {
     if let TransactionResult::Found(mut found) = results.pop()? { found.entries.pop() } else { None }
 }
@@ -226,7 +242,7 @@ impl Waiter<'_> {
                 if is_new && keyspace.call.backend().access().format() >= FORMAT_WITH_BOUNDS {
                     self.waited_as = Some(own.created);
                 }
-                next_change(keyspace, KeyRange::of_key(ahead.entry.key), header.version).await?;
+                wait_behind(keyspace, &own, &ahead, header.version).await?;
             }
         }
     }
