@@ -137,6 +137,17 @@ impl Replica {
         }
     }
 
+    /// Returns whether it has nothing to do until it gets an input or a tick.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.proposals.is_idle()
+            && self.reads.is_empty()
+            && self.store.is_idle()
+            && self.log.is_synced()
+            && !self.raft.wants_snapshots()
+            && self.snapshots.is_quiet()
+            && self.snapshots.idle_parts().into_iter().all(|(_, is_idle)| is_idle)
+    }
+
     /// The status of this replica and its group, for operators.
     pub(crate) fn status(&self, now_ms: u64) -> GroupStatus {
         GroupStatus {

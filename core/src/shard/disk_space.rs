@@ -24,7 +24,7 @@ impl Shard {
     /// space.
     pub(super) fn manage_disk_space(&mut self, now: Tick, out: &mut Vec<Output>) {
         if let Some(level) = self.disk_spaces.tick(now.mono_ms) {
-            for (&group, replica) in &self.replicas {
+            for (&group, replica) in self.replicas.iter() {
                 if let Some(leader) = replica.raft.leader().filter(|leader| *leader != self.config.node) {
                     out.push(Output::Send(leader, Envelope { group, body: Body::DiskSpace(level) }));
                 }

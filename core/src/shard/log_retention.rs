@@ -21,6 +21,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
+use crate::shard::replicas::Replicas;
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
 
@@ -60,12 +61,10 @@ impl Shard {
 
     /// Continues to clear the oldest segment if the log has too many.
     pub(super) fn shorten_log(&mut self, now: Tick, out: &mut Vec<Output>) {
-        if self.replicas.values().all(Replica::has_complete_log) {
-            let Shard { config, retention, log, replicas, .. } = self;
-            if let Some(plans) = retention.take_step(now.mono_ms, &config.log, log, replicas, out) {
-                let (replicas, mut turn) = self.replicas_and_turn(now, out);
-                clear_oldest(plans, replicas, &mut turn);
-            }
+        let Shard { config, retention, log, replicas, .. } = self;
+        if let Some(plans) = retention.take_step(now.mono_ms, &config.log, log, replicas, out) {
+            let (replicas, mut turn) = self.replicas_and_turn(now, out);
+            clear_oldest(plans, replicas, &mut turn);
         }
     }
 }
@@ -108,7 +107,7 @@ impl Retention {
             Step::Waiting => now_ms >= self.next_try_ms,
             Step::Persisted => true,
         };
-        let oldest = is_due.then(|| log.oldest()).flatten()?;
+        let oldest = (is_due && replicas.values().all(Replica::has_complete_log)).then(|| log.oldest()).flatten()?;
         let free = without_entries_for_others(&self.durable, limits.catch_up_bytes_max, replicas);
         let plans = plan(&oldest, &spans(&free, replicas));
         // If the segment only stays for other members, a persist would not release it.
@@ -190,7 +189,7 @@ fn spans(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Rep
 }
 
 /// Drops or rewrites the entries in the oldest segment, and releases the segment.
-fn clear_oldest(plans: Vec<Plan>, replicas: &mut BTreeMap<GroupId, Replica>, turn: &mut Turn) {
+fn clear_oldest(plans: Vec<Plan>, replicas: &mut Replicas, turn: &mut Turn) {
     for plan in plans {
         let Some(replica) = replicas.get_mut(&plan.group) else { continue };
         if let Some(index) = plan.truncate {

@@ -9,6 +9,7 @@
 //! - Inputs: [`forwarding`] takes requests and brings writes to their group's leader, [`reads`]
 //!   does the same for reads, [`peers`] takes messages and changes of links, [`completions`] the
 //!   results of the log and the store, and [`ticks`] lets time pass.
+//! - [`replicas`] knows which of them a turn must visit.
 //! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change.
 //! - [`execution`] runs tasks, and repeats them after the loss of a leader.
 //! - The cluster's members: [`members`] learns them, [`known_members`] decides which source is
@@ -32,6 +33,7 @@ mod log_retention;
 mod members;
 mod peers;
 mod reads;
+mod replicas;
 mod requests;
 mod scrub;
 pub(crate) mod start;
@@ -61,6 +63,7 @@ use crate::shard::disk_stall::LogDisk;
 use crate::shard::known_members::KnownMembers;
 use crate::shard::leadership::LeaderBalance;
 use crate::shard::log_retention::Retention;
+use crate::shard::replicas::Replicas;
 use crate::shard::requests::{Pending, Requests, Stage};
 use crate::shard::system_leader::SystemLeader;
 use crate::system::Members;
@@ -69,7 +72,7 @@ use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 /// One executor's part of a node: the replicas of its groups.
 pub struct Shard {
     config: Config,
-    replicas: BTreeMap<GroupId, Replica>,
+    replicas: Replicas,
     /// Why this shard has stopped, if it has.
     failed: Option<String>,
 
@@ -174,7 +177,8 @@ impl Shard {
         if has_ticked {
             self.do_periodic_tasks(now, out);
         }
-        self.for_each_replica(now, out, |replica, turn| replica.finish(turn));
+        let (replicas, mut turn) = self.replicas_and_turn(now, out);
+        replicas.finish(&mut turn);
         self.start_rounds(now);
         self.send_reads_to_leaders(now, out);
         self.tell_members(out);
@@ -220,11 +224,7 @@ impl Shard {
     }
 
     /// Borrows the replicas apart from everything that they need from their shard.
-    fn replicas_and_turn<'a>(
-        &'a mut self,
-        now: Tick,
-        out: &'a mut Vec<Output>,
-    ) -> (&'a mut BTreeMap<GroupId, Replica>, Turn<'a>) {
+    fn replicas_and_turn<'a>(&'a mut self, now: Tick, out: &'a mut Vec<Output>) -> (&'a mut Replicas, Turn<'a>) {
         let turn = Turn {
             now,
             config: &self.config,

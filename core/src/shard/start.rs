@@ -21,6 +21,7 @@ use crate::shard::disk_stall::LogDisk;
 use crate::shard::known_members::KnownMembers;
 use crate::shard::leadership::LeaderBalance;
 use crate::shard::log_retention::Retention;
+use crate::shard::replicas::Replicas;
 use crate::shard::requests::Requests;
 use crate::shard::system_leader::SystemLeader;
 use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged, StorageWorker};
@@ -143,7 +144,7 @@ impl Shard {
         let alone = replicas.values_mut().filter(|replica| replica.raft.voters() == [config.node]);
         alone.for_each(|replica| replica.raft.campaign());
         Ok(Shard {
-            replicas,
+            replicas: Replicas::new(replicas),
             failed: None,
             log,
             log_disk: LogDisk::default(),

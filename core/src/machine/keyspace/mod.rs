@@ -43,7 +43,7 @@ pub(crate) struct Keyspace {
     /// No lease is ended before this time.
     paused_until_ms: u64,
     /// The last term in which leases were paused for the change of the leader.
-    term: Term,
+    pub(super) term: Term,
     import: Option<ImportState>,
     /// The end of the last outage. From then on, each lease lasts at least its whole time.
     restarted_ms: Trailing<u64>,

@@ -1,0 +1,54 @@
+//! The replicas of a shard, and which of them may have work. A turn visits only these, so that idle groups
+//! cost the others nothing. Each tick visits all.
+
+use std::collections::btree_map::ValuesMut;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use crate::replica::{Replica, Turn};
+use crate::types::GroupId;
+
+/// Whoever can change a replica makes it active.
+pub(super) struct Replicas {
+    by_group: BTreeMap<GroupId, Replica>,
+    active: BTreeSet<GroupId>,
+    are_all_active: bool,
+}
+
+impl Deref for Replicas {
+    type Target = BTreeMap<GroupId, Replica>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_group
+    }
+}
+
+impl Replicas {
+    pub(super) fn new(by_group: BTreeMap<GroupId, Replica>) -> Replicas {
+        Replicas { by_group, active: BTreeSet::new(), are_all_active: true }
+    }
+
+    pub(super) fn get_mut(&mut self, group: &GroupId) -> Option<&mut Replica> {
+        self.by_group.get_mut(group).inspect(|_| _ = self.active.insert(*group))
+    }
+
+    pub(super) fn values_mut(&mut self) -> ValuesMut<'_, GroupId, Replica> {
+        self.are_all_active = true;
+        self.by_group.values_mut()
+    }
+
+    /// Ends the turn of the active replicas, in the order of their groups.
+    pub(super) fn finish(&mut self, turn: &mut Turn) {
+        if std::mem::take(&mut self.are_all_active) {
+            self.active = self.by_group.keys().copied().collect();
+        }
+        self.active.retain(|group| {
+            let replica = self.by_group.get_mut(group).expect("no replica leaves its shard");
+            let of_others = turn.wake_ms.take();
+            replica.finish(turn);
+            let wants_turn = turn.wake_ms.is_some();
+            of_others.into_iter().for_each(|at_ms| turn.wake_at(at_ms));
+            wants_turn || !replica.is_at_rest()
+        });
+    }
+}
