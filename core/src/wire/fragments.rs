@@ -14,6 +14,7 @@ use crate::knobs::Knob;
 use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::Portions;
 use crate::storage_jobs::RECORD_VALUE_BYTES_MAX;
+use crate::types::GroupId;
 
 /// The kind in the header of a fragment.
 pub(super) const KIND: u8 = 35;
@@ -30,38 +31,59 @@ pub(super) fn are_needed_for(message_bytes: usize) -> bool {
     message_bytes > Knob::FragmentBytes.or(WHOLE_BYTES_MAX)
 }
 
+/// Names a chunk of a snapshot. A group sends only one at a time, and again while it is not answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ChunkName {
+    pub group: GroupId,
+    pub transfer: u64,
+    pub chunk: u64,
+}
+
 /// The large messages that wait for a link.
 #[derive(Debug, Default)]
 pub(super) struct Fragmenter {
-    messages: VecDeque<Portions>,
+    messages: VecDeque<(Portions, Option<ChunkName>)>,
     bytes: usize,
 }
 
 impl Fragmenter {
     /// Takes a message with its header, unless too many wait.
-    pub(super) fn push(&mut self, message: Portions) -> Option<&mut Portions> {
+    pub(super) fn push(&mut self, message: Portions) -> Option<()> {
+        self.push_named(message, None).map(drop)
+    }
+
+    /// Like [`Fragmenter::push`], and returns the bytes that wait. A chunk replaces the former one of its group,
+    /// and waits only once. On a slow link, their copies would pile up until no chunk arrives in time.
+    pub(super) fn push_named(&mut self, message: Portions, name: Option<ChunkName>) -> Option<&[u8]> {
+        if let Some(name) = name {
+            self.messages.retain(|(_, other)| other.is_none_or(|other| other.group != name.group || other == name));
+            self.bytes = self.messages.iter().map(|(message, _)| message.len()).sum();
+            if let Some(at) = self.messages.iter().position(|(_, other)| *other == Some(name)) {
+                return Some(self.messages[at].0.encoded());
+            }
+        }
         if self.bytes > WAITING_BYTES_MAX || message.len() > MESSAGE_BYTES_MAX {
             return None;
         }
         self.bytes += message.len();
-        self.messages.push_back(message);
-        self.messages.back_mut()
+        self.messages.push_back((message, name));
+        self.messages.back().map(|(message, _)| message.encoded())
     }
 
     /// Returns the size of the next fragment, or 0 if there is none.
     pub(super) fn next_bytes(&self) -> usize {
-        let rest = self.messages.front().map_or(0, |message| message.len() - message.offset());
+        let rest = self.messages.front().map_or(0, |(message, _)| message.len() - message.offset());
         rest.min(Knob::FragmentBytes.or(FRAGMENT_BYTES))
     }
 
     /// Appends the next fragment, which must exist.
     pub(super) fn put_next(&mut self, out: &mut Vec<u8>) {
-        let (bytes, message) = (self.next_bytes(), &mut self.messages[0]);
+        let (bytes, message) = (self.next_bytes(), &mut self.messages[0].0);
         out.put_u32_le(message.len() as u32);
         out.put_u32_le(message.offset() as u32);
         out.put_slice(&message.peek(bytes));
         message.advance(bytes);
-        if let Some(sent) = self.messages.pop_front_if(|message| message.offset() == message.len()) {
+        if let Some((sent, _)) = self.messages.pop_front_if(|(message, _)| message.offset() == message.len()) {
             self.bytes -= sent.len();
         }
     }

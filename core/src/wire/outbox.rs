@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_TASKS};
-use super::fragments::{self, Fragmenter};
+use super::fragments::{self, ChunkName, Fragmenter};
 use super::read::READ_BYTES_MAX;
 use super::{Notice, body, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
@@ -109,7 +109,11 @@ impl Outbox {
     pub fn add(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
         // The receiver keeps entries for long, and each of them keeps the memory of its whole
         // frame.
-        let is_alone = matches!(envelope.body, Body::SnapshotChunk { .. });
+        let chunk = match envelope.body {
+            Body::SnapshotChunk { transfer, chunk, .. } => Some(ChunkName { group: envelope.group, transfer, chunk }),
+            _ => None,
+        };
+        let is_alone = chunk.is_some();
         self.open_frame(body::format(&envelope.body), is_alone || self.has_notices)?;
         self.has_notices = false;
         let start = self.bytes.len();
@@ -118,7 +122,7 @@ impl Outbox {
         if !matches!(envelope.body, Body::Raft(_))
             && let Some(message) = self.take_if_large(start, false)?
         {
-            return Ok((self.sequence, self.fragmenter.push(message.into()).ok_or(SendError::Full)?.encoded()));
+            return Ok((self.sequence, self.fragmenter.push_named(message.into(), chunk).ok_or(SendError::Full)?));
         }
         if is_alone {
             self.close();
@@ -136,7 +140,7 @@ impl Outbox {
                 if fragments::are_needed_for(command.encoded_len()) && is_readable(&command) =>
             {
                 let message = frame::forward_in_portions(envelope.group, (id, deadline_in_ms), command);
-                self.fragmenter.push(message).map(drop).ok_or(SendError::Full)
+                self.fragmenter.push(message).ok_or(SendError::Full)
             }
             _ => self.add(&envelope).map(drop),
         }
@@ -156,7 +160,7 @@ impl Outbox {
         self.has_large_question &= self.has_fragments();
         let Some(message) = self.take_if_large(start, is_question && self.has_large_question)? else { return Ok(()) };
         self.has_large_question |= is_question;
-        self.fragmenter.push(message.into()).map(drop).ok_or(SendError::Full)
+        self.fragmenter.push(message.into()).ok_or(SendError::Full)
     }
 
     /// Takes the last message, which begins at `start`, out of its frame if it needs fragments or must
@@ -286,7 +290,8 @@ mod tests {
     fn other_messages_go_between_the_fragments_of_a_large_one() {
         let chunk = |transfer| {
             let (meta, data) = (SnapshotMeta::default(), vec![transfer as u8; FRAME_BYTES_MAX].into());
-            Envelope { group: GroupId(2), body: Body::SnapshotChunk { transfer, meta, chunk: 0, last: false, data } }
+            let body = Body::SnapshotChunk { transfer, meta, chunk: 0, last: false, data };
+            Envelope { group: GroupId(transfer as u32), body }
         };
         let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
         outbox.up(5, FORMAT - 1);
@@ -308,6 +313,22 @@ mod tests {
             }
         }
         assert!(large == [chunk(3)]);
+    }
+
+    #[test]
+    fn a_slow_link_sends_only_the_latest_chunk_of_a_group_and_that_once() {
+        let chunk = |transfer| {
+            let (meta, data) = (SnapshotMeta::default(), vec![7; 5 << 20].into());
+            Envelope { group: GroupId(2), body: Body::SnapshotChunk { transfer, meta, chunk: 0, last: false, data } }
+        };
+        let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
+        outbox.up(5, FORMAT);
+        let (mut transfers, mut received) = ([1, 1, 2, 2, 2].into_iter(), Vec::new());
+        while transfers.next().is_some_and(|it| outbox.push(&chunk(it)).is_ok()) || outbox.waiting_bytes() > 0 {
+            outbox.take(&mut bytes);
+            received.extend(frames(bytes.clone().into()).into_iter().flat_map(|it| reader.read(it).unwrap().unwrap()));
+        }
+        assert!(received == [chunk(2)]);
     }
 
     #[test]

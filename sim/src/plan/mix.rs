@@ -56,6 +56,8 @@ impl Plan {
             _ if is_race => 2_000,
             // With fewer bytes for each round trip, a group could not take what its clients write.
             Knob::PiecesUnderWay => value * (400 / self.knob(Knob::PieceBytes).unwrap_or(400)).max(1),
+            // A link sends one fragment in each step, and a chunk must arrive before its transfer is given up.
+            Knob::FragmentBytes if self.timing.snapshot_resume_timeout_ms < 5_000 => value.max(3_000),
             _ => value,
         })
     }
