@@ -192,7 +192,11 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     let serving: Vec<usize> = world.member_hosts().into_iter().filter(|host| !stay_down.contains(host)).collect();
     world.clients.borrow_mut().add_reachability_reads(&serving);
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
-    serve_waiting_clients(world)?;
+    // A proposal of the format can be lost, and the next one needs the members that stay down.
+    if stay_down.is_empty() || world.shared.borrow().exchange.members.values().any(|members| members.format() >= FORMAT)
+    {
+        serve_waiting_clients(world)?;
+    }
     if let Some(scenario) = Scenario::draw(plan) {
         scenario.run(world, plan)?;
     }
