@@ -136,8 +136,12 @@ fn transaction(request: TxnRequest, list_max: usize, depth: usize, items_left: &
         op if op == RequestOp::default() => Err(KEY_NOT_FOUND.into()),
         _ => Err(Error::invalid("an operation has several requests").into()),
     };
-    let success = success.into_iter().map(&mut op).collect::<Served<_>>()?;
-    Ok(Transaction::new(compare, success, failure.into_iter().map(op).collect::<Served<_>>()?))
+    // Collecting would keep the list of the requests, which is several times as large.
+    let mut convert = |requests: Vec<RequestOp>| {
+        let mut ops = Vec::with_capacity(requests.len());
+        requests.into_iter().try_for_each(|request| op(request).map(|op| ops.push(op))).map(|()| ops)
+    };
+    Ok(Transaction::new(compare, convert(success)?, convert(failure)?))
 }
 
 fn comparison(compare: Compare) -> Served<Comparison> {

@@ -5,7 +5,8 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_void;
-use std::ptr;
+use std::time::Duration;
+use std::{ptr, thread};
 
 use mimalloc::MiMalloc;
 
@@ -13,6 +14,9 @@ use mimalloc::MiMalloc;
 const LARGE_BYTES_MIN: usize = 6 << 20;
 /// Before a block of this size is allocated, mimalloc returns what is free.
 const HUGE_BYTES_MIN: usize = 24 << 20;
+/// A failed allocation ends the node. Another thread may be about to free memory, or to return it.
+const ATTEMPTS_MAX: usize = 16;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(20);
 
 unsafe extern "C" {
     fn mi_is_in_heap_region(block: *const c_void) -> bool;
@@ -54,16 +58,22 @@ unsafe fn allocate_rare(layout: Layout, is_zeroed: bool) -> *mut u8 {
         _ => unsafe { System.alloc(layout) },
     };
     let mut block = if layout.size() < HUGE_BYTES_MIN { of_system() } else { ptr::null_mut() };
-    if block.is_null() {
+    for attempt in 0..ATTEMPTS_MAX {
+        if !block.is_null() {
+            break;
+        }
+        if attempt > 0 {
+            thread::sleep(ATTEMPT_PAUSE);
+        }
         // SAFETY: any thread may call it at any time.
         unsafe { super::mi_collect(true) };
-        block = of_system();
+        block = match of_system() {
+            block if !block.is_null() => block,
+            _ if is_zeroed => unsafe { MiMalloc.alloc_zeroed(layout) },
+            _ => unsafe { MiMalloc.alloc(layout) },
+        };
     }
-    match block.is_null() {
-        true if is_zeroed => unsafe { MiMalloc.alloc_zeroed(layout) },
-        true => unsafe { MiMalloc.alloc(layout) },
-        false => block,
-    }
+    block
 }
 
 // SAFETY: each block returns to the allocator that it came from. The system's has no small ones.

@@ -18,6 +18,7 @@ use drey_io::calls::Ask;
 use drey_io::runtime;
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
+use crate::large_json::ITEMS_ON_EXECUTOR_MAX;
 use crate::{Backend, Call, buckets, wrong_reply};
 pub use watch::{Batch, Watcher};
 
@@ -90,9 +91,12 @@ impl Keyspace<'_> {
             return Box::pin(self.read_transaction(mode, transaction)).await;
         }
         // An attempt whose reply has no room is in vain.
-        let least = transaction.success.len().max(transaction.failure.len()) * RESULT_BYTES;
+        let results = transaction.success.len().max(transaction.failure.len());
+        if results > ITEMS_ON_EXECUTOR_MAX {
+            return Box::pin(self.oversized_transaction(transaction)).await;
+        }
         let sizes = [SMALL_REPLY_BYTES_MAX, small_limits::REPLY_BYTES_MAX, KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX];
-        for reply_bytes_max in sizes.into_iter().filter(|bytes| *bytes >= least) {
+        for reply_bytes_max in sizes.into_iter().filter(|bytes| *bytes >= results * RESULT_BYTES) {
             let write = KeyspaceWrite::Transaction { transaction: transaction.clone(), reply_bytes_max };
             if let (header, Outcome::Branch(branch)) = self.write(write).await? {
                 self.check_growth(header.version);
@@ -100,6 +104,21 @@ impl Keyspace<'_> {
             }
         }
         Err(wrong_outcome())
+    }
+
+    /// Makes only one attempt, because the copies for further ones would take more than 100 MiB. So an empty
+    /// transaction first creates the keyspace, in a part that leaves the call its memory.
+    async fn oversized_transaction(self, transaction: Transaction) -> Result<(Header, Branch), Error> {
+        let (empty, part) =
+            (Transaction::new(Vec::new(), Vec::new(), Vec::new()), self.call.new_part(self.call.left_ms()));
+        let first = KeyspaceWrite::Transaction { transaction: empty, reply_bytes_max: SMALL_REPLY_BYTES_MAX };
+        Keyspace { call: &part, ..self }.write(first).await?;
+        let write = KeyspaceWrite::Transaction { transaction, reply_bytes_max: REPLY_BYTES_MAX };
+        let (header, Outcome::Branch(branch)) = self.ask(self.write_operation(write)?, false).await? else {
+            return Err(wrong_outcome());
+        };
+        self.check_growth(header.version);
+        Ok((header, branch))
     }
 
     /// Removes the states before a version.
