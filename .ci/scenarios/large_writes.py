@@ -204,6 +204,23 @@ def kinds(cluster: Cluster, _: pathlib.Path) -> None:
     check(elections(cluster) == before, f"there were {elections(cluster) - before} elections")
 
 
+def linearity(cluster: Cluster, _: pathlib.Path) -> None:
+    """Changes the same keys in ten writes and in one. A single small write would leave its work to later flushes."""
+    drey(cluster.nodes[0], "create", "linear")
+    messages, stub = kv(cluster.nodes[0])
+    for count in (KEYS // 10, KEYS):
+        parts = [pairs(KEYS)[at:at + count] for at in range(0, KEYS, count)]
+        writes = [batch(cluster.nodes[0], "linear", part) for part in parts]
+        with measured(cluster, f"{KEYS} keys in batches of {count}"):
+            for write in writes:
+                write()
+        ranges = [{"start": part[0][0], "end": part[-1][0] + b"!"} for part in parts]
+        deletes = [messages.DeleteRangeRequest(bucket="linear", range=keys) for keys in ranges]
+        with measured(cluster, f"{KEYS} keys in range deletes of {count}"):
+            deleted = sum(stub.DeleteRange(delete).deleted for delete in deletes)
+        check(deleted == KEYS, f"ranges of {count} keys delete {deleted}")
+
+
 def refusals(cluster: Cluster, _: pathlib.Path) -> None:
     connection = Connection(cluster.nodes[1].address, 60)
     connection.call("SELECT", 2)
@@ -320,7 +337,7 @@ def newcomer(cluster: Cluster, directory: pathlib.Path) -> None:
     raise Failed("a new member does not get large values")
 
 
-PARTS = {part.__name__: part for part in (kinds, refusals, copies, neighbor, newcomer)}
+PARTS = {part.__name__: part for part in (kinds, linearity, refusals, copies, neighbor, newcomer)}
 
 
 def script(arguments: argparse.Namespace, cleanup: contextlib.ExitStack, directory: pathlib.Path) -> None:
