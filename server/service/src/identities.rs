@@ -1,13 +1,24 @@
 //! Identities, which are the users of a cluster: the calls that create and revoke them.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use drey_core::Error;
 use drey_core::internal::{Command, Operation, Reply};
-use drey_core::system::{Grant, Identity, SystemWrite};
+use drey_core::system::{Grant, Identity, Members, SystemWrite};
 use drey_io::runtime;
 use drey_tls::{generate_token, hash_token};
+use futures_lite::future;
+use futures_util::future::join_all;
 
 use crate::members::Administration;
 use crate::{Backend, wrong_reply};
+
+/// How long the creation of an identity waits for a member that lags.
+const LAG_MAX: Duration = Duration::from_secs(2);
+
+/// How often that member is asked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A new user of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +36,8 @@ pub struct NewIdentity {
 }
 
 impl<B: Backend> Administration<'_, B> {
-    /// Creates an identity. Returns its token, which cannot be read later.
+    /// Creates an identity. Returns its token, which cannot be read later. The members that
+    /// are in reach accept it by then.
     pub async fn create_identity(&self, new: NewIdentity) -> Result<Option<String>, Error> {
         let NewIdentity { name, grants, is_admin, by_certificate, ttl_ms } = new;
         let token = if by_certificate { None } else { Some(generate_token().map_err(no_token)?) };
@@ -39,7 +51,10 @@ impl<B: Backend> Administration<'_, B> {
             created_ms,
             expires_ms: ttl_ms.map(|ttl_ms| created_ms.saturating_add(ttl_ms)),
         };
-        self.change(&action, SystemWrite::CreateIdentity { identity, only_first: false }).await?;
+        let members = self.change(&action, SystemWrite::CreateIdentity { identity, only_first: false }).await?;
+        // The first identity ends the access of its anonymous creator.
+        let own_token = self.call().caller().token().filter(|_| self.identities().next().is_some());
+        future::or(self.wait_until_known(&members, own_token.or(token.clone())), runtime::sleep(LAG_MAX)).await;
         Ok(token)
     }
 
@@ -50,13 +65,35 @@ impl<B: Backend> Administration<'_, B> {
         Ok(existed)
     }
 
-    async fn change(&self, action: &str, write: SystemWrite) -> Result<(), Error> {
+    async fn change(&self, action: &str, write: SystemWrite) -> Result<Arc<Members>, Error> {
         let changed = self.call().ask(Operation::Write(Command::system(write))).await;
         let changed = changed.and_then(|reply| match reply {
-            Reply::Members { .. } => Ok(()),
+            Reply::Members { members, .. } => Ok(members),
             other => Err(wrong_reply(&other)),
         });
         self.audit(action, changed)
+    }
+
+    /// Waits until each member in reach has applied a change. Even this node may learn of it after
+    /// the leader's reply.
+    async fn wait_until_known(&self, members: &Members, token: Option<String>) {
+        let backend = self.call().backend();
+        let (Ok(node), Ok(status)) = (backend.node(), backend.status().await) else { return };
+        let in_reach = members.iter().filter(|it| it.id == status.node || status.reachable.contains(&it.id));
+        let others = in_reach.filter_map(|member| node.other_member(&member.name, token.as_deref()).ok());
+        join_all(others.map(async |other| {
+            loop {
+                let known = match &other {
+                    Some(other) => other.ask(async |client| Ok(client.status().await?.member_changes)).await,
+                    None => Ok(backend.member_changes()),
+                };
+                if !known.is_ok_and(|changes| changes < members.changes()) {
+                    return;
+                }
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        }))
+        .await;
     }
 }
 

@@ -77,7 +77,7 @@ fn only_current_administrators_may_watch() {
             builder.token(token).unwrap().connect().unwrap()
         };
         let reader = connect(&create("reader", &["--grant", "*:read"]));
-        assert!(reader.activity("n2", 0).await.is_ok(), "other members accept the token as well");
+        reader.activity("n2", 0).await.expect("other members accept the token as well");
         let refused = reader.tail(TailRequest::default()).await.unwrap_err();
         assert_eq!(refused.code, Code::PermissionDenied);
 
