@@ -80,7 +80,9 @@ pub(crate) use collections::{ElementScan, StoredPages, check_heap_record, visit_
 pub(crate) use feed::{RecentChange, Watch};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use functions::check_functions_record;
-pub(crate) use history::{Export, Histories, History, PastScan, check_changes_record, check_replaced_record};
+pub(crate) use history::{
+    Export, Histories, History, PastScan, check_changes_record, check_replaced_record, steps_with_walls_ahead,
+};
 pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::{MemoryBounds, Writable};
 pub(crate) use read::Catalog;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::disk_space::{Verdict, check_bound};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::machine::BucketBounds;
 use crate::machine::receipts::Receipt;
-use crate::operation::typed::Command;
+use crate::machine::{BucketBounds, steps_with_walls_ahead};
+use crate::operation::typed::{Command, Write};
 use crate::replica::large_writes::Accepted;
 use crate::replica::proposals::{Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// The conditions for accepting a write, and the numbers of refusals.
 #[derive(Default)]
@@ -31,11 +32,19 @@ pub(crate) struct RefusedCounts {
 
 impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
-    pub(crate) fn write(&mut self, command: Command, waiter: Waiter, turn: &mut Turn) {
-        match self.admit(&command, &[], turn) {
+    pub(crate) fn write(&mut self, mut command: Command, waiter: Waiter, turn: &mut Turn) {
+        match self.date_replay(&mut command.write, turn).and_then(|()| self.admit(&command, &[], turn)) {
             Ok(()) => self.write_admitted((command, &[], waiter), None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
+    }
+
+    /// Tells the restore of a history how to convert its wall times.
+    fn date_replay(&self, write: &mut Write, turn: &Turn) -> Result<(), Error> {
+        if let (Write::Replay { steps, .. }, FORMAT_WITH_BOUNDS..) = (write, turn.cluster_format) {
+            *steps = steps_with_walls_ahead(steps, self.clock.least_walls_ahead_ms().ok_or(Error::NoLeader)?);
+        }
+        Ok(())
     }
 
     /// Accepts a write that [`Replica::admit`] has just allowed. With `stamp_ms`, it takes effect at that time

@@ -49,6 +49,18 @@ pub(in crate::machine) enum Step {
     },
     /// The lease of the put that follows in the same part.
     LeaseOfNext(u64),
+    /// By how much the wall times of this part are ahead of the group's clock. No export has it: the
+    /// leader adds it, from format 17 on.
+    WallsAhead(i64),
+}
+
+/// Returns the steps of a part, behind a [`Step::WallsAhead`].
+pub(crate) fn steps_with_walls_ahead(steps: &Bytes, ahead_ms: i64) -> Bytes {
+    let Some((count, rest)) = steps.split_first_chunk() else { return steps.clone() };
+    let mut out = u32::from_le_bytes(*count).saturating_add(1).to_le_bytes().to_vec();
+    Step::WallsAhead(ahead_ms).put(&mut out);
+    out.extend_from_slice(rest);
+    out.into()
 }
 
 impl Step {
@@ -57,7 +69,7 @@ impl Step {
         match self {
             Step::Lease { .. } | Step::LeaseOfNext(_) | Step::Key { lineage: Lineage { lease: 1.., .. }, .. } => true,
             Step::Key { value, .. } | Step::Change { value, .. } => value.len() > FORMER_VALUE_BYTES_MAX,
-            Step::Begin(_) | Step::End(_) => false,
+            Step::Begin(_) | Step::End(_) | Step::WallsAhead(_) => false,
         }
     }
 }
@@ -82,6 +94,7 @@ codec! {
         3: End(version),
         4: Lease { id, ttl_ms },
         5: LeaseOfNext(id),
+        6: WallsAhead(ahead_ms),
     }
 }
 codec! { struct Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } }

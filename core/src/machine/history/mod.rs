@@ -31,8 +31,8 @@ mod state;
 use bytes::Bytes;
 
 pub(super) use changes::visit_changes;
-pub(crate) use export::Export;
 pub(super) use export::{Beginning, Step};
+pub(crate) use export::{Export, steps_with_walls_ahead};
 pub(super) use reads::Past;
 pub(super) use recorder::{Recorder, Savepoint};
 pub(super) use records::{Kind, Listed};

@@ -26,6 +26,19 @@ fn ensure(holds: bool, what: &str) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(Error::invalid(format!("the history cannot be restored: {what}"))) }
 }
 
+/// What the steps of a part tell the later ones.
+struct Context {
+    lease: u64,
+    walls_ahead_ms: i64,
+}
+
+impl Context {
+    /// Returns a time since 1970 on the group's clock. It is above [`History::hidden_ms`].
+    fn clock_of_wall(&self, wall_ms: u64) -> u64 {
+        wall_ms.saturating_sub_signed(self.walls_ahead_ms).max(1)
+    }
+}
+
 impl Applier<'_> {
     pub(super) fn replay(&mut self, name: &BucketName, part: u64, steps: Bytes, is_copy: bool) -> Outcome {
         ensure(*name != BucketName::DEFAULT, "it needs a new bucket")?;
@@ -35,10 +48,11 @@ impl Applier<'_> {
             let steps = Vec::<Step>::from_bytes(steps);
             let steps = steps.map_err(|error| Error::invalid(format!("the history cannot be read: {error}")))?;
             self.machine.watched_histories.remove(name);
-            let (bytes_before, mut lease) = (self.recorder.bytes, 0);
+            let bytes_before = self.recorder.bytes;
+            let mut context = Context { lease: 0, walls_ahead_ms: self.machine.meta.stamp.walls_ahead_ms };
             let replayed = steps.into_iter().try_for_each(|step| {
                 self.recorder.check_growth(bytes_before)?;
-                self.replay_step(name, step, is_copy, &mut lease)
+                self.replay_step(name, step, is_copy, &mut context)
             });
             self.recorder.replayed_ms = None;
             replayed?;
@@ -49,17 +63,28 @@ impl Applier<'_> {
         Ok(Reply::Created { bucket: self.machine.bucket(name)?.describe(name, self.machine.group), created: false })
     }
 
-    fn replay_step(&mut self, name: &BucketName, step: Step, is_copy: bool, lease: &mut u64) -> Result<(), Failure> {
-        if let Step::Begin(beginning) = step {
-            return self.begin_replay(name, beginning);
+    fn replay_step(
+        &mut self,
+        name: &BucketName,
+        step: Step,
+        is_copy: bool,
+        context: &mut Context,
+    ) -> Result<(), Failure> {
+        match step {
+            Step::Begin(beginning) => return self.begin_replay(name, beginning, context),
+            Step::WallsAhead(ahead_ms) => {
+                context.walls_ahead_ms = ahead_ms;
+                return Ok(());
+            }
+            _ => {}
         }
         let (target, history) = (self.target(name)?, self.past(name)?.history);
         let (last, id, can_be_emptied) =
             (history.last.position, history.id, history.emptyings.len() < EMPTYINGS_KEPT_MAX);
         ensure(history.replaying.is_some(), "it continues after its end")?;
         match step {
-            Step::Begin(_) => {}
-            Step::LeaseOfNext(id) => *lease = id,
+            Step::Begin(_) | Step::WallsAhead(_) => {}
+            Step::LeaseOfNext(id) => context.lease = id,
             Step::Lease { id, ttl_ms } => {
                 ensure(id != 0 && ttl_ms <= LEASE_MS_MAX, "a lease is not possible")?;
                 // The restore still writes their keys. It ends with a rename.
@@ -72,7 +97,7 @@ impl Applier<'_> {
                 self.check_value(&value)?;
                 let header = ValueHeader {
                     version,
-                    expiry_ms: expiry_ms.map(|ms| self.clock_of_wall(ms)),
+                    expiry_ms: expiry_ms.map(|ms| context.clock_of_wall(ms)),
                     lineage,
                     is_head: false,
                 };
@@ -83,9 +108,9 @@ impl Applier<'_> {
             Step::Change { key, value, expiry_ms, version, time_ms, kind } => {
                 ensure(last < Position::end_of(version) && version < id, "a change is out of order")?;
                 self.check_value(&value)?;
-                self.recorder.replayed_ms = Some(self.clock_of_wall(time_ms).min(self.machine.clock_ms()));
-                let record = ValueRecord::plain(version, expiry_ms.map(|ms| self.clock_of_wall(ms)), value);
-                let lease = if kind == Kind::Put { std::mem::take(lease) } else { 0 };
+                self.recorder.replayed_ms = Some(context.clock_of_wall(time_ms).min(self.machine.clock_ms()));
+                let record = ValueRecord::plain(version, expiry_ms.map(|ms| context.clock_of_wall(ms)), value);
+                let lease = if kind == Kind::Put { std::mem::take(&mut context.lease) } else { 0 };
                 let new = match kind {
                     Kind::Put => NewValue::Leased(&record, lease),
                     Kind::Delete => NewValue::Delete,
@@ -106,7 +131,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    fn begin_replay(&mut self, name: &BucketName, beginning: Beginning) -> Result<(), Failure> {
+    fn begin_replay(&mut self, name: &BucketName, beginning: Beginning, context: &Context) -> Result<(), Failure> {
         let Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } = beginning;
         let target = self.target(name)?;
         let is_plain = !target.has_history && !self.machine.heaps.contains_key(&target.data_version);
@@ -117,7 +142,7 @@ impl Applier<'_> {
             first > Version(0) && (first..=first.next()).contains(&first_change) && gaps.len() <= GAPS_MAX;
         ensure(is_possible, "its beginning is not possible")?;
         check_keep(keep_ms)?;
-        let first_ms = self.clock_of_wall(first_ms).min(self.machine.clock_ms());
+        let first_ms = context.clock_of_wall(first_ms).min(self.machine.clock_ms());
         let history = History {
             id: self.take_version(),
             origin,
@@ -149,10 +174,5 @@ impl Applier<'_> {
         let bucket = *self.machine.bucket(name)?;
         self.put_bucket(name, Bucket { created_version: bucket.data_version(), emptied_version: None, ..bucket });
         Ok(())
-    }
-
-    /// Returns a time since 1970 on the group's clock. It is above [`History::hidden_ms`].
-    fn clock_of_wall(&self, wall_ms: u64) -> u64 {
-        wall_ms.saturating_sub_signed(self.machine.meta.stamp.walls_ahead_ms).max(1)
     }
 }

@@ -311,6 +311,13 @@ impl GroupClock {
         Some(Stamp { clock_ms, walls_ahead_ms: survey.walls_ahead_ms(), counted_since })
     }
 
+    /// As a leader: returns the least by which a correct wall clock is ahead of the group's clock. It
+    /// converts wall times so that nothing ends early, which the difference in the stamps would not.
+    pub(super) fn least_walls_ahead_ms(&self) -> Option<i64> {
+        let Role::Stamping(survey) = &self.role else { return None };
+        Some(survey.least_ahead_ms())
+    }
+
     /// Returns whether the last stamp in the log is from the leader of this term.
     pub(super) fn is_stamped_in(&self, term: Term) -> bool {
         self.logged.reading.term == term

@@ -28,17 +28,23 @@ pub(super) struct Survey {
     is_open: bool,
     /// The result, for the stamps.
     walls_ahead_ms: i64,
+    /// The lower median of the last survey that has ended.
+    least_ahead_ms: i64,
 }
 
 impl Survey {
     /// The survey with which a leadership starts.
     pub(super) fn first(term: Term, since_ms: u64, answers: BTreeMap<NodeId, i64>) -> Survey {
-        let (_, walls_ahead_ms) = medians(answers.values().copied());
-        Survey { round: term, since_ms, answers, is_open: false, walls_ahead_ms }
+        let (least_ahead_ms, walls_ahead_ms) = medians(answers.values().copied());
+        Survey { round: term, since_ms, answers, is_open: false, walls_ahead_ms, least_ahead_ms }
     }
 
     pub(super) fn walls_ahead_ms(&self) -> i64 {
         self.walls_ahead_ms
+    }
+
+    pub(super) fn least_ahead_ms(&self) -> i64 {
+        self.least_ahead_ms
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -70,7 +76,7 @@ impl Survey {
         }
         self.answers.insert(from, ahead_ms(wall_ms, clock_ms, now.mono_ms - self.since_ms));
         if !self.is_open {
-            (_, self.walls_ahead_ms) = medians(self.answers.values().copied());
+            (self.least_ahead_ms, self.walls_ahead_ms) = medians(self.answers.values().copied());
         }
     }
 
@@ -89,7 +95,8 @@ impl Survey {
         if waits || !is_quorum(&self.answers.keys().copied().collect::<Vec<_>>()) {
             return;
         }
-        let (_, upper_ms) = medians(self.answers.values().copied());
+        let (lower_ms, upper_ms) = medians(self.answers.values().copied());
+        self.least_ahead_ms = lower_ms;
         self.walls_ahead_ms = if is_outdated { self.walls_ahead_ms.max(upper_ms) } else { upper_ms };
         self.is_open = false;
     }

@@ -397,3 +397,16 @@ fn answers_from_before_a_correction_do_not_undo_it() {
     assert!(survey(&mut clock, corrected).is_some(), "it asks again");
     assert_eq!(hours_ahead(&clock, corrected), 1);
 }
+
+#[test]
+fn one_wall_clock_that_is_ahead_does_not_raise_the_least_difference() {
+    let mut clock = leader();
+    let (before, now) = (clock.least_walls_ahead_ms(), Tick { wall_ms: at(10).wall_ms + HOUR_MS, ..at(10) });
+    let round = survey(&mut clock, now).unwrap();
+    assert_eq!((hours_ahead(&clock, now), clock.least_walls_ahead_ms()), (1, before), "during the survey");
+    clock.take(NodeId(2), round, wall_ahead(-1, now), now);
+    let later = Tick { mono_ms: now.mono_ms + 300, wall_ms: now.wall_ms + 300 };
+    survey(&mut clock, later);
+    assert!(!clock.is_surveying(later));
+    assert_eq!((hours_ahead(&clock, later), clock.least_walls_ahead_ms()), (1, before), "with one member down");
+}

@@ -160,6 +160,20 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
 }
 
 #[test]
+fn a_restore_converts_times_as_the_leader_says() {
+    let mut replica = Replica::keeping(DAY_MS);
+    replica.write(set("a", "1")).unwrap();
+    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let mut other = Replica::plain();
+    other.write(Write::SkipVersions { last: Version(1_000) }).unwrap();
+    for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
+        let steps = crate::machine::steps_with_walls_ahead(steps, 500);
+        other.write(extended(ExtendedWrite::Replay { part, steps, is_copy: false })).unwrap();
+    }
+    assert_eq!(other.info().first_ms, replica.info().first_ms - 500);
+}
+
+#[test]
 fn no_archive_makes_a_history_unreadable() {
     let mut replica = Replica::plain();
     for write in [set("a", "1"), keep(DAY_MS), set("a", "2"), EMPTY, many_puts(2, Some(5))] {
