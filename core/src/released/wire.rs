@@ -45,6 +45,18 @@ pub enum Body {
     ClockReport { round: Term, told: ClockReport },
 }
 
+impl Convert<Arc<crate::internal::Command>> for Command {
+    fn convert(self) -> Arc<crate::internal::Command> {
+        Arc::new(self.into())
+    }
+}
+
+impl Convert<Command> for Arc<crate::internal::Command> {
+    fn convert(self) -> Command {
+        Arc::unwrap_or_clone(self).into()
+    }
+}
+
 mirror! { struct Envelope { group, body.convert() } }
 mirror! {
     enum Body {

@@ -85,7 +85,7 @@ impl LargeWrites {
         }
         let mut head = Vec::new();
         put_command_head(bytes, receipts, &mut head);
-        self.current = Some(LargeWrite { bytes: Portions::of_command(head, command, bytes), waiter, stamp_ms });
+        self.current = Some(LargeWrite { bytes: Portions::of_command(head, command.into(), bytes), waiter, stamp_ms });
     }
 
     /// Returns the next piece, unless too many are under way.

@@ -1,6 +1,7 @@
 //! Accepts requests, brings writes to the leader of their group, and returns the answers.
 
 use std::mem;
+use std::sync::Arc;
 
 use crate::disk_space::Verdict;
 use crate::error::Error;
@@ -152,8 +153,8 @@ impl Shard {
                 }
             }
         } else if let Some(peer) = peer {
-            let forward = self.requests.forward(id);
-            let body = Body::Forward { id: forward, deadline_in_ms, command: command.clone() };
+            let (forward, command) = (self.requests.forward(id), Arc::new(command));
+            let body = Body::Forward { id: forward, deadline_in_ms, command: Arc::clone(&command) };
             out.push(Output::Send(peer, Envelope { group, body }));
             if let Some(pending) = self.requests.get_mut(id) {
                 pending.stage = Stage::Peer { group, command, peer, forward, until_ms };
@@ -228,6 +229,7 @@ impl Shard {
                 } else {
                     replica.reachability.relay_failed(from)
                 }
+                let command = Arc::unwrap_or_clone(command);
                 self.requests.wait_for_leader(id, Stage::Leader { group, command, until_ms }, is_from_leader);
             }
             stage @ Stage::ReadingAt { .. } => {

@@ -41,6 +41,7 @@ impl Shard {
             Body::ClockReport { round, told } => replica.receive_clock_report(from, round, told, now),
             // For the shard.
             Body::Forward { id, deadline_in_ms, command } => {
+                let command = std::sync::Arc::unwrap_or_clone(command);
                 self.write_for_peer(now, Forwarder { peer: from, group, forward: id }, deadline_in_ms, command, out);
             }
             Body::Read { id, deadline_in_ms, op } => {

@@ -1,6 +1,7 @@
 //! The unanswered requests of a shard. Each gets one answer, at its deadline at the latest.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::operation::typed::{Command, ReadOp};
 use crate::types::{GroupId, NodeId, RequestId, Version};
@@ -27,7 +28,7 @@ pub(super) enum Stage {
     Leader { group: GroupId, command: Command, until_ms: u64 },
     /// A write waits for a peer's answer. If the peer did not propose the command, it is sent to
     /// another member.
-    Peer { group: GroupId, command: Command, peer: NodeId, forward: u64, until_ms: u64 },
+    Peer { group: GroupId, command: Arc<Command>, peer: NodeId, forward: u64, until_ms: u64 },
     /// A write waits for this node's log and store. It is proposed, or will be in this turn.
     Here,
     /// A read waits for this node's replica.

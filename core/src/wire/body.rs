@@ -159,7 +159,7 @@ pub(super) fn decode(kind: u8, mut bytes: Bytes) -> Result<Body, &'static str> {
             let deadline_in_ms = number(&mut bytes)?;
             let command =
                 crate::operation::typed::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
-            Ok(Body::Forward { id, deadline_in_ms, command })
+            Ok(Body::Forward { id, deadline_in_ms, command: command.into() })
         }
         READ => {
             let id = number(&mut bytes)?;

@@ -33,8 +33,8 @@ pub enum Body {
         id: u64,
         /// How long the request is valid, in milliseconds.
         deadline_in_ms: u64,
-        /// The write.
-        command: Command,
+        /// The write. The sender keeps it, in case that the peer does not propose it.
+        command: std::sync::Arc<Command>,
     },
     /// A linearizable read that the sender's replica cannot answer soon, or the next page of a scan
     /// that began this way.

@@ -62,7 +62,11 @@ pub(crate) fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
 }
 
 /// Returns what [`put_envelope`] appends for a forwarded write.
-pub(super) fn forward_in_portions(group: GroupId, (id, deadline_in_ms): (u64, u64), command: Command) -> Portions {
+pub(super) fn forward_in_portions(
+    group: GroupId,
+    (id, deadline_in_ms): (u64, u64),
+    command: std::sync::Arc<Command>,
+) -> Portions {
     let (mut head, numbers) = (Vec::new(), [id, deadline_in_ms].map(u64::to_le_bytes).concat());
     let body_bytes = numbers.len() + command.encoded_len();
     head.extend_from_slice(&group.0.to_le_bytes());

@@ -1,5 +1,7 @@
 //! Encodes a large command while its bytes are taken. All at once, that would hold up the shard for long.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::codec::SPARE_BYTES;
@@ -13,7 +15,7 @@ const SLICES_PER_PORTION: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Portions {
     /// With the number of its bytes that were encoded.
-    command: Option<(Command, usize)>,
+    command: Option<(Arc<Command>, usize)>,
     /// The bytes from `offset` on, as far as they were encoded.
     next: Bytes,
     offset: usize,
@@ -28,7 +30,7 @@ impl From<Bytes> for Portions {
 
 impl Portions {
     /// `len` is the size of both.
-    pub(crate) fn of_command(head: Vec<u8>, command: Command, len: usize) -> Portions {
+    pub(crate) fn of_command(head: Vec<u8>, command: Arc<Command>, len: usize) -> Portions {
         Portions { command: Some((command, 0)), next: head.into(), offset: 0, len }
     }
 
