@@ -1,8 +1,9 @@
-"""Kills and power cuts during writes of 64 MiB: each is whole or absent, and none that was acknowledged is lost."""
+"""Faults during writes of 64 MiB: each is whole or absent, and none that was acknowledged is lost."""
 
 import argparse
 import contextlib
 import functools
+import os
 import pathlib
 import random
 import shutil
@@ -10,14 +11,17 @@ import threading
 import time
 from collections.abc import Callable
 
+import ext4
 from cluster import Cluster, Node
 from harness import Failed, check, note, run_scenario, skip
+from network import Network, apart
 from power_cut import Disk, fail, mount
 from resp import Connection
 
 KEYS = 32
 VALUE_BYTES = (2 << 20) - 16
 SERVED_WITHIN_S = 120
+DISK_BYTES = 3 << 30
 
 
 def value_of(write: int) -> bytes:
@@ -142,9 +146,62 @@ def power_cuts(cleanup: contextlib.ExitStack, directory: pathlib.Path, options: 
     note(f"{whole} of {count} interrupted writes are whole, and the others absent")
 
 
+def partitions(cleanup: contextlib.ExitStack, directory: pathlib.Path, options: list[str], count: int) -> None:
+    network = Network(["n1", "n2", "n3"])
+    cleanup.callback(network.remove)
+    network.make()
+    cluster = Cluster(directory, [directory / f"p{number}" for number in range(3)], [*options, "--insecure"], network)
+    cleanup.callback(cluster.kill)
+    cluster.start()
+    rng, writer, whole = random.Random(3), Writer(), 0
+
+    def cut(name: str) -> None:
+        network.cut(apart([name], [other for other in network.names if other != name]))
+        time.sleep(4)
+        network.heal()
+
+    for number in range(count):
+        until_served(cluster, functools.partial(writer.write, rng.choice(cluster.nodes)))
+        writer.interrupt(rng.choice(cluster.nodes), rng, functools.partial(cut, network.names[number % 3]))
+        whole += verify(f"partition {number + 1}", cluster, writer)
+    note(f"{whole} of {count} interrupted writes are whole, and the others absent")
+    cluster.kill()
+
+
+def full_disks(cleanup: contextlib.ExitStack, directory: pathlib.Path, options: list[str], count: int) -> None:
+    ext4.require_programs()
+    disks = [ext4.Disk(directory / f"f{number}.img", directory / f"f{number}", DISK_BYTES) for number in range(3)]
+    for disk in disks:
+        cleanup.callback(disk.unmount)
+        disk.mount()
+    cluster = Cluster(directory, [disk.mount_point / "data" for disk in disks], options)
+    cleanup.callback(cluster.kill)
+    cluster.start()
+    rng, writer, whole = random.Random(4), Writer(), 0
+
+    def fill(victims: list[ext4.Disk]) -> None:
+        for disk in victims:
+            # The node may take some of the space meanwhile.
+            with (disk.mount_point / "ballast").open("wb") as ballast, contextlib.suppress(OSError):
+                os.posix_fallocate(ballast.fileno(), 0, disk.free() - VALUE_BYTES)
+        time.sleep(4)
+        for disk in victims:
+            disk.clear()
+
+    for number in range(count):
+        until_served(cluster, functools.partial(writer.write, rng.choice(cluster.nodes)))
+        victims = rng.sample(disks, 1 + number % 3)
+        writer.interrupt(rng.choice(cluster.nodes), rng, functools.partial(fill, victims))
+        whole += verify(f"full disks {number + 1}, of {len(victims)}", cluster, writer)
+    note(f"{whole} of {count} interrupted writes are whole, and the others absent")
+    cluster.kill()
+
+
 def script(arguments: argparse.Namespace, cleanup: contextlib.ExitStack, directory: pathlib.Path) -> None:
     options = ["--engine", arguments.engine]
     kills(cleanup, directory, options, arguments.kills)
+    partitions(cleanup, directory, options, arguments.partitions)
+    full_disks(cleanup, directory, options, arguments.fills)
     power_cuts(cleanup, directory, options, arguments.cuts)
 
 
@@ -152,5 +209,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--engine", choices=["lsm", "btree"], default="lsm")
     parser.add_argument("--kills", type=int, default=12)
+    parser.add_argument("--partitions", type=int, default=6)
+    parser.add_argument("--fills", type=int, default=6)
     parser.add_argument("--cuts", type=int, default=4)
     run_scenario(functools.partial(script, parser.parse_args()), seconds_max=1_800)
