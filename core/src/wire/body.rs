@@ -21,7 +21,7 @@ use crate::wire::envelope::Body;
 
 const RAFT: u8 = 1;
 pub(super) const FORWARD: u8 = 2;
-const FORWARD_REPLY: u8 = 3;
+pub(super) const FORWARD_REPLY: u8 = 3;
 const SNAPSHOT_CHUNK: u8 = 4;
 const SNAPSHOT_ACK: u8 = 5;
 const CLOCK_REQUEST: u8 = 6;

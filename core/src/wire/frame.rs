@@ -130,6 +130,29 @@ pub struct FrameReader {
     link: u64,
     sequence: u64,
     assembly: Assembly,
+    /// Some if the caller decodes them.
+    bulky: Option<Vec<BulkyMessage>>,
+}
+
+/// A forwarded write or its reply that can have so many parts that decoding it would hold up a shard.
+/// Later messages may overtake it.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct BulkyMessage {
+    bytes: Bytes,
+    format: u16,
+}
+
+impl BulkyMessage {
+    /// Returns its envelope.
+    pub fn decode(self) -> Result<Vec<Envelope>, FrameError> {
+        envelopes(self.bytes, self.format, None, &mut Vec::new(), None)
+    }
+}
+
+fn is_bulky(kind: u8, length: usize) -> bool {
+    // A write without fragments must keep its place among the others.
+    (kind == body::FORWARD && fragments::are_needed_for(length)) || (kind == body::FORWARD_REPLY && length > 512 << 10)
 }
 
 impl Default for FrameReader {
@@ -141,7 +164,19 @@ impl Default for FrameReader {
 impl FrameReader {
     /// Creates a reader for a link of this format. It refuses messages that need a later one.
     pub fn of(format: u16) -> FrameReader {
-        FrameReader { format, link: 0, sequence: 0, assembly: Assembly::default() }
+        FrameReader { format, link: 0, sequence: 0, assembly: Assembly::default(), bulky: None }
+    }
+
+    /// Like [`FrameReader::of`], for a caller that [takes the bulky messages](FrameReader::take_bulky).
+    #[doc(hidden)]
+    pub fn leaving_bulky(format: u16) -> FrameReader {
+        FrameReader { bulky: Some(Vec::new()), ..FrameReader::of(format) }
+    }
+
+    /// Returns the messages that were left out of the frames so far.
+    #[doc(hidden)]
+    pub fn take_bulky(&mut self) -> Vec<BulkyMessage> {
+        self.bulky.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Reads a complete frame with its header, and appends its notices. None: it arrived twice or late,
@@ -163,7 +198,8 @@ impl FrameReader {
             // The lost frames may have had the end of one message, and the beginning of another.
             self.assembly = Assembly::default();
         }
-        let envelopes = envelopes(frame.slice(HEADER_BYTES..), self.format, Some(&mut self.assembly), notices)?;
+        let (content, bulky) = (frame.slice(HEADER_BYTES..), self.bulky.as_mut());
+        let envelopes = envelopes(content, self.format, Some(&mut self.assembly), notices, bulky)?;
         (self.link, self.sequence) = (link, sequence);
         Ok(Some(envelopes))
     }
@@ -179,6 +215,7 @@ fn envelopes(
     format: u16,
     mut assembly: Option<&mut Assembly>,
     notices: &mut Vec<Notice>,
+    mut bulky: Option<&mut Vec<BulkyMessage>>,
 ) -> Result<Vec<Envelope>, FrameError> {
     let (is_large, mut elements) = (rest.len() > ELEMENTS_MAX, 0);
     let mut envelopes = Vec::new();
@@ -186,12 +223,16 @@ fn envelopes(
         if rest.len() < ENVELOPE_HEADER_BYTES {
             return Err(FrameError("an envelope is cut short"));
         }
-        let group = GroupId(rest.get_u32_le());
-        let kind = rest.get_u8();
-        let length = rest.get_u32_le() as usize;
-        if length > rest.len() {
+        let mut header = &rest[..];
+        let (group, kind, length) = (GroupId(header.get_u32_le()), header.get_u8(), header.get_u32_le() as usize);
+        if length > header.len() {
             return Err(FrameError("an envelope is cut short"));
         }
+        if let Some(bulky) = bulky.as_mut().filter(|_| is_bulky(kind, length)) {
+            bulky.push(BulkyMessage { bytes: rest.split_to(ENVELOPE_HEADER_BYTES + length), format });
+            continue;
+        }
+        rest.advance(ENVELOPE_HEADER_BYTES);
         if body::since(kind) > format {
             return Err(FrameError("an envelope of a later format than the link's"));
         }
@@ -204,7 +245,7 @@ fn envelopes(
         if kind == fragments::KIND {
             let assembly = assembly.take().ok_or(FrameError("a fragment that has no frame of its own"))?;
             if let Some(message) = assembly.add(rest.split_to(length))? {
-                envelopes.extend(self::envelopes(message, format, None, notices)?);
+                envelopes.extend(self::envelopes(message, format, None, notices, bulky.as_deref_mut())?);
             }
             continue;
         }
@@ -246,6 +287,17 @@ mod tests {
         assert_eq!(reader.read(frame(1, 2, &sent)), Ok(None), "late");
         assert_eq!(reader.read(frame(2, 1, &sent)), Ok(Some(sent.clone())), "a new link counts anew");
         assert_eq!(reader.read(frame(1, 9, &sent)), Ok(None), "of an older link");
+    }
+
+    #[test]
+    fn a_bulky_reply_is_left_to_the_caller() {
+        let results = vec![crate::operation::OpResult::default(); 100_000];
+        let reply = Ok(crate::operation::Reply::Batch { version: crate::Version(1), results });
+        let bulky = Envelope { group: GroupId(1), body: Body::ForwardReply { id: 1, reply } };
+        let mut reader = FrameReader::leaving_bulky(FORMAT);
+        assert_eq!(reader.read(frame(1, 1, &[ack(1), bulky.clone(), ack(2)])), Ok(Some(vec![ack(1), ack(2)])));
+        let decoded: Vec<_> = reader.take_bulky().into_iter().map(BulkyMessage::decode).collect();
+        assert_eq!(decoded, [Ok(vec![bulky.into()])]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use drey_core::internal::Envelope;
 use drey_core::placement::shard_of;
 use drey_core::wire::Notice;
-use drey_core::wire::frame::{self, FrameReader};
+use drey_core::wire::frame::{self, BulkyMessage, FrameReader};
 use drey_core::{GroupId, NodeId};
 use futures_lite::AsyncReadExt;
 
@@ -12,6 +12,8 @@ use crate::net::stream::Stream;
 use crate::runtime::{self, ReadHalf};
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
+use crate::threads;
+use crate::threads::mailbox::reply;
 
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads after which a link yields to other tasks.
@@ -27,7 +29,8 @@ pub(super) async fn read_frames(
     format: u16,
     mut read: ReadHalf<Stream>,
 ) -> Result<(), String> {
-    let mut frames = FrameReader::of(format);
+    let mut frames = FrameReader::leaving_bulky(format);
+    let mut decoding = None;
     let mut buffer = BytesMut::new();
     let mut landing = vec![0; READ_BYTES];
     let mut reads = 0_u32;
@@ -38,6 +41,13 @@ pub(super) async fn read_frames(
             let group = |envelope: &Envelope| envelope.group;
             deliver(handle, from, envelopes.unwrap_or_default(), group, ShardHandle::receive, Mail::Peer).await;
             deliver(handle, from, notices, Notice::group, ShardHandle::receive_notice, Mail::Notices).await;
+            for message in frames.take_bulky() {
+                // One at a time keeps their order, and bounds their memory.
+                if let Some(earlier) = decoding.take() {
+                    _ = earlier.await;
+                }
+                decoding = Some(deliver_bulky(handle, from, message)?);
+            }
         }
         let read = read.read(&mut landing).await.map_err(|error| error.to_string())?;
         if read == 0 {
@@ -50,6 +60,22 @@ pub(super) async fn read_frames(
             runtime::yield_now().await;
         }
     }
+}
+
+/// Decodes a message on a thread of its own, and passes it to its shard. The result is ready after that.
+fn deliver_bulky(handle: &ShardHandle, from: NodeId, message: BulkyMessage) -> Result<impl Future + use<>, String> {
+    let (mailboxes, shards, (sender, done)) = (handle.node.mailboxes.clone(), handle.node.shared.shards, reply());
+    let work = move || {
+        let decoded = message.decode().inspect_err(|error| tracing::warn!(%from, %error, "dropped a peer's message"));
+        for envelope in decoded.unwrap_or_default() {
+            // A closed mailbox means that the node is stopping.
+            _ = mailboxes[shard_of(envelope.group, shards).0 as usize].send_blocking(Mail::Peer(from, vec![envelope]));
+        }
+        _ = sender.send(());
+    };
+    threads::spawn("drey-codec", work)
+        .map_err(|error| format!("cannot start a thread for a large message: {error}"))?;
+    Ok(done)
 }
 
 /// Takes the first complete frame from the received bytes, if there is one.

@@ -59,10 +59,10 @@ proptest! {
             let ops: Vec<_> = ops.iter().cloned().map(TransactionOp::Op).collect();
             command.write = typed::Write::Transaction(Transaction::new(Vec::new(), ops.clone(), ops));
         }
-        let (mut whole, mut joined) = (Vec::new(), Vec::new());
+        let (mut whole, mut joined, mut bookmark) = (Vec::new(), Vec::new(), Default::default());
         command.encode(&mut whole);
         while joined.len() < whole.len() {
-            command.encode_portion(joined.len()..joined.len() + bytes, &mut joined);
+            command.encode_portion(joined.len()..joined.len() + bytes, &mut bookmark, &mut joined);
         }
         prop_assert_eq!(joined, whole);
     }

@@ -24,8 +24,7 @@ use crate::operation::{BatchOp, Condition, OpResult};
 use crate::types::Version;
 
 pub(super) fn encode_ops(ops: &[BatchOp], out: &mut CommandWriter) {
-    out.count(ops.len());
-    ops.iter().for_each(|op| batch_op::encode(op, out));
+    out.list(ops, batch_op::encode);
 }
 
 pub(super) fn decode_ops(input: &mut Cursor) -> Result<Vec<BatchOp>, DecodeError> {

@@ -25,6 +25,15 @@ impl Flags {
     }
 }
 
+/// An item of a list, at which the next portion of a command can continue.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::machine) struct Bookmark {
+    /// The offsets of the list's first item, and of this one.
+    list: usize,
+    item: usize,
+    position: usize,
+}
+
 /// Appends a command's bytes to a buffer, or only counts them. Numbers are little-endian.
 pub(super) struct CommandWriter<'a> {
     out: Option<&'a mut Vec<u8>>,
@@ -32,16 +41,17 @@ pub(super) struct CommandWriter<'a> {
     portion: Range<usize>,
     len: usize,
     flags: u8,
+    pub(super) bookmark: Bookmark,
 }
 
 impl<'a> CommandWriter<'a> {
     /// Without a buffer, the bytes are only counted.
     pub(super) fn new(out: Option<&'a mut Vec<u8>>) -> CommandWriter<'a> {
-        CommandWriter { out, portion: 0..usize::MAX, len: 0, flags: 0 }
+        CommandWriter { out, portion: 0..usize::MAX, len: 0, flags: 0, bookmark: Bookmark::default() }
     }
 
-    pub(super) fn of_portion(out: &'a mut Vec<u8>, portion: Range<usize>) -> CommandWriter<'a> {
-        CommandWriter { out: Some(out), portion, len: 0, flags: 0 }
+    pub(super) fn of_portion(out: &'a mut Vec<u8>, portion: Range<usize>, bookmark: Bookmark) -> CommandWriter<'a> {
+        CommandWriter { out: Some(out), portion, len: 0, flags: 0, bookmark }
     }
 
     /// Returns whether it leaves out some of the bytes.
@@ -88,6 +98,23 @@ impl<'a> CommandWriter<'a> {
 
     pub(super) fn count(&mut self, count: usize) {
         put_count(count, |bytes| self.bytes(bytes));
+    }
+
+    /// Writes a list with its length. Only the first portion, which has the flags, passes through all items.
+    pub(super) fn list<T>(&mut self, items: &[T], write: impl Fn(&T, &mut Self)) {
+        self.count(items.len());
+        let (list, mut first) = (self.len, 0);
+        if self.bookmark.list == list {
+            (self.len, first) = (self.bookmark.item, self.bookmark.position);
+        }
+        for (position, item) in items.iter().enumerate().skip(first) {
+            if self.len <= self.portion.end {
+                self.bookmark = Bookmark { list, item: self.len, position };
+            } else if self.portion.start > 0 {
+                return;
+            }
+            write(item, self);
+        }
     }
 
     pub(super) fn key(&mut self, key: &Key) {

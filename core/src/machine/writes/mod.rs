@@ -49,7 +49,7 @@ use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
-use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
+use crate::machine::writes::command_writer::{Bookmark, CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
 use crate::machine::writes::extent::Extent;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Reply, Write};
@@ -100,16 +100,17 @@ impl Command {
     /// # Panics
     /// [`Command::validate`] must accept the command.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_portion(0..usize::MAX, out);
+        self.encode_portion(0..usize::MAX, &mut Bookmark::default(), out);
     }
 
     /// Appends the command's bytes from the first offset on, to the end of the key, value or operation that
-    /// reaches the second. The first offset is 0, or where the last portion has ended.
-    pub(in crate::machine) fn encode_portion(&self, portion: Range<usize>, out: &mut Vec<u8>) {
+    /// reaches the second. The first offset is 0, or where the last portion has ended and left the bookmark.
+    pub(in crate::machine) fn encode_portion(&self, portion: Range<usize>, bookmark: &mut Bookmark, out: &mut Vec<u8>) {
         let (start, has_head) = (out.len(), portion.start == 0);
-        let mut writer = CommandWriter::of_portion(out, portion);
+        let mut writer = CommandWriter::of_portion(out, portion, *bookmark);
         let kind = self.write_to(&mut writer);
         let flags = writer.flags();
+        *bookmark = writer.bookmark;
         if has_head {
             out[start + KIND_AT] = kind;
             out[start + FLAGS_AT] = flags;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::command_writer::Bookmark;
 use crate::codec::SPARE_BYTES;
 use crate::knobs::Knob;
 use crate::operation::typed::Command;
@@ -15,7 +16,7 @@ const SLICES_PER_PORTION: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Portions {
     /// With the number of its bytes that were encoded.
-    command: Option<(Arc<Command>, usize)>,
+    command: Option<(Arc<Command>, usize, Bookmark)>,
     /// The bytes from `offset` on, as far as they were encoded.
     next: Bytes,
     offset: usize,
@@ -31,7 +32,7 @@ impl From<Bytes> for Portions {
 impl Portions {
     /// `len` is the size of both.
     pub(crate) fn of_command(head: Vec<u8>, command: Arc<Command>, len: usize) -> Portions {
-        Portions { command: Some((command, 0)), next: head.into(), offset: 0, len }
+        Portions { command: Some((command, 0, Bookmark::default())), next: head.into(), offset: 0, len }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -51,11 +52,11 @@ impl Portions {
     /// Returns the next slice. Only the last one has fewer bytes.
     pub(crate) fn peek(&mut self, bytes: usize) -> Bytes {
         let bytes = bytes.min(self.len - self.offset);
-        if let Some((command, encoded_bytes)) = self.command.as_mut().filter(|_| self.next.len() < bytes) {
+        if let Some((command, encoded_bytes, bookmark)) = self.command.as_mut().filter(|_| self.next.len() < bytes) {
             let wanted = bytes * Knob::SlicesPerPortion.or(SLICES_PER_PORTION);
             let mut portion = Vec::with_capacity((2 * wanted).min(self.len - self.offset) + SPARE_BYTES);
             portion.extend_from_slice(&self.next);
-            command.encode_portion(*encoded_bytes..*encoded_bytes + wanted, &mut portion);
+            command.encode_portion(*encoded_bytes..*encoded_bytes + wanted, bookmark, &mut portion);
             *encoded_bytes += portion.len() - self.next.len();
             self.next = portion.into();
         }
