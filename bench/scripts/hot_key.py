@@ -19,6 +19,7 @@ LOADS = {
     "small script": f"EVALSHA {hashlib.sha1(SMALL.encode()).hexdigest()} 1 sum",
     "script of 40 kB": f"EVALSHA {hashlib.sha1(LARGE.encode()).hexdigest()} 1 sum",
     "INCRBYFLOAT": "INCRBYFLOAT float 0.5",
+    "LPUSH": "LPUSH list job",
     "MULTI": "MULTI ; INCRBYFLOAT float 0.5 ; GET float ; EXEC",
     "expiring keys": f"EVALSHA {hashlib.sha1(LIMITER.encode()).hexdigest()} 1 user:__rand_int__",
 }

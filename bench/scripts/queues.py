@@ -74,11 +74,11 @@ class Client:
 
 
 class QueueBenchmark(Benchmark):
-    def measure(self, system: System, words: str, size: int) -> float:
+    def measure(self, system: System, words: str, size: int, depth: int = 1) -> float:
         """A small collection is filled each time, so that no pop finds it empty."""
         if size == SMALL:
             Client(system).fill(LOADS[words], size)
-        return rate(system, words, min(COMMANDS * self.options.seconds, SMALL), f"-r {size}")
+        return rate(system, words, min(COMMANDS * self.options.seconds * depth, SMALL), f"-r {size} -P {depth}")
 
     def commands(self) -> None:
         with self.running("before" if self.options.before else "Valkey", 1) as peer, self.running("drey", 1) as drey:
@@ -86,15 +86,14 @@ class QueueBenchmark(Benchmark):
             for words in LOADS:
                 self.compare(words.split()[0], *(partial(self.measure, one, words, SMALL) for one in (peer, drey)))
 
-    def jobs(self) -> None:
+    def jobs_rate(self, system: System) -> float:
         program = run(str(Path(__file__).resolve().parents[2] / ".ci/bullmq")).strip()
+        return float(run("node", program, "measure", system.nodes[0].address, str(JOBS * self.options.seconds)))
 
-        def measure(system: System) -> float:
-            return float(run("node", program, "measure", system.nodes[0].address, str(JOBS * self.options.seconds)))
-
+    def jobs(self) -> None:
         with self.running("before" if self.options.before else "Valkey", 1) as peer, self.running("drey", 1) as drey:
             table("jobs a second", peer.name, "drey")
-            self.compare("BullMQ", partial(measure, peer), partial(measure, drey))
+            self.compare("BullMQ", partial(self.jobs_rate, peer), partial(self.jobs_rate, drey))
 
     def sizes(self) -> None:
         with self.running("drey", 1) as small, self.running("drey", 1) as large:

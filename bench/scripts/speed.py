@@ -74,7 +74,7 @@ class Benchmark:
         self.options = options
 
     @contextlib.contextmanager
-    def running(self, name: str, count: int) -> Iterator[System]:
+    def running(self, name: str, count: int, adapt: Callable[[list[Node]], None] | None = None) -> Iterator[System]:
         """Starts the nodes of `drey`, `before`, `etcd` or `Valkey`, and ends them afterwards."""
         with processes.new_directory(name, self.options.directory) as directory, contextlib.ExitStack() as cleanup:
             if name == "etcd":
@@ -85,6 +85,8 @@ class Benchmark:
                 nodes = processes.drey_nodes(directory, count)
                 for node in nodes:
                     node.command[0] = getattr(self.options, name)
+            if adapt:
+                adapt(nodes)
             for node in nodes:
                 cleanup.callback(node.kill)
                 node.start()
@@ -118,9 +120,12 @@ class Benchmark:
     def drey(self, system: System, words: str) -> None:
         run(self.options.drey, "--server", system.nodes[0].address, "--timeout", "10m", *words.split())
 
+    def is_selected(self, row: str) -> bool:
+        return re.search(self.options.rows, row) is not None
+
     def compare(self, row: str, first: Measure, second: Measure) -> None:
         """Prints a row: the medians of two alternating measurements, and the ratio of the second."""
-        if not re.search(self.options.rows, row):
+        if not self.is_selected(row):
             return
         pairs = []
         for number in range(self.options.rounds):
@@ -345,9 +350,9 @@ def wait_until_quiet(node: Node) -> None:
             return
 
 
-def main(benchmark: type[Benchmark], description: str | None, sections: list[str]) -> None:
+def main(benchmark: type[Benchmark], description: str | None, sections: list[str], usual: int = 4) -> None:
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("sections", nargs="*", metavar="SECTION", default=sections[:4])
+    parser.add_argument("sections", nargs="*", metavar="SECTION", default=sections[:usual])
     parser.add_argument("--directory", type=pathlib.Path, help="a directory on a disk")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2, help="of each measurement")

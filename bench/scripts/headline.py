@@ -1,0 +1,124 @@
+#!/usr/bin/env python3
+"""Measures the ways on which users arrive, by the method and with the options of speed.py.
+
+usage: bench/scripts/headline.py [--directory DIR] [--rounds 5] [--seconds 2] [SECTION ...]
+(kube-apiserver, openssl and node must be on the PATH, too)
+
+sections (without any: the first two):
+  etcd     etcd's API, beside etcd
+  valkey   queues, scripts and reads on one node, beside Valkey
+  delay    500 clients of one queue on three nodes, with and without 1 ms of delay between these
+  cold     updates of 500,000 keys of 4 KiB, and a queue outside the page cache
+"""
+
+import contextlib
+import itertools
+from functools import partial
+
+import api_server
+import hot_key
+import relay
+import speed
+from etcd_api import EtcdBenchmark
+from queues import LOADS, SMALL, Client, QueueBenchmark, rate
+from speed import KEYS, ROWS, WARMUP_SECONDS, System, evict, redis_rate, table, wait_until_quiet
+
+COLD_KEYS = 500_000
+COLD_ELEMENTS = 1_000_000
+DELAY_S = 0.001
+
+
+class Headline(QueueBenchmark, EtcdBenchmark):
+    def peer(self, name: str) -> str:
+        return "before" if self.options.before else name
+
+    def etcd(self) -> None:
+        common = f"--key-count {KEYS} --connections 16 --to leader"
+
+        def cpu_us(system: System) -> float:
+            pids = ",".join(str(node.process.pid) for node in system.nodes)
+            words = f"{common} {ROWS['puts, 1,000 clients']} --server-pids {pids}"
+            return self.figure(system, words, "server_cpu_us_per_op")
+
+        with self.clusters("etcd") as systems:
+            def compare(row: str) -> None:
+                self.compare(row, *(partial(self.figure, system, f"{common} {ROWS[row]}") for system in systems))
+
+            table("through etcd's API", systems[0].name, "drey")
+            for row in ("puts, 1 client", "puts, 64 clients", "puts, 1,000 clients"):
+                compare(row)
+            self.compare("µs of CPU for such a put", *(partial(cpu_us, system) for system in systems))
+            if self.is_selected("gets, 1,000 clients"):
+                for system in systems:
+                    self.load(system, f"{common} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
+            compare("gets, 1,000 clients")
+            compare("ranges of 100 keys, 16 clients")
+        row = "µs of CPU for a write of kube-apiserver, one node"
+        if self.is_selected(row):
+            with contextlib.ExitStack() as cleanup:
+                nodes = [cleanup.enter_context(self.running(name, 1)).nodes[0] for name in (self.peer("etcd"), "drey")]
+                servers = [cleanup.enter_context(api_server.running(node)) for node in nodes]
+                self.compare(row, *(partial(server.store_cpu_us, self.options.seconds) for server in servers))
+
+    def valkey(self) -> None:
+        with self.running(self.peer("Valkey"), 1) as peer, self.running("drey", 1) as drey:
+            systems, seconds = (peer, drey), self.options.seconds
+            table("through Redis's protocol", peer.name, "drey")
+            commands = {words.split()[0]: words for words in LOADS}
+            for name in ("LPUSH", "RPOP", "HSET", "ZADD", "XADD"):
+                self.compare(name, *(partial(self.measure, one, commands[name], SMALL) for one in systems))
+            scripts = (hot_key.Load(one.nodes, "small script", 50, seconds).rate for one in systems)
+            self.compare("a script on one key", *scripts)
+            for name in ("LPUSH", "ZADD"):
+                pipelined = (partial(self.measure, one, commands[name], SMALL, 16) for one in systems)
+                self.compare(f"{name}, in pipelines of 16", *pipelined)
+            for row, depth in (("GET", 1), ("GET, in pipelines of 16", 16)):
+                if self.is_selected(row):
+                    for system in systems:
+                        redis_rate(system, "set", 16, 5 * KEYS)
+                        redis_rate(system, "get", 16, 5 * KEYS)
+                    count = int(redis_rate(drey, "get", depth, depth * KEYS // 4) * seconds)
+                    self.compare(row, *(partial(redis_rate, one, "get", depth, count) for one in systems))
+            self.compare("jobs of BullMQ", *(partial(self.jobs_rate, one) for one in systems))
+
+    def delay(self) -> None:
+        """Both figures have the relays, and their CPU time."""
+        with relay.Relays() as relays, self.running("drey", 3, relays.put_in_front) as drey:
+            def pushes(system: System, clients: int, delay_s: float) -> float:
+                relays.set_delay(delay_s)
+                return hot_key.Load(system.nodes, "LPUSH", clients, self.options.seconds).rate()
+
+            table("commands a second", "without delay", "with 1 ms in each direction")
+            self.compare("LPUSH, 500 clients", *(partial(pushes, drey, 500, delay_s) for delay_s in (0, DELAY_S)))
+            if self.options.before:
+                with self.running("before", 3, relays.put_in_front) as before:
+                    table("commands a second, with delay", "before", "drey")
+                    for clients, delay_s in itertools.product((50, 500), (DELAY_S, 5 * DELAY_S)):
+                        measures = (partial(pushes, system, clients, delay_s) for system in (before, drey))
+                        self.compare(f"LPUSH, {clients} clients, {1000 * delay_s:.0f} ms", *measures)
+
+    def cold(self) -> None:
+        keys = f"--key-count {COLD_KEYS} --value-size 4096"
+        with self.running(self.peer("etcd"), 1) as peer, self.running("drey", 1) as drey:
+            for system in (peer, drey):
+                self.rate(system, f"fill {keys} --clients 8")
+            wait_until_quiet(drey.nodes[0])
+            table("a second", peer.name, "drey")
+            updates = f"updates {keys} --duration {self.options.seconds}s"
+            self.compare("updates of 4 KiB, 64 clients", *(partial(self.rate, one, updates) for one in (peer, drey)))
+
+        def pops(system: System) -> float:
+            if system.name != "Valkey":
+                evict(system.nodes[0])
+            return rate(system, "RPOP list", 10_000 * self.options.seconds)
+
+        with self.running(self.peer("Valkey"), 1) as peer, self.running("drey", 1) as drey:
+            for system in (peer, drey):
+                Client(system).fill(f"LPUSH list {{}}{'x' * 244}", COLD_ELEMENTS)
+            wait_until_quiet(drey.nodes[0])
+            table("a second", peer.name, "drey")
+            self.compare("RPOP of 256 B, outside the page cache", *(partial(pops, one) for one in (peer, drey)))
+
+
+if __name__ == "__main__":
+    speed.main(Headline, __doc__, ["etcd", "valkey", "delay", "cold"], 2)
