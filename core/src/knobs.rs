@@ -55,6 +55,9 @@ knobs! {
     SlicesPerPortion: "The pieces or fragments that are encoded at a time.";
     PiecesUnderWay: "The pieces that are proposed and not applied.";
     FragmentBytes: "The size of a message above which it is sent in fragments, and that of a fragment.";
+    OverlappingTasks: "The tasks that must wait for a round to begin during a commit.";
+    SlowCommitMs: "The time of a commit from which on rounds overlap.";
+    IndexedPuts: "One in so many puts of a key files the value that it replaces under that key.";
 }
 
 #[cfg(feature = "knobs")]

@@ -87,6 +87,7 @@ mutations! {
     WaitersNotWoken = 142, "a push wakes no blocked client";
     BufferNotRead = 144, "a read of elements ignores the changes that wait in a link";
     LargeWriteHalved = 145, "a write that has come in pieces lacks the second half of its operations";
+    FailedPredecessorIgnored = 146, "a round is applied although the one on whose effects it ran has failed";
 }
 
 #[cfg(feature = "mutations")]

@@ -92,7 +92,7 @@ pub trait Pages {
 #[derive(Clone, Debug)]
 pub struct Collection<P> {
     pub(crate) head: Head,
-    pages: P,
+    pub(crate) pages: P,
     /// None if it is new, or else [`Head::user_bytes`] before the changes.
     pub(crate) bytes_before: Option<u64>,
     pub(crate) edits: Vec<u8>,

@@ -2,7 +2,8 @@
 //!
 //! Each bucket has one executor, at its leader. It runs all tasks that wait in one [`Round`], each
 //! on the effects of those before it. The round becomes one write, which is conditional on all that
-//! was read. So replicas never run a program, and more clients make larger rounds.
+//! was read. So replicas never run a program, and more clients make larger rounds. The next round can
+//! run while that write is committing.
 //!
 //! A shard makes all decisions (`shard/execution/`). Its caller:
 //! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::Task`](crate::internal::Reply::Task);
@@ -16,6 +17,7 @@ pub mod internal;
 pub(crate) mod message;
 mod meter;
 pub mod overlay;
+pub(crate) mod predecessor;
 pub(crate) mod round;
 mod source;
 mod turns;

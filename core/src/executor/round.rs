@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::overlay::Writes;
+use super::predecessor::Predecessor;
 pub(crate) use super::source::Moment;
 use super::source::Source;
 use super::waiters::{Waiter, Waiters};
@@ -12,7 +13,7 @@ use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
-use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt};
+use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
 use crate::name::BucketName;
 use crate::operation::typed::Write;
 use crate::operation::{Condition, Owner, WriteId};
@@ -95,6 +96,8 @@ pub struct Round {
     /// The format of the cluster.
     pub(crate) format: u16,
     pub(crate) waiters: Waiters,
+    /// The round on whose effects it runs.
+    pub(crate) predecessor: Option<Predecessor>,
 }
 
 /// The result of a [`Round`].
@@ -108,6 +111,10 @@ pub struct FinishedRound {
     pub(crate) failure: Option<StoreError>,
     pub(crate) waiters: Waiters,
     pub(crate) woken: Vec<Waiter>,
+    /// The number of the round on whose effects it has run.
+    pub(crate) predecessor: Option<u64>,
+    /// Its own effects, if the next round may run on them.
+    pub(crate) effects: Option<Predecessor>,
 }
 
 /// The write of a round, or one task's part of it.
@@ -116,7 +123,7 @@ pub(crate) struct RoundWrite {
     /// Each task has its own steps, so that watchers see each change.
     pub edits: Edits,
     uses_collections: bool,
-    pub receipts: Vec<Receipt>,
+    pub receipts: Receipts,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
     /// When the first of the compared keys expires.
@@ -164,13 +171,20 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, moment, tasks, size, format, waiters } = self;
-        let source = Source::new(view, group, executor.bucket.clone(), moment, interpreter.task_memory_bytes());
+        let Round { executor, group, moment, tasks, size, format, waiters, predecessor: former } = self;
+        let (predecessor, memory_bytes) = (former.as_ref().map(|it| it.number), interpreter.task_memory_bytes());
+        let source =
+            Source::new(view, group, executor.bucket.clone(), moment, memory_bytes, former.unwrap_or_default());
         let mut overlay = Overlay::on(source, waiters, format);
-        let (ran, write, failure, waiters, woken) = Default::default();
-        let mut round = FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken };
-        round.failure = round.run_tasks(size, &mut overlay, interpreter).err();
-        (round.woken, round.waiters) = (overlay.take_woken(), overlay.waiters);
+        let (ran, write, failure, waiters, woken, effects) = Default::default();
+        let mut round =
+            FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken, predecessor, effects };
+        let bytes = round.run_tasks(size, &mut overlay, interpreter).map_err(|error| round.failure = Some(error));
+        round.woken = overlay.take_woken();
+        if let (Ok(Some(bytes)), Moment::Present(clock_ms), FORMAT_WITH_BOUNDS..) = (bytes, moment, format) {
+            round.effects = overlay.take_effects(clock_ms, bytes);
+        }
+        round.waiters = overlay.waiters;
         round
     }
 }
@@ -181,12 +195,13 @@ impl FinishedRound {
         &self.woken
     }
 
+    /// Returns the size of what they have read and written, unless the overlay has writes that do not count.
     fn run_tasks(
         &mut self,
         size: RoundSize,
         overlay: &mut Overlay,
         interpreter: &mut dyn Interpreter,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<usize>, StoreError> {
         let (mut read_bytes, has_pieces) = (0, overlay.format >= FORMAT_WITH_BOUNDS);
         let reply_bytes_max = if has_pieces { TASK_REPLY_BYTES_MAX } else { small_limits::TASK_REPLY_BYTES_MAX };
         while let Some(queued) = self.rest.pop() {
@@ -219,7 +234,7 @@ impl FinishedRound {
             let fits = count <= Knob::RoundOperations.or(BATCH_OPS_MAX) && write.bytes + bytes <= BATCH_BYTES_MAX;
             if !fits && !is_first {
                 self.rest.put_back(queued.task.owner, queued);
-                break;
+                return Ok(None);
             }
             // A task without effects can run again.
             if let Some(id) = queued.id.filter(|_| !steps.is_empty()) {
@@ -228,7 +243,7 @@ impl FinishedRound {
                     true => reply.len() <= KEPT_REPLY_BYTES_MAX,
                     false => has_room && reply.len() <= FORMER_VALUE_BYTES_MAX,
                 };
-                write.receipts.push(Receipt { id, reply: is_kept.then(|| reply.clone()) });
+                write.receipts.list.push(Receipt { id, reply: is_kept.then(|| reply.clone()) });
             }
             write.edits.compare.extend(compare);
             write.edits.steps.extend(steps);
@@ -244,7 +259,7 @@ impl FinishedRound {
                 break;
             }
         }
-        Ok(())
+        Ok(Some(read_bytes + self.write.bytes))
     }
 }
 

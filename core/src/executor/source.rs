@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::meter::{Meter, TimeCheck};
 use super::overlay::Unread;
 use super::overlay::bound::FullBucket;
+use super::predecessor::{Chain, Predecessor};
 use crate::collection::Pages;
 use crate::collection::field_expiry::Clock;
 use crate::collection::head::Head;
@@ -22,7 +23,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::Entry;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
-use crate::types::{GroupId, Version};
+use crate::types::{GroupId, LogIndex, Version};
 
 /// About the memory of an entry in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
@@ -38,6 +39,18 @@ pub(super) struct Source {
     shared: Arc<Shared>,
     /// The bucket's functions, once a task has read them.
     functions: Option<Bytes>,
+    /// Its writes take the place of the view's keys. It may be empty.
+    predecessor: Predecessor,
+    /// Whether a task has read a time to live from the predecessor. That can be a little too long,
+    /// which must not add up from round to round.
+    has_inherited_ttl: bool,
+}
+
+/// The head of a collection, and the view that has its stored pages.
+#[derive(Clone)]
+pub(super) struct ViewHead {
+    pub head: Head,
+    view: Arc<StateView>,
 }
 
 /// The time of a round, on the clock of its group.
@@ -68,15 +81,23 @@ struct Shared {
 #[derive(Clone)]
 pub struct ViewPages {
     view: Arc<StateView>,
+    /// That of the view.
+    applied: LogIndex,
     heap: DataPrefix,
     shared: Arc<Shared>,
+}
+
+impl ViewPages {
+    pub(super) fn with_head(&self, head: Head) -> ViewHead {
+        ViewHead { head, view: Arc::clone(&self.view) }
+    }
 }
 
 /// The pages that a round has read, and the memory of its current task.
 #[derive(Default)]
 struct ReadPages {
     /// Those that no edit holds.
-    by_id: BTreeMap<u64, Bytes>,
+    by_id: BTreeMap<(LogIndex, u64), Bytes>,
     bytes_of_task: usize,
     /// The size of the task's keys and values, which leave less memory for pages.
     other_bytes_of_task: usize,
@@ -105,14 +126,14 @@ fn locked(pages: &Mutex<ReadPages>) -> MutexGuard<'_, ReadPages> {
 impl Pages for ViewPages {
     fn read(&self, id: u64) -> Result<Bytes, Failure> {
         let mut read = locked(&self.shared.pages);
-        if let Some(page) = read.by_id.get(&id) {
+        if let Some(page) = read.by_id.get(&(self.applied, id)) {
             return Ok(page.clone());
         }
         read.check_memory()?;
         let page = StoredPages { reader: &*self.view.store, heap: self.heap }.read(id)?;
         self.spend(steps_for(page.len()))?;
         read.bytes_of_task += page.len() + ENTRY_OVERHEAD_BYTES;
-        read.by_id.insert(id, page.clone());
+        read.by_id.insert((self.applied, id), page.clone());
         Ok(page)
     }
 
@@ -121,7 +142,7 @@ impl Pages for ViewPages {
     }
 
     fn hand_over(&self, id: u64) {
-        locked(&self.shared.pages).by_id.remove(&id);
+        locked(&self.shared.pages).by_id.remove(&(self.applied, id));
     }
 
     fn count_copy(&self, bytes: usize) -> Result<(), Failure> {
@@ -149,10 +170,24 @@ impl Source {
         bucket: BucketName,
         moment: Moment,
         memory_bytes: usize,
+        predecessor: Predecessor,
     ) -> Source {
         let pages = ReadPages { bytes_max: memory_bytes.min(TASK_PAGE_BYTES_MAX), ..ReadPages::default() };
         let shared = Arc::new(Shared { pages: Mutex::new(pages), meter: Meter::default() });
-        Source { view, group, bucket, moment, reads: Reads::default(), shared, functions: None }
+        let (reads, functions, has_inherited_ttl) = Default::default();
+        Source { view, group, bucket, moment, reads, shared, functions, predecessor, has_inherited_ttl }
+    }
+
+    /// Returns the chain that this round continues, if it may go on.
+    pub(super) fn chain(&self) -> Option<Chain> {
+        (!self.has_inherited_ttl).then_some(self.predecessor.chain)
+    }
+
+    /// Fails if the version of a key is not known yet. The round then runs again, after its predecessor.
+    pub(super) fn check_has_version(&mut self, key: &Key) -> Result<(), Unread> {
+        let is_known = !self.predecessor.written.contains_key(key);
+        let unknown = || Error::NotReady("a watched key is being written".to_owned());
+        self.reads.check(Ok(is_known.then_some(()).ok_or_else(unknown)))
     }
 
     pub(super) fn begin_command(&self, time_check: TimeCheck) {
@@ -186,12 +221,21 @@ impl Source {
     }
 
     pub(super) fn pages(&self) -> Result<ViewPages, Error> {
-        let catalog = self.view.catalog(self.group).map_err(|error| Error::NotReady(error.to_string()))?;
+        self.pages_in(&self.view)
+    }
+
+    pub(super) fn pages_of(&self, head: &ViewHead) -> Result<ViewPages, Error> {
+        self.pages_in(&head.view)
+    }
+
+    fn pages_in(&self, view: &Arc<StateView>) -> Result<ViewPages, Error> {
+        let catalog = view.catalog(self.group).map_err(|error| Error::NotReady(error.to_string()))?;
         if catalog.has_history(&self.bucket) {
             return Err(Error::no_collections(&self.bucket));
         }
         Ok(ViewPages {
-            view: Arc::clone(&self.view),
+            view: Arc::clone(view),
+            applied: catalog.applied,
             heap: catalog.heap_of(&self.bucket)?,
             shared: Arc::clone(&self.shared),
         })
@@ -218,13 +262,23 @@ impl Source {
     }
 
     /// Returns the entry of a key, and the head of its collection.
-    pub(super) fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<Head>)>, Unread> {
+    pub(super) fn get(&mut self, key: &Key) -> Result<Option<(Entry, Option<ViewHead>)>, Unread> {
+        if let Some(entry) = self.predecessor.written.get(key).cloned() {
+            self.reads.count(key.as_bytes().len() + entry.as_ref().map_or(0, |entry| entry.value.len()))?;
+            let Some(mut entry) = entry else { return Ok(None) };
+            let passed_ms = self.moment.clock_ms().saturating_sub(self.predecessor.clock_ms);
+            entry.ttl_ms = entry.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(passed_ms).max(1));
+            self.has_inherited_ttl |= entry.ttl_ms.is_some();
+            // The overlay asks once for each key. As the only owner of the pages, it edits them in place.
+            return Ok(Some((entry, self.predecessor.heads.remove(key))));
+        }
         let (record, key) = (self.find(key)?, key.as_bytes());
         let bytes = key.len() + record.as_ref().map_or(0, |record| record.value.len());
         self.reads.count(bytes)?;
         self.share_memory_with_pages()?;
         let Some(record) = record else { return Ok(None) };
         let head = self.reads.check(record.head(key).map(Ok))?;
+        let head = head.map(|head| ViewHead { head, view: Arc::clone(&self.view) });
         Ok(Some((record.entry(key, self.clock().now_ms), head)))
     }
 
@@ -306,5 +360,11 @@ impl Reads {
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Source").field("bucket", &self.bucket).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ViewHead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.head.fmt(f)
     }
 }

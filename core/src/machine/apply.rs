@@ -228,9 +228,9 @@ impl Applier<'_> {
                     if is_last_piece && is_on(Mutation::LargeWriteHalved) {
                         halve(&mut command.write);
                     }
-                    let answer = match commands.receipts.as_slice() {
-                        [] => self.apply_command(&command)?,
-                        receipts => self.apply_round(&command, receipts)?,
+                    let answer = match commands.receipts.is_empty() {
+                        true => self.apply_command(&command)?,
+                        false => self.apply_round(&mut command, &commands.receipts)?,
                     };
                     self.replies.add(&command.bucket, &answer);
                     answer

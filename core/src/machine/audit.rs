@@ -10,8 +10,9 @@ use bytes::Bytes;
 use crate::machine::history::{History, Past};
 use crate::machine::keys::{
     KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_SESSION, StoreRange,
+    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
+use crate::machine::links::ROUNDS_KEPT;
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
 use crate::machine::state::Machine;
 use crate::name::{BucketName, KeyRange};
@@ -59,6 +60,8 @@ impl Machine {
         for kind in [KIND_BUCKET, KIND_HISTORY, KIND_MEMBERS, KIND_SESSION, KIND_FORMER_NAMES, KIND_DROPPED] {
             audit.take_range(generation.kind_range(kind));
         }
+        let rounds = audit.take_range(generation.kind_range(KIND_ROUND)).len() as u64;
+        audit.ensure(rounds <= ROUNDS_KEPT, || format!("{rounds} rounds are kept"));
         let pieces = audit.take_range(generation.kind_range(KIND_PIECE)).len();
         audit.ensure(pieces == 0, || format!("{pieces} pieces of an abandoned write remain"));
         for (name, bucket) in self.buckets.iter() {
@@ -119,7 +122,15 @@ impl Machine {
             audit.require(&generation.functions(name), "a bucket with functions");
         }
         let Some(history) = history else { return Ok(()) };
-        let past = Past { reader, history, generation, data_version, clock_ms: self.clock_ms(), walls_ahead_ms: 0 };
+        let past = Past {
+            reader,
+            history,
+            generation,
+            data_version,
+            clock_ms: self.clock_ms(),
+            walls_ahead_ms: 0,
+            has_chains: true,
+        };
         past.audit_changes(audit)?;
         // A restore forgets `emptied_version`.
         past.audit_leases(&headers, data_version > history.id, audit)

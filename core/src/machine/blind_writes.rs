@@ -1,14 +1,23 @@
-//! Recognizes entries that can be applied without reading the store: those with only blind puts.
+//! Recognizes entries that can be applied without the disk: those with only blind puts, and those with a few
+//! transactions on single keys of a keyspace that the store has in memory.
 //!
 //! A wrong "no" costs a handover to the storage thread. A wrong "yes" can make a shard wait for the
 //! disk, so the simulator checks each.
 
 use crate::machine::entry::EntryCommands;
 use crate::machine::state::Machine;
+use crate::machine::writes::is_put;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::WriteId;
+use crate::name::KeyRange;
+use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Write};
+use crate::operation::{Comparison, TransactionOp, WriteId};
 use crate::storage_jobs::Committed;
+use crate::store::Read;
+
+/// A transaction takes several times as long as a put, and is decoded once more for this check.
+const TRANSACTIONS_MAX: usize = 8;
+const TRANSACTION_ENTRY_BYTES_MAX: usize = 32 << 10;
 
 impl Machine {
     /// Returns true only if [`Machine::apply`] reads nothing for these entries.
@@ -16,11 +25,47 @@ impl Machine {
         !self.recent_changes.wants_previous() && entries.iter().all(|entry| self.is_blind_entry(entry))
     }
 
-    fn is_blind_entry(&self, entry: &Committed) -> bool {
-        let Ok(commands) = EntryCommands::new(entry.commands.clone()) else { return false };
+    /// Returns true only if applying these entries reads nothing but keys that the store has in memory.
+    pub(crate) fn applies_from_memory(&self, store: &dyn Read, entries: &[Committed]) -> bool {
+        let mut count = 0;
+        let is_in_memory = |entry: &Committed| {
+            let Some(commands) = self.commands_alone(entry) else { return false };
+            count += commands.remaining();
+            count <= TRANSACTIONS_MAX
+                && entry.commands.len() <= TRANSACTION_ENTRY_BYTES_MAX
+                && commands.all(|_| true, |command| self.is_transaction_in_memory(store, command))
+        };
+        self.applies_blindly(entries) || entries.iter().all(is_in_memory)
+    }
+
+    /// Returns the commands of an entry, if nothing else is due in it.
+    fn commands_alone(&self, entry: &Committed) -> Option<EntryCommands> {
+        let commands = EntryCommands::new(entry.commands.clone()).ok()?;
         let clock_ms = commands.stamp.clock_ms.max(self.clock_ms());
-        self.clock().next_due_ms.is_none_or(|due_ms| due_ms > clock_ms)
-            && commands.are_puts(|command| self.is_blind_put(command))
+        self.clock().next_due_ms.is_none_or(|due_ms| due_ms > clock_ms).then_some(commands)
+    }
+
+    fn is_blind_entry(&self, entry: &Committed) -> bool {
+        self.commands_alone(entry).is_some_and(|commands| commands.all(is_put, |command| self.is_blind_put(command)))
+    }
+
+    fn is_transaction_in_memory(&self, store: &dyn Read, command: &Command) -> bool {
+        let Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = &command.write else { return false };
+        let bucket = self.buckets.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_none());
+        let Some(bucket) = bucket.filter(|bucket| !self.heaps.contains_key(&bucket.data_version())) else {
+            return false;
+        };
+        let data = self.generation().data(bucket.data_version());
+        let has_key = |key: &[u8]| store.get_from_memory(&data.key(key)).is_some();
+        let has_range = |range: &KeyRange| range.only_key().is_some_and(|key| has_key(key));
+        let has_op = |op: &TransactionOp| match op {
+            TransactionOp::Set { key, lease: Some(0), .. } => has_key(key.as_bytes()),
+            TransactionOp::Query(query) => query.read.at.is_none() && has_range(&query.read.range),
+            _ => false,
+        };
+        !command.id.is_some_and(|id| self.may_be_retry(id))
+            && transaction.compare.iter().all(|it| matches!(it, Comparison::Range { range, .. } if has_range(range)))
+            && transaction.success.iter().chain(&transaction.failure).all(has_op)
     }
 
     fn is_blind_put(&self, command: &Command) -> bool {

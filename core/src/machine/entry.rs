@@ -24,8 +24,8 @@ use crate::codec::{Codec, Cursor, DecodeError};
 #[cfg(doc)]
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::pieces::Piece;
-use crate::machine::receipts::{self, Receipt};
-use crate::machine::writes::{is_of_collections, is_put};
+use crate::machine::receipts::Receipts;
+use crate::machine::writes::is_of_collections;
 use crate::operation::typed::Command;
 use crate::types::Term;
 use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_TASKS};
@@ -92,7 +92,7 @@ impl EntryBuilder {
         if piece.is_last { entry.long() } else { entry }
     }
 
-    pub(crate) fn push_with_receipts(&mut self, command: &Command, receipts: &[Receipt]) {
+    pub(crate) fn push_with_receipts(&mut self, command: &Command, receipts: &Receipts) {
         put_command(command, receipts, &mut self.bytes);
         if !receipts.is_empty() {
             self.bytes[0] = self.bytes[0].max(FORMAT_WITH_TASKS as u8);
@@ -159,23 +159,19 @@ impl EntryBuilder {
 }
 
 /// Appends a command with its length and its receipts.
-pub(crate) fn put_command(command: &Command, receipts: &[Receipt], out: &mut Vec<u8>) {
+pub(crate) fn put_command(command: &Command, receipts: &Receipts, out: &mut Vec<u8>) {
     let at = out.len();
     out.extend_from_slice(&[0; COMMAND_HEADER_BYTES]);
-    if !receipts.is_empty() {
-        receipts::encode(receipts, out);
-    }
+    receipts.encode(out);
     command.encode(out);
     let len = (out.len() - at - COMMAND_HEADER_BYTES) as u32;
     out[at..at + COMMAND_HEADER_BYTES].copy_from_slice(&len.to_le_bytes());
 }
 
 /// Appends what [`put_command`] has before a command. All of it has `bytes`.
-pub(crate) fn put_command_head(bytes: usize, receipts: &[Receipt], out: &mut Vec<u8>) {
+pub(crate) fn put_command_head(bytes: usize, receipts: &Receipts, out: &mut Vec<u8>) {
     out.extend_from_slice(&((bytes - COMMAND_HEADER_BYTES) as u32).to_le_bytes());
-    if !receipts.is_empty() {
-        receipts::encode(receipts, out);
-    }
+    receipts.encode(out);
 }
 
 /// Returns the cluster's format that a reader of this payload must know. 0: every program can read
@@ -223,7 +219,7 @@ pub struct EntryCommands {
     pub(super) is_fenced: bool,
     pub(crate) piece: Option<Piece>,
     /// Those of the last command.
-    pub(super) receipts: Vec<Receipt>,
+    pub(super) receipts: Receipts,
     format: u8,
     input: Cursor,
     remaining: u32,
@@ -232,7 +228,7 @@ pub struct EntryCommands {
 impl EntryCommands {
     /// Reads the header. A leader's first entry has an empty payload, without commands.
     pub fn new(payload: Bytes) -> Result<EntryCommands, DecodeError> {
-        let (mut input, receipts) = (Cursor::new(payload), Vec::new());
+        let (mut input, receipts) = (Cursor::new(payload), Receipts::default());
         if input.remaining() == 0 {
             return Ok(EntryCommands {
                 epoch: 0,
@@ -276,15 +272,18 @@ impl EntryCommands {
         self.remaining == 0 && self.piece.is_none()
     }
 
-    /// Returns whether a command changes collections. It decodes none.
-    pub(crate) fn has_collections(mut self) -> bool {
+    /// Returns whether a command changes collections, and waits for no predecessor. It decodes none.
+    pub(crate) fn can_be_prepared(mut self) -> bool {
         u16::from(self.format) >= FORMAT_WITH_COLLECTIONS
-            && (0..self.remaining).any(|_| self.command_bytes().is_ok_and(|bytes| is_of_collections(&bytes)))
+            && (0..self.remaining).any(|_| {
+                self.command_bytes().is_ok_and(|bytes| is_of_collections(&bytes))
+                    && self.receipts.link.is_none_or(|link| link.predecessor.is_none())
+            })
     }
 
-    /// Returns whether all commands are puts that pass a test. It decodes no other write.
-    pub(crate) fn are_puts(mut self, test: impl Fn(&Command) -> bool) -> bool {
-        let passes = |bytes: Bytes| is_put(&bytes) && Command::decode(bytes).is_ok_and(|command| test(&command));
+    /// Returns whether all commands pass a test. It decodes only those whose bytes pass another one.
+    pub(crate) fn all(mut self, is_wanted: impl Fn(&[u8]) -> bool, test: impl Fn(&Command) -> bool) -> bool {
+        let passes = |bytes: Bytes| is_wanted(&bytes) && Command::decode(bytes).is_ok_and(|command| test(&command));
         self.piece.is_none()
             && (0..self.remaining).all(|_| self.command_bytes().is_ok_and(passes))
             && self.input.remaining() == 0
@@ -319,7 +318,7 @@ impl EntryCommands {
         }
         let mut bytes = framed?;
         if u16::from(self.format) >= FORMAT_WITH_TASKS {
-            (self.receipts, bytes) = receipts::split_off(bytes)?;
+            (self.receipts, bytes) = Receipts::split_off(bytes, u16::from(self.format) >= FORMAT_WITH_BOUNDS)?;
         }
         Ok(bytes)
     }

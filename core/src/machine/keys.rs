@@ -10,10 +10,11 @@
 //! 01 | group | generation | 'd' | data version | key    a value record
 //! 01 | group | generation | 'e' | data version | expiry ms | key         nothing: the expiry index, see `machine::expiry`
 //! 01 | group | generation | 'f' | bucket name           a bucket's functions, see `machine::functions`
-//! 01 | group | generation | 'h' | history | key | position               a value record that a change has replaced
+//! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
 //! 01 | group | generation | 'p' | data version          nothing: the keys with this data version, or of this history, are still to be purged
+//! 01 | group | generation | 'r' | place                 a round that has succeeded, see `machine::links`
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
 //! 01 | group | generation | 't'                         the names of former keyspaces
@@ -72,6 +73,8 @@ pub const KIND_MEMBERS: u8 = b'm';
 pub const KIND_DROPPED: u8 = b'p';
 /// The kind of the records of sessions and of their replies.
 pub const KIND_SESSION: u8 = b's';
+/// The kind of the record of a round that has succeeded.
+pub(crate) const KIND_ROUND: u8 = b'r';
 /// The kind of a staged piece of a large write.
 pub(crate) const KIND_PIECE: u8 = b'w';
 /// The kind of the pages of collections.
@@ -97,27 +100,33 @@ pub type StoreRange = (Vec<u8>, Vec<u8>);
 /// A part that several keys begin with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Prefix {
-    bytes: [u8; PREFIX_BYTES_MAX],
+    /// With room for eight bytes of each number, of which the unused ones are zero.
+    bytes: [u8; PREFIX_BYTES_MAX + 8],
     len: u8,
 }
 
 impl Prefix {
+    #[inline]
     fn new(tag: u8) -> Prefix {
-        let mut bytes = [0; PREFIX_BYTES_MAX];
+        let mut bytes = [0; _];
         bytes[0] = tag;
         Prefix { bytes, len: 1 }
     }
 
+    #[inline]
     fn byte(mut self, byte: u8) -> Prefix {
         self.bytes[usize::from(self.len)] = byte;
         self.len += 1;
         self
     }
 
+    #[inline]
     fn number(self, number: u64) -> Prefix {
-        let zeros = number.leading_zeros() as usize / 8;
-        let bytes = number.to_be_bytes();
-        bytes[zeros..].iter().fold(self.byte((8 - zeros) as u8), |prefix, byte| prefix.byte(*byte))
+        let zeros = number.leading_zeros() / 8;
+        let mut prefix = self.byte(8 - zeros as u8);
+        prefix.bytes[usize::from(prefix.len)..][..8].copy_from_slice(&number.unbounded_shl(8 * zeros).to_be_bytes());
+        prefix.len += 8 - zeros as u8;
+        prefix
     }
 
     fn as_slice(&self) -> &[u8] {
@@ -143,7 +152,7 @@ impl Prefix {
 
 /// Appends a number in the form that it has in keys.
 pub(super) fn put_number(number: u64, out: &mut Vec<u8>) {
-    out.put_slice(Prefix { bytes: [0; PREFIX_BYTES_MAX], len: 0 }.number(number).as_slice());
+    out.put_slice(Prefix { bytes: [0; _], len: 0 }.number(number).as_slice());
 }
 
 /// Reads a number at the beginning of `key`, and returns it with the rest. None if there is none in
@@ -209,6 +218,7 @@ pub struct Generation(Prefix);
 
 impl Generation {
     /// Returns the generation `number` of `group`.
+    #[inline]
     pub fn new(group: GroupId, number: u32) -> Generation {
         Generation(Prefix::new(STATE).number(group.0.into()).number(number.into()))
     }
@@ -268,9 +278,14 @@ impl Generation {
         self.0.byte(kind).number(number.0).range()
     }
 
+    /// Returns the key that has nothing but a kind and a number.
+    pub(crate) fn numbered(&self, kind: u8, number: u64) -> Bytes {
+        self.0.byte(kind).number(number).joined(&[]).into()
+    }
+
     /// Returns the key of a staged piece.
     pub(crate) fn piece(&self, offset: u32) -> Bytes {
-        self.0.byte(KIND_PIECE).number(offset.into()).joined(&[]).into()
+        self.numbered(KIND_PIECE, offset.into())
     }
 
     /// Returns the key of the members' record.

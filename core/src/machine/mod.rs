@@ -45,6 +45,7 @@ mod functions;
 mod history;
 pub mod keys;
 mod keyspace;
+pub(crate) mod links;
 mod next_expiry;
 mod pending;
 pub(crate) mod pieces;

@@ -4,6 +4,7 @@
 //! ```text
 //! format u8 = 2 | count u16 | count x (write id 3 x u64 | has reply u8 | length u32 | reply) | command
 //! ```
+//! From format 17 on, a [`Link`] can precede them: `3 u8 | number u64 | predecessor u64`, where 0 is none.
 
 use bytes::{BufMut, Bytes};
 
@@ -11,6 +12,7 @@ use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::Applier;
 use crate::machine::apply::Answer;
+use crate::machine::links::Link;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
 use crate::mutation::{Mutation, is_on};
@@ -19,6 +21,8 @@ use crate::operation::{OpResult, WriteId};
 
 /// A command without receipts begins with 1.
 const FORMAT: u8 = 2;
+const LINK: u8 = 3;
+const LINK_BYTES: usize = 1 + 2 * 8;
 /// The length of a receipt without its reply.
 pub(crate) const RECEIPT_HEADER_BYTES: usize = 3 * 8 + 1 + 4;
 
@@ -31,34 +35,65 @@ pub(crate) struct Receipt {
     pub reply: Option<Bytes>,
 }
 
-pub(crate) fn encoded_len(receipts: &[Receipt]) -> usize {
-    let bytes = |receipt: &Receipt| RECEIPT_HEADER_BYTES + receipt.reply.as_ref().map_or(0, Bytes::len);
-    if receipts.is_empty() { 0 } else { 3 + receipts.iter().map(bytes).sum::<usize>() }
+/// What a round has in front of its write.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Receipts {
+    pub list: Vec<Receipt>,
+    pub link: Option<Link>,
 }
 
-pub(super) fn encode(receipts: &[Receipt], out: &mut Vec<u8>) {
-    out.put_u8(FORMAT);
-    out.put_u16_le(u16::try_from(receipts.len()).expect("as many as a round has tasks"));
-    for Receipt { id, reply } in receipts {
-        put_id(*id, out);
-        out.put_u8(reply.is_some().into());
-        let reply = reply.as_deref().unwrap_or_default();
-        out.put_u32_le(reply.len() as u32);
-        out.put_slice(reply);
-    }
-}
+/// Those of a write that is no round.
+pub(crate) const NO_RECEIPTS: &Receipts = &Receipts { list: Vec::new(), link: None };
 
-/// Returns the receipts in front of a command, and the bytes of that command.
-pub(super) fn split_off(bytes: Bytes) -> Result<(Vec<Receipt>, Bytes), DecodeError> {
-    if bytes.first() != Some(&FORMAT) {
-        return Ok((Vec::new(), bytes));
+impl Receipts {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty() && self.link.is_none()
     }
-    let (mut input, mut receipts) = (Cursor::new(bytes.slice(1..)), Vec::new());
-    for _ in 0..input.u16()? {
-        let (id, has_reply, reply) = (take_id(&mut input)?, input.bool()?, Bytes::take(&mut input, 0)?);
-        receipts.push(Receipt { id, reply: has_reply.then_some(reply) });
+
+    pub(crate) fn encoded_len(&self) -> usize {
+        let bytes = |receipt: &Receipt| RECEIPT_HEADER_BYTES + receipt.reply.as_ref().map_or(0, Bytes::len);
+        let of_list = if self.list.is_empty() { 0 } else { 3 + self.list.iter().map(bytes).sum::<usize>() };
+        of_list + self.link.map_or(0, |_| LINK_BYTES)
     }
-    Ok((receipts, input.into_rest()))
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        if let Some(Link { number, predecessor }) = self.link {
+            out.put_u8(LINK);
+            out.put_u64_le(number);
+            out.put_u64_le(predecessor.unwrap_or_default());
+        }
+        if !self.list.is_empty() {
+            out.put_u8(FORMAT);
+            out.put_u16_le(u16::try_from(self.list.len()).expect("as many as a round has tasks"));
+        }
+        for Receipt { id, reply } in &self.list {
+            put_id(*id, out);
+            out.put_u8(reply.is_some().into());
+            let reply = reply.as_deref().unwrap_or_default();
+            out.put_u32_le(reply.len() as u32);
+            out.put_slice(reply);
+        }
+    }
+
+    /// Returns the receipts in front of a command, and the bytes of that command.
+    pub(super) fn split_off(mut bytes: Bytes, may_have_link: bool) -> Result<(Receipts, Bytes), DecodeError> {
+        let mut receipts = Receipts::default();
+        if may_have_link && bytes.first() == Some(&LINK) {
+            let mut input = Cursor::new(bytes.slice(1..));
+            let (number, predecessor) = (input.u64()?, input.u64()?);
+            receipts.link = Some(Link { number, predecessor: (predecessor > 0).then_some(predecessor) });
+            bytes = input.into_rest();
+        }
+        if bytes.first() != Some(&FORMAT) {
+            return Ok((receipts, bytes));
+        }
+        let mut input = Cursor::new(bytes.slice(1..));
+        for _ in 0..input.u16()? {
+            let (id, has_reply, reply) = (take_id(&mut input)?, input.bool()?, Bytes::take(&mut input, 0)?);
+            receipts.list.push(Receipt { id, reply: has_reply.then_some(reply) });
+        }
+        Ok((receipts, input.into_rest()))
+    }
 }
 
 pub(crate) fn put_id(WriteId { session, sequence, first_unacked }: WriteId, out: &mut Vec<u8>) {
@@ -74,22 +109,21 @@ pub(crate) fn take_id(input: &mut Cursor) -> Result<WriteId, DecodeError> {
 impl Applier<'_> {
     /// Applies the transaction of a round, and keeps its receipts. If an id is not new, the
     /// transaction fails, and has a result with the position of each such receipt.
-    pub(super) fn apply_round(&mut self, command: &Command, receipts: &[Receipt]) -> Answer {
-        let entry = self.applied_entry();
+    pub(super) fn apply_round(&mut self, command: &mut Command, receipts: &Receipts) -> Answer {
+        let (entry, Receipts { list: receipts, link }) = (self.applied_entry(), receipts);
         let mut results = Vec::new();
         for (position, Receipt { id, .. }) in receipts.iter().enumerate() {
             if !matches!(self.machine.sessions.look_up(*id, entry, &mut self.writes), Lookup::New) {
                 results.push(OpResult { affected: position as u64, ..OpResult::default() });
             }
         }
-        if !results.is_empty() {
+        if !results.is_empty() || !self.follow_predecessor(*link, &mut command.write)? {
             return Ok(Ok(Reply::Txn { succeeded: false, version: self.machine.version(), results }));
         }
         let answer = self.apply_command(command)?;
-        if !matches!(answer, Ok(Reply::Txn { succeeded: true, .. })) || is_on(Mutation::ReceiptsNotKept) {
-            return Ok(answer);
-        }
-        for Receipt { id, reply } in receipts {
+        let Ok(Reply::Txn { succeeded: true, version, .. }) = answer else { return Ok(answer) };
+        link.iter().for_each(|link| self.note_success(link.number, version));
+        for Receipt { id, reply } in receipts.iter().filter(|_| !is_on(Mutation::ReceiptsNotKept)) {
             // Only a faulty peer uses an id twice.
             if !self.machine.sessions.has_reply(*id) {
                 let kept = reply.clone().map(Reply::Task).ok_or_else(|| Error::DataLoss(REPLY_LOST.into()));

@@ -15,7 +15,8 @@ use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
-    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_REPLACED, KIND_SESSION, StoreRange,
+    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION,
+    StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -71,6 +72,8 @@ pub struct Machine {
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
     pub(super) pieces: StagedPieces,
+    /// Whether the store has a record of [`links`](super::links).
+    pub(super) has_rounds: bool,
 }
 
 /// How far the purge has come.
@@ -109,6 +112,7 @@ impl Machine {
             former_names: None,
             with_functions: BTreeSet::new(),
             pieces: StagedPieces::default(),
+            has_rounds: false,
             dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
@@ -210,6 +214,7 @@ impl Machine {
         self.load_heaps(reader)?;
         self.load_functions(reader)?;
         self.load_pieces(reader)?;
+        self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
         self.load_members(reader)
     }
 
@@ -327,7 +332,7 @@ impl Machine {
         former.chain([bucket.data_version()])
     }
 
-    /// Returns the ranges of the store with all that belongs to buckets: keys, histories, and staged pieces.
+    /// Returns the ranges of the store with all that belongs to buckets: keys, histories, pieces and rounds.
     pub(super) fn bucket_ranges(&self) -> Vec<StoreRange> {
         let (generation, mut ranges) = (self.generation(), Vec::new());
         for data_version in self.buckets.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
@@ -343,6 +348,7 @@ impl Machine {
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
+        ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
         ranges
     }
 

@@ -20,6 +20,7 @@ impl Machine {
             ("the former keyspaces", self.former_names == stored.former_names),
             ("the buckets with functions", self.with_functions == stored.with_functions),
             ("the staged pieces", self.pieces == stored.pieces),
+            ("the rounds", self.has_rounds == stored.has_rounds),
             ("the dropped buckets", self.dropped == stored.dropped),
             ("the heaps", self.heaps == stored.heaps),
             ("the sessions", self.sessions == stored.sessions),

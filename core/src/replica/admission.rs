@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::disk_space::{Verdict, check_bound};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::machine::receipts::Receipt;
+use crate::machine::receipts::{NO_RECEIPTS, Receipts};
 use crate::machine::{BucketBounds, steps_with_walls_ahead};
 use crate::operation::typed::{Command, Write};
 use crate::replica::large_writes::Accepted;
@@ -33,8 +33,8 @@ pub(crate) struct RefusedCounts {
 impl Replica {
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
     pub(crate) fn write(&mut self, mut command: Command, waiter: Waiter, turn: &mut Turn) {
-        match self.date_replay(&mut command.write, turn).and_then(|()| self.admit(&command, &[], turn)) {
-            Ok(()) => self.write_admitted((command, &[], waiter), None, turn),
+        match self.date_replay(&mut command.write, turn).and_then(|()| self.admit(&command, NO_RECEIPTS, turn)) {
+            Ok(()) => self.write_admitted((command, NO_RECEIPTS, waiter), None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
     }
@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// Fails if the leader must refuse a write.
-    pub(crate) fn admit(&mut self, command: &Command, receipts: &[Receipt], turn: &mut Turn) -> Result<(), Error> {
+    pub(crate) fn admit(&mut self, command: &Command, receipts: &Receipts, turn: &mut Turn) -> Result<(), Error> {
         if !self.raft.is_leader() || self.reachability.leads_alone() || self.health.is_wrong() {
             return Err(Error::NoLeader);
         }

@@ -9,7 +9,7 @@ use crate::knobs::Knob;
 use crate::machine::Portions;
 use crate::machine::entry::put_command_head;
 use crate::machine::pieces::Piece;
-use crate::machine::receipts::Receipt;
+use crate::machine::receipts::Receipts;
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Write};
 use crate::replica::proposals::Waiter;
@@ -41,7 +41,7 @@ struct LargeWrite {
 /// An accepted write that waits for the current one.
 pub(super) struct Held {
     pub command: Command,
-    pub receipts: Vec<Receipt>,
+    pub receipts: Receipts,
     pub waiter: Waiter,
 }
 
@@ -81,7 +81,7 @@ impl LargeWrites {
         self.bytes += bytes;
         self.buckets.extend(buckets_of(&command).cloned());
         if self.current.is_some() {
-            return self.held.push(Held { command, receipts: receipts.to_vec(), waiter });
+            return self.held.push(Held { command, receipts: receipts.clone(), waiter });
         }
         let mut head = Vec::new();
         put_command_head(bytes, receipts, &mut head);
@@ -120,4 +120,4 @@ impl LargeWrites {
 }
 
 /// A write with its receipts and its requester.
-pub(crate) type Accepted<'a> = (Command, &'a [Receipt], Waiter);
+pub(crate) type Accepted<'a> = (Command, &'a Receipts, Waiter);

@@ -8,7 +8,7 @@ use crate::knobs::Knob;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::pieces::PIECE_HEADER_BYTES;
-use crate::machine::receipts::{self, Receipt};
+use crate::machine::receipts::Receipts;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply, Write};
@@ -71,8 +71,8 @@ struct ProposedEntry {
     waiters: Vec<Waiter>,
 }
 
-fn bytes_in_entry(command: &Command, receipts: &[Receipt]) -> usize {
-    COMMAND_HEADER_BYTES + command.encoded_len() + receipts::encoded_len(receipts)
+fn bytes_in_entry(command: &Command, receipts: &Receipts) -> usize {
+    COMMAND_HEADER_BYTES + command.encoded_len() + receipts.encoded_len()
 }
 
 /// Returns whether a write may be proposed in pieces.
@@ -96,7 +96,7 @@ impl Proposals {
     }
 
     /// Returns whether an entry can hold the write.
-    pub(super) fn fits(&self, command: &Command, receipts: &[Receipt]) -> bool {
+    pub(super) fn fits(&self, command: &Command, receipts: &Receipts) -> bool {
         ENTRY_HEADER_BYTES + bytes_in_entry(command, receipts) <= self.entry_bytes_max
     }
 
@@ -106,7 +106,7 @@ impl Proposals {
     }
 
     /// Returns whether a write would wait behind too many large ones.
-    pub(super) fn has_no_room_for(&self, command: &Command, receipts: &[Receipt]) -> bool {
+    pub(super) fn has_no_room_for(&self, command: &Command, receipts: &Receipts) -> bool {
         self.large.bytes() > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(command) || !self.fits(command, receipts))
     }
 

@@ -37,8 +37,8 @@ impl<S: Store> StorageWorker<S> {
         match &job {
             _ if self.is_broken => Err(job),
             StorageJob::Apply { group, entries } if self.watches.len() <= WATCHES_MAX => {
-                let is_blind = self.group(*group).is_some_and(|machine| machine.applies_blindly(entries));
-                if is_blind && self.store.writes_at_once() { Ok(self.perform(job)) } else { Err(job) }
+                let is_quick = self.group(*group).is_some_and(|it| it.applies_from_memory(&self.store, entries));
+                if is_quick && self.store.writes_at_once() { Ok(self.perform(job)) } else { Err(job) }
             }
             _ => Err(job),
         }

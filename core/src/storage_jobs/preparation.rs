@@ -23,8 +23,8 @@ pub struct Preparation {
 impl Preparation {
     /// Returns that of an entry, if it is worth one.
     pub fn of(group: GroupId, commands: &Bytes) -> Option<Preparation> {
-        let has_collections = || EntryCommands::new(commands.clone()).is_ok_and(EntryCommands::has_collections);
-        (ENTRY_BYTES.contains(&commands.len()) && has_collections())
+        let can_be_prepared = || EntryCommands::new(commands.clone()).is_ok_and(EntryCommands::can_be_prepared);
+        (ENTRY_BYTES.contains(&commands.len()) && can_be_prepared())
             .then(|| Preparation { group, commands: commands.clone() })
     }
 }

@@ -1,7 +1,7 @@
 //! The store of a node, which all its shards share: core's memory store, which can lose the batches
 //! since it was last persisted, and can report an error. Some persists continue in the background.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +23,17 @@ thread_local! {
     static ERROR: Cell<Option<StoreError>> = const { Cell::new(None) };
     /// The store was read within [`noting_reads`].
     static WAS_READ: Cell<bool> = const { Cell::new(false) };
+    /// The keys that the job has found in memory, within [`noting_reads`].
+    static IN_MEMORY: RefCell<Option<Vec<Vec<u8>>>> = const { RefCell::new(None) };
 }
 
 /// Runs a job. Returns its result, and whether it has read in a way that can need the disk.
 pub fn noting_reads<T>(job: impl FnOnce() -> T) -> (T, bool) {
     WAS_READ.set(false);
-    (job(), WAS_READ.get())
+    IN_MEMORY.set(Some(Vec::new()));
+    let done = job();
+    IN_MEMORY.set(None);
+    (done, WAS_READ.get())
 }
 
 /// Runs a job. The store and its views answer `calls` calls, fail the next one without an effect,
@@ -128,8 +133,20 @@ impl SharedStore {
 }
 
 impl Read for SharedStore {
+    /// Half of the keys are in memory, for a job that must not wait for the disk.
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        key.last().filter(|last| last.is_multiple_of(2))?;
+        IN_MEMORY.with_borrow_mut(|keys| keys.as_mut().map(|keys| keys.push(key.to_vec())))?;
+        self.lock().get_from_memory(key)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        count_read()?;
+        let is_in_memory = IN_MEMORY.with_borrow(|keys| keys.iter().flatten().any(|known| known == key));
+        if is_in_memory {
+            count_call()?
+        } else {
+            count_read()?
+        }
         self.lock().get(key)
     }
 

@@ -51,6 +51,12 @@ impl Plan {
         let may_turn = !(has_real_sizes && slows_large_work(knob));
         // A member must catch up beside these writes, which it cannot if each has a hundred entries.
         let is_race = knob == Knob::PieceBytes && self.drill == Some(Drill::SlowSnapshot);
+        // Rounds overlap only where all of these are small.
+        let is_of_overlaps =
+            matches!(knob, Knob::OverlappingTasks | Knob::SlowCommitMs | Knob::WritingRounds | Knob::FencedRounds);
+        if is_of_overlaps && Rng::stream(self.plan_seed, "overlaps", 0).chance(400) {
+            return Some(1);
+        }
         let value = (may_turn && rng.chance(per_mille)).then(|| *rng.pick(small_values(knob)))?;
         Some(match knob {
             _ if is_race => 2_000,
@@ -92,7 +98,8 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::RoundTasks | Knob::BalancedTasks | Knob::FencedRounds | Knob::WritingRounds => &[1, 2],
         Knob::RoundsBeforeRest | Knob::CallWindow | Knob::EmptyingsKept => &[1, 2],
         Knob::RoundOperations => &[4, 12],
-        Knob::IdleSessions => &[1],
+        Knob::IdleSessions | Knob::OverlappingTasks | Knob::SlowCommitMs => &[1],
+        Knob::IndexedPuts => &[2, 3],
         Knob::ExpiredPerEntry | Knob::CompactedPerEntry => &[2, 5],
         Knob::CountedBytes => &[100, 1_000],
         Knob::PendingBytes | Knob::AppliedChangesBytes => &[1_000, 8_000],

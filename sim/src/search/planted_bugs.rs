@@ -76,6 +76,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
     bug(Mutation::LargeWriteHalved, "an owner finds what it wrote", 28),
+    bug(Mutation::FailedPredecessorIgnored, "a round takes effect only after its predecessor", 130),
 ];
 
 #[cfg(test)]

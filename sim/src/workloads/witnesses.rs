@@ -4,6 +4,9 @@
 //! Each plain write also reads and deletes the note. A note must have the version of that moment, or
 //! else a task was applied although what it had read was outdated. A task that only reads, or that fails,
 //! must see each write that was acknowledged before it.
+//!
+//! A task that notes also counts itself, in a total and in one of its parts. They differ if a round is
+//! applied without the one on whose effects it has run.
 
 use bytes::Bytes;
 use drey_core::executor::Overlay;
@@ -24,6 +27,7 @@ pub(super) const CLIENTS: usize = WRITER + 4;
 const WRITER: usize = 0;
 const CURRENT: &str = "a task takes effect in the state that it has read";
 const FRESH: &str = "a task sees each acknowledged write";
+const LINKED: &str = "a round takes effect only after its predecessor";
 /// The first key is never deleted, so its versions only grow.
 const KEYS: usize = 3;
 /// The keys that expire one after the other, so that a slow round loses against them.
@@ -106,6 +110,7 @@ impl Interpreter {
         let text = Bytes::from(version.unwrap_or_default().0.to_string());
         match self.ends.pick(rng) {
             End::Note => {
+                count(view, number as usize % KEYS)?;
                 let note = key_of("note", number as usize % KEYS);
                 view.put(&note, text.clone(), None);
                 if view.current_version(&note)? <= version.unwrap_or_default() {
@@ -117,6 +122,21 @@ impl Interpreter {
         }
         Ok(text)
     }
+}
+
+/// Adds one to the total and to a part of it.
+fn count(view: &mut Overlay, part: usize) -> Result<(), Stop> {
+    let mut counts = [0; KEYS + 1];
+    for (place, count) in counts.iter_mut().enumerate() {
+        *count = view.get(&key_of("count", place))?.and_then(|entry| number_of(&entry.value)).unwrap_or_default();
+    }
+    if counts[..KEYS].iter().sum::<u64>() != counts[KEYS] {
+        return Err(Error::invalid(format!("{LINKED}: {counts:?}")).into());
+    }
+    for place in [part, KEYS] {
+        view.put(&key_of("count", place), (counts[place] + 1).to_string().into(), None);
+    }
+    Ok(())
 }
 
 /// Reads the version of a key twice, and then its entry.
@@ -247,6 +267,7 @@ impl Workload for Witnesses {
             }
             (Asked::Task(_), Answer::Reply(Reply::Entry(Some(reply)))) => number_of(&reply.value),
             (Asked::Task(_), Answer::Error(Error::InvalidArgument(why))) => {
+                ensure(!why.starts_with(LINKED), LINKED, || why.clone())?;
                 why.as_bytes().strip_prefix(FAILS).and_then(number_of)
             }
             _ => None,

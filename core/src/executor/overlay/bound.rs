@@ -4,8 +4,8 @@
 //! taken, and nothing else would ever free the space. So it may also use a reserve.
 
 use super::{Overlay, Pending};
-use crate::collection::head::Head;
 use crate::disk_space::write_bytes_max;
+use crate::executor::source::ViewHead;
 use crate::name::Key;
 use crate::operation::typed::Entry;
 use crate::wire::format::FORMAT_WITH_COLLECTIONS;
@@ -47,9 +47,9 @@ impl Overlay {
 }
 
 /// Returns the size of a key as the bound of its bucket counts it.
-fn size(entry: Option<&Entry>, head: Option<&Head>) -> i64 {
+fn size(entry: Option<&Entry>, head: Option<&ViewHead>) -> i64 {
     let Some(entry) = entry else { return 0 };
-    let value_bytes = head.map_or(entry.value.len() as u64, |head| head.summary().bytes);
+    let value_bytes = head.map_or(entry.value.len() as u64, |it| it.head.summary().bytes);
     entry.key.len() as i64 + value_bytes as i64
 }
 

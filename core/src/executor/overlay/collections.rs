@@ -7,10 +7,10 @@ use std::mem;
 use bytes::Bytes;
 
 use super::{Overlay, Pending, Unread};
-use crate::collection::head::Head;
 use crate::collection::write::Step;
 use crate::collection::{Collection, Kind};
 use crate::error::Error;
+use crate::executor::source::ViewHead;
 use crate::executor::{Task, ViewPages, Waiter};
 use crate::knobs::Knob;
 use crate::mutation::{Mutation, is_on};
@@ -32,7 +32,8 @@ impl Overlay {
     pub fn collection(&mut self, key: &Key) -> Result<Option<Collection<ViewPages>>, Unread> {
         let head = if self.entry(key)?.is_some() { self.head(key).cloned() } else { None };
         self.uses_collections |= head.is_some();
-        let mut found = head.and_then(|head| Some(Collection::open(head, self.source.as_ref()?.pages().ok()?)));
+        let pages = head.as_ref().and_then(|head| self.source.as_ref()?.pages_of(head).ok());
+        let mut found = head.zip(pages).map(|(found, pages)| Collection::open(found.head, pages));
         if let (Some(found), Some(source)) = (&mut found, &self.source) {
             found.clock = source.clock();
             found.edit_bytes_max = self.edit_bytes_max.unwrap_or(found.edit_bytes_max);
@@ -71,7 +72,7 @@ impl Overlay {
         let ttl_ms =
             if before.is_some() { self.entry(key)?.and_then(|entry| entry.ttl_ms) } else { self.default_ttl_ms() };
         if !self.waiters.is_empty()
-            && (before.is_none() || self.head(key).is_none_or(|former| former.len() < head.len()))
+            && (before.is_none() || self.head(key).is_none_or(|former| former.head.len() < head.len()))
         {
             self.wake(key, head.kind);
         }
@@ -80,7 +81,7 @@ impl Overlay {
             self.head_bytes += HEAD_BYTES + TABLE_BYTES * head.kind.tables() + 2 * collection.edits.len().min(4 << 10);
         }
         self.pending.growth += bytes as i64 - before.unwrap_or(0) as i64;
-        self.set_head(key, Some(head).filter(Head::exists), ttl_ms);
+        self.set_head(key, head.exists().then(|| collection.pages.with_head(head)), ttl_ms);
         let (new, edits) = (before.is_none().then_some(collection.kind()), mem::take(&mut collection.edits).into());
         self.push_step(Step::Edit { key: key.clone(), new, event: Bytes::from_static(event.as_bytes()), edits });
         Ok(())
@@ -90,7 +91,7 @@ impl Overlay {
     pub fn rename_collection(&mut self, from: &Key, to: &Key) -> Result<bool, Unread> {
         let ttl_ms = self.entry(from)?.and_then(|entry| entry.ttl_ms);
         let Some(head) = self.head(from).cloned() else { return Ok(false) };
-        self.wake(to, head.kind);
+        self.wake(to, head.head.kind);
         self.set_head(from, None, None);
         self.set_head(to, Some(head), ttl_ms);
         self.push_step(Step::Rename { from: from.clone(), to: to.clone() });
@@ -156,15 +157,17 @@ impl Overlay {
     }
 
     /// The key must have been read or written.
-    pub(super) fn head(&self, key: &Key) -> Option<&Head> {
+    pub(super) fn head(&self, key: &Key) -> Option<&ViewHead> {
         self.pending.by_key.get(key).map_or_else(|| self.heads.get(key), |pending| pending.head.as_ref())
     }
 
     /// Notes the result of the next step, and makes steps of the key's writes so far.
-    fn set_head(&mut self, key: &Key, head: Option<Head>, ttl_ms: Option<u64>) {
+    fn set_head(&mut self, key: &Key, head: Option<ViewHead>, ttl_ms: Option<u64>) {
         let earlier = self.pending.by_key.get(key).map(|pending| self.operations_on(key, pending));
         earlier.into_iter().flatten().for_each(|operation| self.push_step(Step::Op(operation)));
-        let entry = |head: &Head| Entry::of_collection(key.as_bytes().clone(), &head.summary(), Version(0), ttl_ms);
+        let entry = |ViewHead { head, .. }: &ViewHead| {
+            Entry::of_collection(key.as_bytes().clone(), &head.summary(), Version(0), ttl_ms)
+        };
         self.write(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
     }
 

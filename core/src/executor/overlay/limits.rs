@@ -89,6 +89,9 @@ impl TaskView for Overlay {
         if let Some(pending) = self.pending.by_key.get(key) {
             return Ok(if pending.entry.is_some() { WRITTEN } else { Version(0) });
         }
+        if let Some(source) = self.source.as_mut().filter(|_| !self.written.contains_key(key)) {
+            source.check_has_version(key)?;
+        }
         let is_known = self.written.contains_key(key) || self.read.contains_key(key);
         let source = match &mut self.source {
             Some(source) if !is_known => source,

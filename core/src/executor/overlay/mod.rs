@@ -13,21 +13,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::source::{Reads, Source};
+use super::predecessor::Predecessor;
+use super::source::{Reads, Source, ViewHead};
 use super::waiters::{Waiter, Waiters};
 use crate::Version;
 use crate::collection::Edits;
-use crate::collection::head::Head;
 use crate::collection::write::{Expected, Step};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
+use crate::machine::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BatchOp, Condition, Owner};
 use bound::FullBucket;
 use limits::{Savepoint, TaskView};
 
-/// The version of a key that an earlier task of the round has written. Its real one is not known yet.
-const WRITTEN: Version = Version(u64::MAX);
+/// The version of a key that an earlier task has written. Its real one is not known yet.
+const WRITTEN: Version = OF_PREDECESSOR;
 
 /// The error for a key that the view cannot read. The computation must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +65,7 @@ pub struct Overlay {
     savepoint: Savepoint,
     write_count: u64,
     /// The collections among the keys that were read, or that earlier tasks have written.
-    heads: BTreeMap<Key, Head>,
+    heads: BTreeMap<Key, ViewHead>,
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
@@ -89,7 +90,7 @@ pub struct Overlay {
 struct Pending {
     /// `None` if the key was deleted.
     entry: Option<Entry>,
-    head: Option<Head>,
+    head: Option<ViewHead>,
     value_changed: bool,
     ttl_changed: bool,
 }
@@ -296,6 +297,15 @@ impl Overlay {
 
     pub(super) fn take_reads(&mut self) -> Reads {
         self.source.as_mut().map(Source::take_reads).unwrap_or_default()
+    }
+
+    /// Returns the effects of a round that has read and written so many bytes, if another may run on them.
+    pub(super) fn take_effects(&mut self, clock_ms: u64, bytes: usize) -> Option<Predecessor> {
+        // The next view would not show how much of its reserve a full bucket has left.
+        let chain = self.source.as_ref().filter(|_| self.full_bucket.is_none())?.chain()?.extended(bytes)?;
+        let (written, mut heads) = (std::mem::take(&mut self.written), std::mem::take(&mut self.heads));
+        heads.retain(|key, _| written.contains_key(key));
+        Some(Predecessor { number: 0, clock_ms, written, heads, chain })
     }
 
     pub(super) fn is_untouched_by_task(&self) -> bool {

@@ -62,7 +62,7 @@ impl Past<'_> {
         let state = State { history: Some(self.keys()), ..self.state(mark.position.version) };
         let record = match state.replaced_from(key, mark.position.next())? {
             Some(record) => Some(record),
-            None => state.unchanged(key)?,
+            None => state.unchanged_or_chained(key)?,
         };
         record.ok_or_else(|| damaged(key, DecodeError("the history lacks the value of a put")))
     }

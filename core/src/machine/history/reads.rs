@@ -31,6 +31,8 @@ pub(in crate::machine) struct Past<'a> {
     /// An estimate of the group's clock.
     pub clock_ms: u64,
     pub walls_ahead_ms: i64,
+    /// See [`State::has_chains`].
+    pub has_chains: bool,
 }
 
 impl Catalog {
@@ -51,6 +53,7 @@ impl Catalog {
             generation: self.generation,
             clock_ms: clock_ms.max(self.clock_ms),
             walls_ahead_ms: self.walls_ahead_ms,
+            has_chains: true,
         })
     }
 
@@ -131,6 +134,7 @@ impl<'a> Past<'a> {
             history: (version < self.history.version()).then(|| self.keys()),
             version,
             hidden_ms: self.history.hidden_ms,
+            has_chains: self.has_chains,
         }
     }
 

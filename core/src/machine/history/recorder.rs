@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::records::{HistoryKeys, Kind, Listed, encode_changes, last_list_start};
+use super::state::is_filed_by_version;
 use super::{Emptying, History, Mark, Position, Schedule};
 use crate::archive::is_unfinished;
 use crate::codec::Codec;
@@ -165,7 +166,9 @@ impl Applier<'_> {
         };
         let (id, mark) = self.advance_history(target.name, version);
         let replaced_bytes = old.as_ref().map(|old| old.value.len() as u32);
-        let change = Listed { mark, kind, key: store_key.slice(target.data.len()..), replaced_bytes };
+        let is_by_version =
+            kind == Kind::Put && self.has_bounds() && old.as_ref().is_some_and(|old| is_filed_by_version(old, version));
+        let change = Listed { mark, kind, key: store_key.slice(target.data.len()..), replaced_bytes, is_by_version };
         let old_lineage = old.as_ref().map(|old| old.header.lineage);
         let (next, old_lease) = old_lineage.map_or((Lineage::first(version), 0), |old| (old.next(), old.lease));
         let lineage = match new {
@@ -190,7 +193,7 @@ impl Applier<'_> {
         history.last.position = Position::end_of(version);
         history.emptyings.push(Emptying { version, data_version: target.data_version });
         self.machine.due.forget(target.data_version);
-        let change = Listed { mark, kind: Kind::Clear, key: Bytes::new(), replaced_bytes: None };
+        let change = Listed { mark, kind: Kind::Clear, key: Bytes::new(), replaced_bytes: None, is_by_version: false };
         self.list(target.name, change, Lineage::default(), |_| (RecentKind::Clear, None));
     }
 

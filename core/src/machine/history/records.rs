@@ -3,13 +3,18 @@
 //! ```text
 //! c  key    version | ordinal, both of its last change
 //!    value  clock ms u64 | version u64 | ordinal u32, both of its first change | changes
-//!    change kind u8, + 4 if it replaced a value, + 8 if it begins the next version
+//!    change kind u8, + 4 if it replaced a value, + 8 if it begins the next version,
+//!           + 16 if that value is filed by version
 //!           | key length u16 | key | [length of the replaced value u32]
-//! h  key    user's key, escaped | version | ordinal | kind u8, all of the change
+//! h  key    by key:      user's key, escaped | version | ordinal | kind u8, all of the change
+//!           by version:  00 01 | version of the change | user's key; since format 17
 //!    value  the record that the change replaced or removed
 //! ```
 //! Escaping turns 00 into 00 ff, and appends 00 00, so keys keep their order. A `c` record has the
 //! key of its last change, so that a forward seek finds the record of any change.
+//!
+//! Most puts file the value that they replace by version. Such records are added in the order of their keys,
+//! which costs an engine far less. Each value names the version of its put, which leads to the value before it.
 
 use bytes::{BufMut, Bytes};
 
@@ -29,6 +34,11 @@ const CHANGES_MAX: usize = 256;
 const KIND_BITS: u8 = 3;
 const HAS_REPLACED: u8 = 4;
 const BEGINS_VERSION: u8 = 8;
+const IS_BY_VERSION: u8 = 16;
+
+/// The beginning of the keys by version, and a bound between them and all escaped keys.
+const BY_VERSION: [u8; 2] = [0, 1];
+const BEFORE_ESCAPED: [u8; 2] = [0, 2];
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +62,8 @@ pub(in crate::machine) struct Listed {
     pub key: Bytes,
     /// The size of the value in its `h` record, if it has one.
     pub replaced_bytes: Option<u32>,
+    /// Whether that record is filed by version.
+    pub is_by_version: bool,
 }
 
 impl Listed {
@@ -122,9 +134,22 @@ impl HistoryKeys {
 
     /// Returns the key of a change's `h` record.
     pub(crate) fn replaced(&self, change: &Listed) -> Bytes {
+        if change.is_by_version {
+            return self.replaced_at(change.mark.position.version, &change.key);
+        }
         let mut key = self.replaced_from(&change.key, change.mark.position);
         key.push(change.kind as u8);
         key.into()
+    }
+
+    /// Returns the key of an `h` record that is filed by version.
+    pub(crate) fn replaced_at(&self, version: Version, key: &[u8]) -> Bytes {
+        let mut out = Vec::with_capacity(self.replaced.len() + BY_VERSION.len() + 9 + key.len());
+        out.put_slice(self.replaced.as_slice());
+        out.put_slice(&BY_VERSION);
+        put_number(version.0, &mut out);
+        out.put_slice(key);
+        out.into()
     }
 
     /// Returns the bound in front of the `h` records of a key from a position on.
@@ -140,11 +165,12 @@ impl HistoryKeys {
         out
     }
 
-    /// Returns the range of the `h` records of some keys.
+    /// Returns the range of the `h` records that are filed under some keys.
     pub(crate) fn replaced_in(&self, range: &KeyRange) -> StoreRange {
-        let (start, end) = self.replaced.range(&KeyRange::default());
+        let (_, end) = self.replaced.range(&KeyRange::default());
+        let first = [self.replaced.as_slice(), &BEFORE_ESCAPED].concat();
         let bound = |key: &Bytes| self.replaced_from(key, Position::default());
-        (range.start.as_ref().map_or(start, bound), range.end.as_ref().map_or(end, bound))
+        (range.start.as_ref().map(bound).unwrap_or_default().max(first), range.end.as_ref().map_or(end, bound))
     }
 
     pub(crate) fn parse_replaced<'a>(&self, store_key: &'a [u8]) -> Result<ReplacedKey<'a>, DecodeError> {
@@ -172,9 +198,10 @@ pub(super) fn encode_changes(changes: &[Listed]) -> impl Iterator<Item = (Mark, 
         let mut out = Vec::with_capacity(20 + changes.iter().map(|change| 7 + change.key.len()).sum::<usize>());
         out.put_u64_le(last.clock_ms);
         last.position.put(&mut out);
-        for Listed { mark, kind, key, replaced_bytes } in changes {
+        for Listed { mark, kind, key, replaced_bytes, is_by_version } in changes {
             let begins = if mark.position.version > last.position.version { BEGINS_VERSION } else { 0 };
-            out.put_u8(*kind as u8 | begins | replaced_bytes.map_or(0, |_| HAS_REPLACED));
+            let by_version = if *is_by_version { IS_BY_VERSION } else { 0 };
+            out.put_u8(*kind as u8 | begins | by_version | replaced_bytes.map_or(0, |_| HAS_REPLACED));
             out.put_u16_le(key.len() as u16);
             out.put_slice(key);
             replaced_bytes.iter().for_each(|bytes| out.put_u32_le(*bytes));
@@ -189,7 +216,7 @@ pub(super) fn decode_changes(record: Bytes) -> Result<(Mark, Vec<Listed>), Decod
     let (mut input, mut changes) = (Cursor::new(record), Vec::new());
     let mut mark = Mark { clock_ms: input.u64()?, position: Position::take(&mut input, 0)? };
     while changes.is_empty() || input.remaining() > 0 {
-        let flags = known_flags(input.u8()?, KIND_BITS | HAS_REPLACED | BEGINS_VERSION)?;
+        let flags = known_flags(input.u8()?, KIND_BITS | HAS_REPLACED | BEGINS_VERSION | IS_BY_VERSION)?;
         if flags & BEGINS_VERSION != 0 {
             mark.position = Position::first_of(mark.position.version.next());
         } else if !changes.is_empty() {
@@ -201,7 +228,7 @@ pub(super) fn decode_changes(record: Bytes) -> Result<(Mark, Vec<Listed>), Decod
         }
         let key = input.take(key_bytes)?;
         let replaced_bytes = (flags & HAS_REPLACED != 0).then(|| input.u32()).transpose()?;
-        changes.push(Listed { mark, kind, key, replaced_bytes });
+        changes.push(Listed { mark, kind, key, replaced_bytes, is_by_version: flags & IS_BY_VERSION != 0 });
     }
     Ok((mark, changes))
 }
@@ -215,9 +242,14 @@ pub(crate) fn check_changes_record(key: &[u8], record: Bytes) -> Result<(), Deco
 
 /// Checks an `h` record of a snapshot in the same way.
 pub(crate) fn check_replaced_record(key: &[u8], record: Bytes) -> Result<(), DecodeError> {
-    let ReplacedKey { escaped, position, .. } = ReplacedKey::parse(key)?;
-    let is_possible = (1..=KEY_BYTES_MAX).contains(&unescape(escaped).len())
-        && escaped.windows(2).all(|pair| pair[0] != 0 || pair[1] == 0xff)
-        && ValueRecord::decode(record)?.version <= position.version;
+    let written = ValueRecord::decode(record)?.version;
+    let is_possible = if let Some(rest) = key.strip_prefix(&BY_VERSION) {
+        take_number(rest).is_some_and(|(version, key)| (1..=KEY_BYTES_MAX).contains(&key.len()) && written.0 < version)
+    } else {
+        let ReplacedKey { escaped, position, .. } = ReplacedKey::parse(key)?;
+        (1..=KEY_BYTES_MAX).contains(&unescape(escaped).len())
+            && escaped.windows(2).all(|pair| pair[0] != 0 || pair[1] == 0xff)
+            && written <= position.version
+    };
     if is_possible { Ok(()) } else { Err(DecodeError("a replaced value is not possible")) }
 }

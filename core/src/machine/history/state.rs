@@ -2,10 +2,14 @@
 //!
 //! A key then had its current record, if that is not newer. Otherwise it had the first record that
 //! a later change replaced, if that is not newer. Otherwise it did not exist.
+//!
+//! If that record is filed by version, a chain leads to it: from the next one that is filed under the key,
+//! or from the current one, back through the versions of the puts.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::Position;
 use super::records::{HistoryKeys, unescape};
@@ -23,6 +27,25 @@ use crate::types::Version;
 const RECORD_COST: usize = 256;
 const SEEK_COST: usize = 16 * RECORD_COST;
 
+/// Small records share blocks of memory, because allocating and freeing each one costs more than reading it.
+const BLOCK_BYTES_MAX: usize = 8 << 10;
+
+/// One in so many puts of a key files the replaced value under that key, which ends a chain.
+const INDEXED_PUTS: usize = 8;
+/// A chain has no larger value, because a reader passes through its values.
+const CHAINED_BYTES_MAX: usize = 64 << 10;
+/// The average effort of following a chain.
+const CHAIN_COST: usize = 2 * SEEK_COST;
+
+/// Returns where the put of a version files the record that it replaces.
+pub(super) fn is_filed_by_version(old: &StoredRecord, version: Version) -> bool {
+    let ValueHeader { version: written, lineage, .. } = old.header;
+    (lineage.created..version).contains(&written)
+        && old.value.len() <= CHAINED_BYTES_MAX
+        && !lineage.puts.is_multiple_of(Knob::IndexedPuts.or(INDEXED_PUTS) as u64)
+        && lineage.puts < u64::MAX
+}
+
 /// A state of a bucket, with or without history.
 #[derive(Clone, Copy)]
 pub(in crate::machine) struct State<'a> {
@@ -33,6 +56,8 @@ pub(in crate::machine) struct State<'a> {
     pub(super) version: Version,
     /// Keys that expire up to this time do not exist.
     pub(super) hidden_ms: u64,
+    /// False for entries before format 17. They meet no chain, and their effort must be that of older programs.
+    pub(super) has_chains: bool,
 }
 
 /// How to read a range.
@@ -56,6 +81,10 @@ pub(in crate::machine) struct Span {
 #[derive(Default)]
 struct Pass {
     records: Vec<(Bytes, StoredRecord)>,
+    /// The keys whose chains may lead to the state, each with the lowest version that is too new.
+    chains: BTreeMap<Bytes, Version>,
+    /// The rest of the block that the last record is in.
+    block: BytesMut,
     bytes: usize,
     cost: usize,
     /// The first key that the pass has not examined.
@@ -64,11 +93,29 @@ struct Pass {
 
 impl Pass {
     fn is_full(&self, wanted: usize) -> bool {
-        self.records.len() >= wanted || self.bytes >= SCAN_PAGE_BYTES_MAX || self.cost >= SCAN_PAGE_READ_BYTES_MAX
+        self.records.len() + self.chains.len() >= wanted
+            || self.bytes >= SCAN_PAGE_BYTES_MAX
+            || self.cost >= SCAN_PAGE_READ_BYTES_MAX
     }
 
-    fn push(&mut self, key: Bytes, header: ValueHeader, value: &[u8], order: Order) {
-        let value = if order.keys_only { Bytes::new() } else { Bytes::copy_from_slice(value) };
+    fn push_chain(&mut self, key: Bytes, version: Version) {
+        let lowest = self.chains.entry(key).or_insert_with(|| {
+            self.cost += CHAIN_COST;
+            version
+        });
+        *lowest = version.min(*lowest);
+    }
+
+    fn push(&mut self, key: &[u8], header: ValueHeader, value: &[u8], order: Order) {
+        let value = if order.keys_only { &[] } else { value };
+        if self.block.capacity() < key.len() + value.len() {
+            // Blocks grow with the pass, so that little of them is unused.
+            self.block = BytesMut::with_capacity((key.len() + value.len()).max(self.bytes.min(BLOCK_BYTES_MAX)));
+        }
+        let [key, value] = [key, value].map(|bytes| {
+            self.block.extend_from_slice(bytes);
+            self.block.split().freeze()
+        });
         self.bytes += key.len() + value.len();
         self.records.push((key, StoredRecord { header, value }));
     }
@@ -110,13 +157,37 @@ pub(in crate::machine) fn visit_records(
 
 impl<'a> State<'a> {
     pub(crate) fn current(reader: &'a dyn Read, data: DataPrefix, hidden_ms: u64) -> State<'a> {
-        State { reader, data, history: None, version: Version(u64::MAX), hidden_ms }
+        State { reader, data, history: None, version: Version(u64::MAX), hidden_ms, has_chains: false }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
-        match self.unchanged(key)? {
+        match self.unchanged_or_chained(key)? {
             Some(record) => Ok(Some(record)),
             None => self.replaced_from(key, Position::end_of(self.version)),
+        }
+    }
+
+    /// Returns whether a record is too new, but may be the head of a chain that leads to the state.
+    fn is_later(&self, header: ValueHeader) -> bool {
+        self.has_chains && self.history.is_some() && (header.lineage.created..header.version).contains(&self.version)
+    }
+
+    /// Returns a key's record if the chain of a later one leads to it.
+    fn replaced_before(&self, key: &[u8], later: ValueHeader) -> Result<Option<StoredRecord>, StoreError> {
+        if self.is_later(later) { self.follow_chain(key, later.version) } else { Ok(None) }
+    }
+
+    /// Goes back from the put of a version. A chain ends at a put that has filed its value under the key.
+    fn follow_chain(&self, key: &[u8], mut version: Version) -> Result<Option<StoredRecord>, StoreError> {
+        let Some(keys) = self.history else { return Ok(None) };
+        loop {
+            let store_key = keys.replaced_at(version, key);
+            let Some(bytes) = self.reader.get(&store_key)? else { return Ok(None) };
+            let record = StoredRecord::decode(&store_key, bytes)?;
+            if !(self.version.next()..version).contains(&record.header.version) {
+                return Ok(self.has(record.header).then_some(record));
+            }
+            version = record.header.version;
         }
     }
 
@@ -124,25 +195,40 @@ impl<'a> State<'a> {
         header.version <= self.version && header.lives_at(self.hidden_ms)
     }
 
-    /// Returns a key's record if no later change has replaced it.
-    pub(super) fn unchanged(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
+    fn stored(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
         let store_key = self.data.key(key);
-        let record = self.reader.get(&store_key)?.map(|bytes| StoredRecord::decode(&store_key, bytes)).transpose()?;
-        Ok(record.filter(|record| self.has(record.header)))
+        self.reader.get(&store_key)?.map(|bytes| StoredRecord::decode(&store_key, bytes)).transpose()
     }
 
-    /// Returns a key's record if a change at or after `position` has replaced it.
+    /// Returns a key's record if no later change has replaced it.
+    pub(super) fn unchanged(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
+        Ok(self.stored(key)?.filter(|record| self.has(record.header)))
+    }
+
+    /// Returns a key's record if it is the current one, or in the chain of that.
+    pub(super) fn unchanged_or_chained(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
+        match self.stored(key)? {
+            Some(current) if !self.has(current.header) => self.replaced_before(key, current.header),
+            current => Ok(current),
+        }
+    }
+
+    /// Returns a key's record if it is the first under that key from `position` on, or in the chain of that.
     pub(super) fn replaced_from(&self, key: &[u8], position: Position) -> Result<Option<StoredRecord>, StoreError> {
         let Some(keys) = self.history else { return Ok(None) };
         let range = (keys.replaced_from(key, position), keys.replaced_from(key, Position::end_of(Version(u64::MAX))));
-        let mut found = None;
+        let (mut found, mut first) = (None, None);
         visit_records(self.reader, range, false, |_, record| {
             let (header, value) = ValueHeader::decode(record)?;
+            first = Some(header);
             let existed = self.has(header) || is_on(Mutation::PastHasLaterKeys);
             found = existed.then(|| StoredRecord { header, value: Bytes::copy_from_slice(value) });
             Ok(ControlFlow::Break(()))
         })?;
-        Ok(found)
+        match (found, first) {
+            (None, Some(later)) => self.replaced_before(key, later),
+            (found, _) => Ok(found),
+        }
     }
 
     /// Like [`State::span`], but looks a single key up, which an engine can do in its caches.
@@ -160,14 +246,32 @@ impl<'a> State<'a> {
     /// Reads at most `wanted` keys of a range, within the limits of a page.
     pub(crate) fn span(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
         let wanted = wanted.min(Knob::PastPageKeys.or(usize::MAX));
-        let Pass { mut records, mut cost, mut stop, .. } = self.unchanged_in(range, order, wanted)?;
+        let Pass { mut records, mut chains, mut cost, mut stop, .. } = self.unchanged_in(range, order, wanted)?;
         let examined = |stop: &Option<Bytes>| stop.as_ref().map_or(range.clone(), |stop| order.split(range, stop).0);
         if let Some(keys) = self.history {
             let replaced = self.replaced_in(keys, examined(&stop), order, wanted)?;
             (cost, stop) = (cost + replaced.cost, replaced.stop.or(stop));
+            // A record under the key is older than the current one.
+            chains.extend(replaced.chains);
+            replaced.records.iter().for_each(|(key, _)| _ = chains.remove(key));
+            records.extend(replaced.records);
+            let mut chained = Pass::default();
+            let in_range = examined(&stop);
+            chains.retain(|key, _| in_range.contains(key));
+            while let Some((key, version)) = if order.reverse { chains.pop_last() } else { chains.pop_first() } {
+                if chained.is_full(wanted) {
+                    stop = Some(key);
+                    break;
+                }
+                if let Some(record) = self.follow_chain(&key, version)? {
+                    chained.cost += record.value.len();
+                    chained.push(&key, record.header, &record.value, order);
+                }
+            }
+            cost += chained.cost;
+            records.extend(chained.records);
             let examined = examined(&stop);
             records.retain(|(key, _)| examined.contains(key));
-            records.extend(replaced.records);
             records.sort_by(|(one, _), (other, _)| if order.reverse { other.cmp(one) } else { one.cmp(other) });
         }
         let mut bytes = 0;
@@ -191,7 +295,9 @@ impl<'a> State<'a> {
             }
             pass.cost += RECORD_COST + key.len() + value.len();
             if self.has(header) {
-                pass.push(Bytes::copy_from_slice(key), header, value, order);
+                pass.push(key, header, value, order);
+            } else if self.is_later(header) {
+                pass.push_chain(Bytes::copy_from_slice(key), header.version);
             }
             Ok(ControlFlow::Continue(()))
         })?;
@@ -212,7 +318,7 @@ impl<'a> State<'a> {
             if pass.records.last().is_none_or(|(last, _)| *last != key)
                 && let Some(record) = self.replaced_from(&key, Position::end_of(self.version))?
             {
-                pass.push(key, record.header, &record.value, order);
+                pass.push(&key, record.header, &record.value, order);
             }
         }
         Ok(pass)
@@ -244,7 +350,9 @@ impl<'a> State<'a> {
             }
             pass.cost += RECORD_COST + escaped.len() + value.len();
             if replaced.position.version > self.version && self.has(header) {
-                pass.push(unescape(&escaped), header, value, order);
+                pass.push(&unescape(&escaped), header, value, order);
+            } else if self.is_later(header) {
+                pass.push_chain(unescape(&escaped), header.version);
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -1,9 +1,12 @@
 //! Reads a page of the result of a [`Query`].
 
+use bytes::Bytes;
+
 use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::machine::applier::Failure;
 use crate::machine::history::{Order, Past};
 use crate::machine::keyspace::KeyCounts;
+use crate::operation::KeyValue;
 use crate::operation::keyspace::{Found, Query};
 
 /// The keys that are read at once if the filters may refuse most of them.
@@ -38,7 +41,10 @@ impl Past<'_> {
                     let span = self.state(version).span_or_key(range, order, wanted(query, &found))?;
                     let count = span.records.len() as u64;
                     let entries = span.records.into_iter().map(|(key, record)| record.key_value(key, self.clock_ms));
-                    let entries = entries.filter(|entry| needs_entries && query.admits(entry)).collect();
+                    let mut entries: Vec<_> = entries.filter(|entry| needs_entries && query.admits(entry)).collect();
+                    if (entries.len() as u64) < count || query.sort.is_some() {
+                        entries.iter_mut().for_each(unshare);
+                    }
                     (Found { entries, count, more: false, rest: span.rest }, span.cost)
                 }
             };
@@ -48,6 +54,11 @@ impl Past<'_> {
         left.reply_bytes = left.reply_bytes.saturating_sub(bytes);
         Ok(found)
     }
+}
+
+/// Copies an entry out of its block of memory, whose other entries are left out of the result.
+fn unshare(KeyValue { entry, .. }: &mut KeyValue) {
+    (entry.key, entry.value) = (Bytes::copy_from_slice(&entry.key), Bytes::copy_from_slice(&entry.value));
 }
 
 /// Returns how many keys to read next.

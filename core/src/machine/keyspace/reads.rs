@@ -45,6 +45,7 @@ impl Catalog {
             data_version: Version(0),
             clock_ms,
             walls_ahead_ms: 0,
+            has_chains: true,
         })
     }
 }

@@ -76,6 +76,7 @@ impl Applier<'_> {
             generation: self.machine.generation(),
             clock_ms: self.machine.clock_ms(),
             walls_ahead_ms: self.machine.meta.stamp.walls_ahead_ms,
+            has_chains: self.has_bounds(),
         })
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::Purpose;
-use super::executors::WRITE_TOO_LARGE;
+use super::commits::WRITE_TOO_LARGE;
 use super::sessions::{NoId, Scope};
 use crate::error::Error;
 use crate::executor::message::Content;
@@ -43,7 +43,8 @@ pub(in crate::shard) enum Work {
 
 pub(super) enum Requester {
     Client(RequestId),
-    Executor(ExecutorName),
+    /// With the number of its round.
+    Executor(ExecutorName, u64),
 }
 
 struct Call {
@@ -311,7 +312,7 @@ impl Shard {
         }
         match call.requester {
             Requester::Client(id) => out.push(Output::Reply(id, answer)),
-            Requester::Executor(name) => self.executor_answered(now, &name, answer, out),
+            Requester::Executor(name, number) => self.round_committed(now, (&name, number), answer, out),
         }
     }
 

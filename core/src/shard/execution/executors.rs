@@ -1,67 +1,71 @@
-//! The executor of a bucket: it forms one round after the other, and commits each.
+//! The executor of a bucket: it forms one round after the other. [`super::commits`] commits them.
 //!
 //! A round is optimistic. If another write wins against it, it runs again behind a *fence*: the
 //! leader holds the bucket's new writes until the round is proposed. They go first before the next
 //! round, so neither side starves.
+//!
+//! Where rounds keep winning and commits are slow, the next one runs while one is committing, on its effects.
 
 use std::collections::BTreeSet;
 use std::mem;
 
-use super::Purpose;
-use super::calls::{Requester, Work};
+use super::commits::{Commit, Proposal};
 use super::look_ahead::LookAhead;
+use super::{Execution, Purpose};
 use crate::error::Error;
+use crate::executor::predecessor::Predecessor;
 use crate::executor::round::{ExecutorName, Moment, Queued, RoundSize, RoundWrite};
 use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
 use crate::knobs::Knob;
 use crate::limits::REQUESTS_PENDING_MAX;
+use crate::machine::links::ROUNDS_KEPT;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, ReadOp, Reply, Write};
-use crate::operation::{OpResult, WriteId};
 use crate::output::Output;
 use crate::placement::group_of;
-use crate::replica::proposals::Waiter;
 use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::{GroupId, LogIndex, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
 const FENCE_MS_MAX: u64 = 6_000;
 /// How far ahead a round may run. Its fence lasts a little longer.
-const LEAD_MS_MAX: u64 = FENCE_MS_MAX - PRECAUTION_MS_MAX;
+pub(super) const LEAD_MS_MAX: u64 = FENCE_MS_MAX - PRECAUTION_MS_MAX;
 /// The number of rounds that have a fence after one has needed it. All but the first have a short one.
 const FENCED_ROUNDS: usize = 16;
 const PRECAUTION_MS_MAX: u64 = 50;
 /// After so many rounds with effects, the next one runs without a read index: its commit proves that
 /// its view was current. If it has no effects, it runs again.
 const WRITING_ROUNDS_MIN: usize = 4;
-/// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
-const ROUNDS_BEFORE_REST: usize = 64;
-const REST_MS: u64 = 20;
+/// Rounds overlap only after a commit that took so long. Overlapping rounds are smaller, and with quicker
+/// commits that costs more CPU time than it saves waiting.
+const SLOW_COMMIT_MS_MIN: usize = 4;
+/// Fewer tasks do not repay a round of their own while another one is committing.
+const OVERLAPPING_TASKS_MIN: usize = 8;
+/// No round runs on the effects of a slower one, whose times to live are out of date.
+const PREDECESSOR_MS_MAX: u64 = 20;
 /// The longest time for which a round waits for woken clients. Most return during the commit.
 const WOKEN_MS_MAX: u64 = 10;
 /// Rounds are balanced only if their commits take at most this long, because some tasks wait for one more.
 const BALANCED_COMMIT_MS_MAX: u64 = 4;
 
-const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
-const VALUE_TOO_LARGE: &str = "a value can have at most 1 MiB until all members are upgraded";
-pub(super) const WRITE_TOO_LARGE: &str =
-    "a write can have at most 4,096 keys and 2 MiB, and a value 1.5 MiB, until all members are upgraded";
-
-type Ran = Vec<(Queued, Outcome)>;
+pub(super) type Ran = Vec<(Queued, Outcome)>;
 
 #[derive(Default)]
 pub(super) struct Executor {
     waiting: Turns<Queued>,
     step: Step,
-    size: RoundSize,
-    look_ahead: LookAhead,
+    /// The rounds whose writes are under way: at most two.
+    pub(super) commits: Vec<Commit>,
+    /// The effects of the last of them, until the next round takes them.
+    pub(super) predecessor: Option<Predecessor>,
+    pub(super) size: RoundSize,
+    pub(super) look_ahead: LookAhead,
     /// When the last write was proposed, and the number of its tasks.
-    proposed: Option<(u64, usize)>,
+    pub(super) proposed: Option<(u64, usize)>,
     /// Whether a read index was reached after all tasks of the round had arrived.
     is_confirmed: bool,
     /// The end of the round's fence, if it has one.
@@ -69,8 +73,10 @@ pub(super) struct Executor {
     /// The number of further rounds that get a fence.
     fenced_rounds: usize,
     /// The number of rounds in a row that had effects.
-    writing_rounds: usize,
-    rests_until_ms: u64,
+    pub(super) writing_rounds: usize,
+    /// How long the last commit took.
+    pub(super) commit_ms: u64,
+    pub(super) rests_until_ms: u64,
     has_run_since_tick: bool,
     /// The running round has them.
     waiters: Waiters,
@@ -91,13 +97,36 @@ enum Step {
     Running(Option<u64>),
     /// The write of a round that has run ahead waits for its time.
     Due(Ran, RoundWrite, u64),
-    /// The write is under way, with receipts for these ids.
-    Committing(Ran, Vec<WriteId>),
 }
 
 impl Executor {
     pub(super) fn is_idle(&self) -> bool {
-        matches!(self.step, Step::Idle) && self.waiting.is_empty()
+        matches!(self.step, Step::Idle) && self.waiting.is_empty() && self.commits.is_empty()
+    }
+
+    /// Returns whether its rounds need no read index.
+    fn keeps_writing(&self) -> bool {
+        self.writing_rounds >= Knob::WritingRounds.or(WRITING_ROUNDS_MIN) && !self.look_ahead.is_planned()
+    }
+
+    fn wants_overlaps(&self) -> bool {
+        let is_slow = self.commit_ms >= Knob::SlowCommitMs.or(SLOW_COMMIT_MS_MIN) as u64;
+        is_slow && self.keeps_writing() && self.fenced_rounds == 0
+    }
+
+    /// Returns whether a round can begin. The shard has proposed so many rounds.
+    fn can_begin(&self, rounds: u64) -> bool {
+        let can_overlap = |predecessor: &Predecessor| {
+            self.wants_overlaps()
+                && rounds - predecessor.number < ROUNDS_KEPT / 2
+                && self.waiting.iter().nth(Knob::OverlappingTasks.or(OVERLAPPING_TASKS_MIN) - 1).is_some()
+        };
+        matches!(self.step, Step::Idle)
+            && match self.commits.len() {
+                0 => !self.waiting.is_empty(),
+                1 => self.predecessor.as_ref().is_some_and(can_overlap),
+                _ => false,
+            }
     }
 
     /// Puts the tasks of woken clients first, in their order, as if the push itself had served them.
@@ -114,13 +143,13 @@ impl Executor {
         None
     }
 
-    fn run_again_behind_fence(&mut self, ran: Ran) {
+    pub(super) fn run_again_behind_fence(&mut self, ran: Ran) {
         self.fence_until_ms = None;
         self.fenced_rounds = Knob::FencedRounds.or(FENCED_ROUNDS);
         self.run_again(ran, false);
     }
 
-    fn run_again(&mut self, ran: Ran, alone: bool) {
+    pub(super) fn run_again(&mut self, ran: Ran, alone: bool) {
         // The elements for which they were woken are not there yet.
         self.woken.clear();
         for (queued, _) in ran.into_iter().rev() {
@@ -170,8 +199,8 @@ impl Shard {
 
     /// Lets each idle executor take the tasks that wait.
     pub(in crate::shard) fn form_rounds(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let can_begin = |executor: &Executor| matches!(executor.step, Step::Idle) && !executor.waiting.is_empty();
-        let beginning = self.execution.executors.iter().filter(|(_, executor)| can_begin(executor));
+        let Execution { executors, proposed_rounds, .. } = &self.execution;
+        let beginning = executors.iter().filter(|(_, executor)| executor.can_begin(*proposed_rounds));
         for name in beginning.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.form_round(now, name, out);
         }
@@ -195,14 +224,13 @@ impl Shard {
             executor.fenced_rounds -= 1;
             executor.fence_until_ms = Some(now.mono_ms + if is_needed { FENCE_MS_MAX } else { PRECAUTION_MS_MAX });
         }
-        let keeps_writing = executor.writing_rounds >= Knob::WritingRounds.or(WRITING_ROUNDS_MIN);
-        if name.term.is_some() && keeps_writing && !executor.look_ahead.is_planned() {
+        if name.term.is_some() && executor.keeps_writing() {
             return executor.step = Step::Ready(tasks, None);
         }
         executor.step = Step::Confirming(tasks);
         let op = ReadOp::GetMany { bucket: name.bucket.clone(), keys: Vec::new() };
         let deadline_ms = now.mono_ms + self.config.timing.leader_wait_ms;
-        let id = self.request_for(Purpose::Executor(name), deadline_ms, Stage::Reading);
+        let id = self.request_for(Purpose::Confirmation(name), deadline_ms, Stage::Reading);
         self.with_replica(now, group, out, |replica, _| replica.read_linearizable(WaitingRead { id, op, stays: true }));
     }
 
@@ -230,14 +258,15 @@ impl Shard {
                 executor.fence_until_ms = executor.fence_until_ms.max(Some(until_ms));
             }
             let moment = write_ms.map_or(Moment::Present(clock_ms), Moment::Future);
-            let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters };
+            let predecessor = executor.predecessor.take();
+            let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters, predecessor };
             self.execution.rounds.push(round);
             executor.step = Step::Running(write_ms);
         }
     }
 
     pub(super) fn round_finished(&mut self, now: Tick, round: FinishedRound, out: &mut Vec<Output>) {
-        let FinishedRound { executor: name, mut ran, rest, write, waiters, woken, .. } = round;
+        let FinishedRound { executor: name, mut ran, rest, write, waiters, woken, predecessor, effects, .. } = round;
         let last_owner = ran.last().map(|(queued, _)| queued.task.owner);
         let is_final = |outcome: &Outcome| matches!(outcome, Outcome::Stopped(_) | Outcome::Unsupported);
         let ended = ran.extract_if(.., |(_, outcome)| is_final(outcome)).collect();
@@ -270,7 +299,13 @@ impl Shard {
             executor.run_again_behind_fence(ran);
         } else {
             executor.look_ahead.proposed(clock_ms, write.first_expiry_ms);
-            self.begin_commit(now, &name, ran, write, out);
+            let may_overlap = name.term.is_some() && executor.wants_overlaps();
+            let effects = effects.filter(|effects| may_overlap && clock_ms <= effects.clock_ms + PREDECESSOR_MS_MAX);
+            let effects = effects.map(|mut effects| {
+                effects.clock_ms = clock_ms;
+                effects
+            });
+            self.begin_commit(now, &name, Proposal { ran, write, predecessor, effects }, out);
         }
     }
 
@@ -294,124 +329,25 @@ impl Shard {
                 continue;
             }
             write.schedule(write_ms);
-            self.begin_commit(now, &name, ran, write, out);
+            self.begin_commit(now, &name, Proposal { ran, write, predecessor: None, effects: None }, out);
         }
     }
 
-    fn begin_commit(&mut self, now: Tick, name: &ExecutorName, ran: Ran, write: RoundWrite, out: &mut Vec<Output>) {
-        let Some(executor) = self.execution.executors.get_mut(name) else { return };
-        let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
-        executor.proposed = Some((now.mono_ms, ran.len()));
-        executor.step = Step::Committing(ran, write.receipts.iter().map(|receipt| receipt.id).collect());
-        if let Err(error) = self.commit(now, name, deadline_ms, write, out) {
-            self.executor_answered(now, name, Err(error), out);
-        }
-    }
-
-    /// Returns the error of a write that needs a format. Clients repeat it if the format may come.
-    pub(super) fn lack_of(&self, format: u16, why: &str) -> Error {
-        let may_come = self.cluster_format() < format && !self.is_format_held_back(format);
-        if may_come { Error::NotReady(why.to_owned()) } else { Error::invalid(why) }
-    }
-
-    fn commit(
-        &mut self,
-        now: Tick,
-        name: &ExecutorName,
-        deadline_ms: u64,
-        mut round: RoundWrite,
-        out: &mut Vec<Output>,
-    ) -> Result<(), Error> {
-        let (write, RoundWrite { receipts, has_scanned, stamp_ms, .. }) = (round.take_write()?, round);
-        let command = Command { bucket: name.bucket.clone(), id: None, write };
-        let group = command.group(self.config.groups);
-        command.validate()?;
-        // This error makes the tasks run again one by one, so that only the one with that size fails.
-        if !self.is_readable_by_all(&command) {
-            match command.format() {
-                FORMAT_WITH_KEYSPACES => return Err(self.lack_of(FORMAT_WITH_KEYSPACES, VALUE_TOO_LARGE)),
-                FORMAT_WITH_BOUNDS => return Err(self.lack_of(FORMAT_WITH_BOUNDS, WRITE_TOO_LARGE)),
-                _ => {}
-            }
-        }
-        if name.term.is_none() {
-            if has_scanned {
-                return Err(self.lack_of(FORMAT_WITH_TASKS, NO_FENCE));
-            }
-            self.execution.calls.push(Requester::Executor(name.clone()), group, deadline_ms, Work::Write(command));
-            return Ok(());
-        }
-        if command.format() == FORMAT_WITH_COLLECTIONS && !self.is_readable_by_all(&command) {
-            return Err(
-                self.lack_of(FORMAT_WITH_COLLECTIONS, "there are no collections until all members are upgraded")
-            );
-        }
-        self.preflight(now, &command)?;
-        let (replicas, mut turn) = self.replicas_and_turn(now, out);
-        replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
-        let id = self.request_for(Purpose::Executor(name.clone()), deadline_ms, Stage::Here);
-        let write = (command, &receipts[..], Waiter::Local(id));
-        self.with_replica(now, group, out, |replica, turn| replica.write_admitted(write, stamp_ms, turn));
-        Ok(())
-    }
-
-    /// Takes the answer to an executor's read or write.
-    pub(super) fn executor_answered(
+    /// Takes the answer to an executor's read.
+    pub(super) fn round_confirmed(
         &mut self,
         now: Tick,
         name: &ExecutorName,
         answer: Result<Reply, Error>,
         out: &mut Vec<Output>,
     ) {
-        use Error::{BucketNotFound, InvalidArgument, QuotaExceeded};
         let Some(executor) = self.execution.executors.get_mut(name) else { return };
-        match (mem::take(&mut executor.step), answer) {
-            (Step::Confirming(tasks), Ok(_) | Err(BucketNotFound(_))) => {
-                (executor.step, executor.is_confirmed) = (Step::Ready(tasks, None), true);
-            }
-            (Step::Confirming(tasks), _) => {
-                executor.fence_until_ms = None;
-                self.refuse_tasks(now, tasks, out);
-            }
-            (Step::Committing(ran, _), Ok(Reply::Txn { succeeded: true, .. })) => {
-                executor.size.won();
-                executor.look_ahead.won();
-                executor.writing_rounds = executor.writing_rounds.wrapping_add(1);
-                if name.term.is_none()
-                    && executor.writing_rounds.is_multiple_of(Knob::RoundsBeforeRest.or(ROUNDS_BEFORE_REST))
-                {
-                    executor.rests_until_ms = now.mono_ms + REST_MS;
-                }
-                self.end_tasks(now, ran, out);
-            }
-            (Step::Committing(mut ran, ids), Ok(Reply::Txn { results, .. })) => {
-                // A stand-in loses against other nodes, whatever its size.
-                if name.term.is_some() {
-                    executor.size.lost(ran.len());
-                    executor.look_ahead.lost(ran.len(), LEAD_MS_MAX);
-                }
-                let id_of = |result: &OpResult| ids.get(result.affected as usize).copied();
-                let used: Vec<WriteId> = results.iter().filter_map(id_of).collect();
-                let refused =
-                    ran.extract_if(.., |(queued, _)| queued.id.is_some_and(|id| used.contains(&id))).collect();
-                executor.run_again_behind_fence(ran);
-                self.fail_tasks(now, refused, &Error::SessionExpired, out);
-            }
-            (Step::Committing(ran, _), Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_)))
-                if ran.len() > 1 =>
-            {
-                executor.run_again(ran, true);
-            }
-            // The bucket may have filled up since the round's view, in which a task could not ask for its reserve.
-            (Step::Committing(ran, _), Err(QuotaExceeded(_))) if ran.iter().any(|(queued, _)| !queued.is_alone) => {
-                executor.run_again(ran, true);
-            }
-            (Step::Committing(ran, _), answer) => {
-                self.fail_tasks(now, ran, &answer.err().unwrap_or(Error::OutcomeUnknown), out);
-            }
-            (Step::Idle | Step::Ready(..) | Step::Running(_) | Step::Due(..), _) => {
-                unreachable!("the executor has asked for nothing")
-            }
+        let Step::Confirming(tasks) = mem::take(&mut executor.step) else { unreachable!("it has asked for nothing") };
+        if let Ok(_) | Err(Error::BucketNotFound(_)) = answer {
+            (executor.step, executor.is_confirmed) = (Step::Ready(tasks, None), true);
+        } else {
+            executor.fence_until_ms = None;
+            self.refuse_tasks(now, tasks, out);
         }
     }
 
@@ -435,11 +371,11 @@ impl Shard {
         name.term.is_some() && name.term != self.led_term(group_of(&name.bucket, self.config.groups))
     }
 
-    fn end_tasks(&mut self, now: Tick, ran: Ran, out: &mut Vec<Output>) {
+    pub(super) fn end_tasks(&mut self, now: Tick, ran: Ran, out: &mut Vec<Output>) {
         ran.into_iter().for_each(|(queued, outcome)| self.end_task(now, &queued, outcome, out));
     }
 
-    fn fail_tasks(&mut self, now: Tick, ran: Ran, error: &Error, out: &mut Vec<Output>) {
+    pub(super) fn fail_tasks(&mut self, now: Tick, ran: Ran, error: &Error, out: &mut Vec<Output>) {
         ran.into_iter().for_each(|(queued, _)| self.end_task(now, &queued, Outcome::Failed(error.clone()), out));
     }
 

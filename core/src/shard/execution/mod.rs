@@ -2,10 +2,11 @@
 //!
 //! - [`calls`] is the side of the node that receives them. It brings each one to the leader with an
 //!   id from [`sessions`], and finds out what became of it if the leader is lost.
-//! - [`executors`] is the side of the node that runs tasks. It forms rounds and commits them.
+//! - [`executors`] is the side of the node that runs tasks. It forms rounds, and [`commits`] them.
 //!   With [`look_ahead`], they also win where keys keep expiring.
 
 mod calls;
+mod commits;
 mod executors;
 mod look_ahead;
 mod sessions;
@@ -39,7 +40,9 @@ pub(super) enum TaskInput {
 enum Purpose {
     Attempt(u64),
     OpenSession(sessions::Scope),
-    Executor(ExecutorName),
+    Confirmation(ExecutorName),
+    /// With the number of the round.
+    Commit(ExecutorName, u64),
 }
 
 #[derive(Default)]
@@ -48,6 +51,7 @@ pub(super) struct Execution {
     sessions: sessions::Sessions,
     executors: BTreeMap<ExecutorName, executors::Executor>,
     fenced_groups: BTreeSet<GroupId>,
+    proposed_rounds: u64,
     /// The shard's own requests, and their answers.
     purposes: BTreeMap<RequestId, Purpose>,
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
@@ -64,8 +68,18 @@ impl Execution {
 
     /// Returns its parts, and whether each holds nothing for any task.
     pub(super) fn idle_parts(&self) -> [(&'static str, bool); 5] {
-        let Execution { calls, sessions, executors, fenced_groups, purposes, answers, finished, messages, rounds } =
-            self;
+        let Execution {
+            calls,
+            sessions,
+            executors,
+            fenced_groups,
+            purposes,
+            answers,
+            finished,
+            messages,
+            rounds,
+            proposed_rounds: _,
+        } = self;
         [
             ("calls", calls.is_idle()),
             ("ids of calls", sessions.are_idle()),
@@ -106,7 +120,8 @@ impl Shard {
             match self.execution.purposes.remove(&id) {
                 Some(Purpose::Attempt(attempt)) => self.attempt_answered(now, attempt, answer, out),
                 Some(Purpose::OpenSession(scope)) => self.execution.sessions.opened(&scope, answer),
-                Some(Purpose::Executor(name)) => self.executor_answered(now, &name, answer, out),
+                Some(Purpose::Confirmation(name)) => self.round_confirmed(now, &name, answer, out),
+                Some(Purpose::Commit(name, number)) => self.round_committed(now, (&name, number), answer, out),
                 None => {}
             }
         }

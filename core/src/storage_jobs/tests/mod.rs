@@ -5,6 +5,7 @@ mod divergent_data;
 mod history;
 mod inline;
 mod large_writes;
+mod links;
 mod lost_states;
 mod persists;
 mod scans;

@@ -10,7 +10,7 @@ use super::{Keyspace, wrong_outcome};
 impl Keyspace<'_> {
     /// See [`KeyspaceWrite::Grant`].
     pub async fn grant(self, id: u64, ttl_ms: u64) -> Result<(Header, Lease), Error> {
-        match self.write(KeyspaceWrite::Grant { id, ttl_ms }).await? {
+        match self.write(|| KeyspaceWrite::Grant { id, ttl_ms }).await? {
             (header, Outcome::Leases { leases, .. }) if leases.len() == 1 => Ok((header, leases[0])),
             _ => Err(wrong_outcome()),
         }
@@ -18,9 +18,9 @@ impl Keyspace<'_> {
 
     /// Ends a lease, and returns when all its keys are deleted.
     pub async fn revoke(self, id: u64) -> Result<Header, Error> {
-        let mut answer = self.write(KeyspaceWrite::Revoke { id }).await;
+        let mut answer = self.write(|| KeyspaceWrite::Revoke { id }).await;
         while let Ok((_, Outcome::Unfinished)) = answer {
-            answer = self.write(KeyspaceWrite::Revoke { id }).await;
+            answer = self.write(|| KeyspaceWrite::Revoke { id }).await;
             if answer.as_ref().is_err_and(|error| Refusal::of(error) == Some(Refusal::LeaseNotFound)) {
                 answer = self.read(Linearizable, KeyspaceRead::Describe).await;
             }
@@ -30,9 +30,9 @@ impl Keyspace<'_> {
 
     /// See [`KeyspaceWrite::Renew`]. A change of the leader only delays it.
     pub async fn renew(self, ids: Vec<u64>) -> Result<(Header, Vec<Lease>), Error> {
-        let mut answer = self.write(KeyspaceWrite::Renew { ids: ids.clone() }).await;
+        let mut answer = self.write(|| KeyspaceWrite::Renew { ids: ids.clone() }).await;
         if answer.as_ref().is_err_and(|error| *error.plain() == Error::OutcomeUnknown) {
-            answer = self.write(KeyspaceWrite::Renew { ids }).await;
+            answer = self.write(|| KeyspaceWrite::Renew { ids: ids.clone() }).await;
         }
         match answer? {
             (header, Outcome::Leases { leases, .. }) => Ok((header, leases)),

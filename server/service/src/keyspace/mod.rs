@@ -97,7 +97,7 @@ impl Keyspace<'_> {
         }
         let sizes = [SMALL_REPLY_BYTES_MAX, small_limits::REPLY_BYTES_MAX, KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX];
         for reply_bytes_max in sizes.into_iter().filter(|bytes| *bytes >= results * RESULT_BYTES) {
-            let write = KeyspaceWrite::Transaction { transaction: transaction.clone(), reply_bytes_max };
+            let write = || KeyspaceWrite::Transaction { transaction: transaction.clone(), reply_bytes_max };
             if let (header, Outcome::Branch(branch)) = self.write(write).await? {
                 self.check_growth(header.version);
                 return Ok((header, branch));
@@ -111,7 +111,8 @@ impl Keyspace<'_> {
     async fn oversized_transaction(self, transaction: Transaction) -> Result<(Header, Branch), Error> {
         let (empty, part) =
             (Transaction::new(Vec::new(), Vec::new(), Vec::new()), self.call.new_part(self.call.left_ms()));
-        let first = KeyspaceWrite::Transaction { transaction: empty, reply_bytes_max: SMALL_REPLY_BYTES_MAX };
+        let first =
+            || KeyspaceWrite::Transaction { transaction: empty.clone(), reply_bytes_max: SMALL_REPLY_BYTES_MAX };
         Keyspace { call: &part, ..self }.write(first).await?;
         let write = KeyspaceWrite::Transaction { transaction, reply_bytes_max: REPLY_BYTES_MAX };
         let (header, Outcome::Branch(branch)) = self.ask(self.write_operation(write)?, false).await? else {
@@ -123,7 +124,7 @@ impl Keyspace<'_> {
 
     /// Removes the states before a version.
     pub async fn compact(self, to: Version) -> Result<Header, Error> {
-        Ok(self.write(KeyspaceWrite::Compact { to }).await?.0)
+        Ok(self.write(|| KeyspaceWrite::Compact { to }).await?.0)
     }
 
     /// Applies a step of an import.
@@ -163,14 +164,14 @@ impl Keyspace<'_> {
     }
 
     /// Makes a write. The first one creates the keyspace.
-    async fn write(self, write: KeyspaceWrite) -> Result<(Header, Outcome), Error> {
-        let is_audited = matches!(write, KeyspaceWrite::Compact { .. });
-        let operation = self.write_operation(write)?;
-        match self.ask(operation.clone(), is_audited).await {
+    async fn write(self, write: impl Fn() -> KeyspaceWrite) -> Result<(Header, Outcome), Error> {
+        let first = write();
+        let is_audited = matches!(first, KeyspaceWrite::Compact { .. });
+        match self.ask(self.write_operation(first)?, is_audited).await {
             Err(error) if matches!(error.plain(), Error::BucketNotFound(_)) => Box::pin(self.create()).await?,
             answer => return answer,
         }
-        Box::pin(self.ask(operation, is_audited)).await
+        Box::pin(self.ask(self.write_operation(write())?, is_audited)).await
     }
 
     /// A caller that may write to its own keyspace may also create it.

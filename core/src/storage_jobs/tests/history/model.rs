@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::storage_jobs::tests::snapshots::transfer;
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 const KEYS: [&[u8]; 7] = [b"\0", b"\0\0", b"a", b"a\0", b"a\0\xff", b"a\x01", b"\xff"];
 
@@ -88,12 +89,16 @@ proptest! {
         entries in prop::collection::vec(prop::collection::vec(write(), 1..4), 1..12),
         scan in (range(), 1u64..10, any::<bool>()),
         compacted in any::<prop::sample::Index>(),
+        upgraded in 0..12usize,
     ) {
         let (mut plain, mut replica) = (Replica::plain(), Replica::keeping(DAY_MS));
         plain.write(Write::SkipVersions { last: Version(2) }).unwrap();
         assert_eq!(plain.changes(3), replica.changes(3));
         let mut states = BTreeMap::from([(2, Vec::new())]);
-        for writes in entries {
+        for (number, writes) in entries.into_iter().enumerate() {
+            if number == upgraded / 2 {
+                (plain.format, replica.format) = (FORMAT_WITH_BOUNDS, FORMAT_WITH_BOUNDS);
+            }
             let mut commands: Vec<_> = writes.into_iter().map(|write| Command { write, ..create("h") }).collect();
             let mut replies = Vec::new();
             for command in &commands {

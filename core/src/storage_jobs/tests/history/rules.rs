@@ -160,6 +160,22 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
 }
 
 #[test]
+fn each_version_of_a_busy_key_is_found_through_its_chain() {
+    let mut replica = Replica { format: crate::wire::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
+    // A large value ends a chain early.
+    let value = |version: u64| if version == 20 { "x".repeat(70_000) } else { version.to_string() };
+    (3..=40).for_each(|version| drop(replica.write(set("k", value(version))).unwrap()));
+    assert_eq!(replica.value_at(Version(2), "k"), "-");
+    for version in 3..=40 {
+        assert_eq!(replica.value_at(Version(version), "k"), value(version));
+    }
+    assert_eq!(replica.changes(3).unwrap().len(), 38);
+    replica.write(compact(Version(30))).unwrap();
+    replica.wait(0);
+    assert_eq!(replica.value_at(Version(30), "k"), "30");
+}
+
+#[test]
 fn a_restore_converts_times_as_the_leader_says() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(set("a", "1")).unwrap();
