@@ -65,8 +65,8 @@ def running(store: Node) -> Iterator[ApiServer]:
     directory, token, (port,) = store.directory.parent, secrets.token_hex(16), processes.free_ports(1)
     key, certificate, tokens = (directory / name for name in ("api.key", "api.crt", "tokens"))
     tokens.write_text(f"{token},admin,1,system:masters\n")
-    words = "req -x509 -newkey rsa:2048 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1".split()
-    subprocess.run(["openssl", *words, "-keyout", key, "-out", certificate], capture_output=True, check=True)
+    words = ["-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api", "-addext", "subjectAltName=IP:127.0.0.1"]
+    subprocess.run(["openssl", "req", *words, "-keyout", key, "-out", certificate], capture_output=True, check=True)
     process = Node("api", f"127.0.0.1:{port}", directory / "api", [
         "kube-apiserver", f"--etcd-servers=http://{store.address}", "--bind-address=127.0.0.1", f"--secure-port={port}",
         "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", f"--token-auth-file={tokens}",

@@ -8,6 +8,7 @@ sections (without any: the first two):
   etcd     etcd's API, beside etcd
   valkey   queues, scripts and reads on one node, beside Valkey
   delay    500 clients of one queue on three nodes, with and without 1 ms of delay between these
+  tenants  the CPU time for a put with its event, in one keyspace and in 100
   cold     updates of 500,000 keys of 4 KiB, and a queue outside the page cache
 """
 
@@ -19,6 +20,7 @@ import api_server
 import hot_key
 import relay
 import speed
+import tenants
 from etcd_api import EtcdBenchmark
 from queues import LOADS, SMALL, Client, QueueBenchmark, rate
 from speed import KEYS, ROWS, WARMUP_SECONDS, System, evict, redis_rate, table, wait_until_quiet
@@ -36,7 +38,7 @@ class Headline(QueueBenchmark, EtcdBenchmark):
         common = f"--key-count {KEYS} --connections 16 --to leader"
 
         def cpu_us(system: System) -> float:
-            pids = ",".join(str(node.process.pid) for node in system.nodes)
+            pids = ",".join(str(node.process.pid) for node in system.nodes if node.process)
             words = f"{common} {ROWS['puts, 1,000 clients']} --server-pids {pids}"
             return self.figure(system, words, "server_cpu_us_per_op")
 
@@ -97,6 +99,13 @@ class Headline(QueueBenchmark, EtcdBenchmark):
                         measures = (partial(pushes, system, clients, delay_s) for system in (before, drey))
                         self.compare(f"LPUSH, {clients} clients, {1000 * delay_s:.0f} ms", *measures)
 
+    def tenants(self) -> None:
+        with self.running("drey", 1) as one, self.running("drey", 1) as many:
+            table(f"µs of CPU, {tenants.CLIENTS} writers with a watcher each", "one keyspace", "one for each")
+            seconds = max(self.options.seconds, 3)
+            measures = (partial(tenants.cpu_us, it.nodes[0], count, seconds) for it, count in ((one, 1), (many, 100)))
+            self.compare("a put and its event", *measures)
+
     def cold(self) -> None:
         keys = f"--key-count {COLD_KEYS} --value-size 4096"
         with self.running(self.peer("etcd"), 1) as peer, self.running("drey", 1) as drey:
@@ -121,4 +130,4 @@ class Headline(QueueBenchmark, EtcdBenchmark):
 
 
 if __name__ == "__main__":
-    speed.main(Headline, __doc__, ["etcd", "valkey", "delay", "cold"], 2)
+    speed.main(Headline, __doc__, ["etcd", "valkey", "delay", "tenants", "cold"], 2)

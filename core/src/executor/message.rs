@@ -15,7 +15,7 @@ use super::{Outcome, Task, Waiter};
 use crate::codec::{Codec, codec};
 use crate::codec::{Cursor, DecodeError};
 use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
-use crate::machine::receipts::{put_id, take_id};
+use crate::machine::rounds::receipts::{put_id, take_id};
 use crate::machine::{reply, take_bucket};
 use crate::operation::{Owner, WriteId};
 use crate::types::{GroupId, NodeId};

@@ -15,7 +15,7 @@ const CHAIN_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Predecessor {
-    /// That of its [`Link`](crate::machine::links::Link).
+    /// That of its [`Link`](crate::machine::rounds::links::Link).
     pub number: u64,
     /// When it began to run, and later when it was proposed, on the clock of its group.
     pub clock_ms: u64,

@@ -13,7 +13,7 @@ use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
-use crate::machine::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
+use crate::machine::rounds::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
 use crate::name::BucketName;
 use crate::operation::typed::Write;
 use crate::operation::{Condition, Owner, WriteId};

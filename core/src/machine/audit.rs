@@ -12,8 +12,8 @@ use crate::machine::keys::{
     KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
     KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
-use crate::machine::links::ROUNDS_KEPT;
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
+use crate::machine::rounds::links::ROUNDS_KEPT;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, KeyRange};
 use crate::store::{Read, StoreError};

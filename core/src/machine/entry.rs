@@ -10,7 +10,7 @@
 //!
 //! If a later format of the cluster ([`crate::wire::format`]) brought one of the commands, the
 //! entry has the number of that format instead of 3. So an older program notices that it cannot
-//! read the entry. From format 12 on, a command can have receipts in front: see `machine::receipts`.
+//! read the entry. From format 12 on, a command can have receipts in front: see `machine::rounds::receipts`.
 //!
 //! From format 17 on, each entry has the cluster's format, whatever its commands are. It selects
 //! the rules by which the entry is applied. The highest bit of `count` is then set if the entry ends
@@ -24,7 +24,7 @@ use crate::codec::{Codec, Cursor, DecodeError};
 #[cfg(doc)]
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::pieces::Piece;
-use crate::machine::receipts::Receipts;
+use crate::machine::rounds::receipts::Receipts;
 use crate::machine::writes::is_of_collections;
 use crate::operation::typed::Command;
 use crate::types::Term;

@@ -14,7 +14,7 @@
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
 //! 01 | group | generation | 'p' | data version          nothing: the keys with this data version, or of this history, are still to be purged
-//! 01 | group | generation | 'r' | place                 a round that has succeeded, see `machine::links`
+//! 01 | group | generation | 'r' | place                 a round that has succeeded, see `machine::rounds::links`
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
 //! 01 | group | generation | 't'                         the names of former keyspaces

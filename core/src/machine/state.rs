@@ -72,7 +72,7 @@ pub struct Machine {
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
     pub(super) pieces: StagedPieces,
-    /// Whether the store has a record of [`links`](super::links).
+    /// Whether the store has a record of [`links`](super::rounds::links).
     pub(super) has_rounds: bool,
 }
 

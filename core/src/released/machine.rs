@@ -81,7 +81,7 @@ impl EntryBuilder {
 
     /// Adds a command, which must be valid.
     pub fn push(&mut self, command: &Command) {
-        self.push_with_receipts(&command.typed(), crate::machine::receipts::NO_RECEIPTS);
+        self.push_with_receipts(&command.typed(), crate::machine::rounds::receipts::NO_RECEIPTS);
     }
 }
 

@@ -57,7 +57,7 @@ fn later_writes_pass_through_released_puts_and_through_the_log() {
         assert_eq!(typed::Command::decode(bytes.into()).as_ref(), Ok(&command));
 
         let mut entry = crate::machine::entry::EntryBuilder::new();
-        entry.push_with_receipts(&command, crate::machine::receipts::NO_RECEIPTS);
+        entry.push_with_receipts(&command, crate::machine::rounds::receipts::NO_RECEIPTS);
         let commands = crate::machine::entry::EntryCommands::new(entry.finish(0, Default::default()).into()).unwrap();
         assert_eq!(commands.can_be_prepared(), matches!(write, ExtendedWrite::Edits(_) | ExtendedWrite::Load { .. }));
     }

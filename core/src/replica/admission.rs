@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::disk_space::{Verdict, check_bound};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::machine::receipts::{NO_RECEIPTS, Receipts};
+use crate::machine::rounds::receipts::{NO_RECEIPTS, Receipts};
 use crate::machine::{BucketBounds, steps_with_walls_ahead};
 use crate::operation::typed::{Command, Write};
 use crate::replica::large_writes::Accepted;

@@ -9,7 +9,7 @@ use crate::knobs::Knob;
 use crate::machine::Portions;
 use crate::machine::entry::put_command_head;
 use crate::machine::pieces::Piece;
-use crate::machine::receipts::Receipts;
+use crate::machine::rounds::receipts::Receipts;
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Write};
 use crate::replica::proposals::Waiter;

@@ -8,7 +8,7 @@ use crate::knobs::Knob;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::pieces::PIECE_HEADER_BYTES;
-use crate::machine::receipts::Receipts;
+use crate::machine::rounds::receipts::Receipts;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply, Write};

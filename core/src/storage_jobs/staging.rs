@@ -22,8 +22,8 @@ use crate::machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
     KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, take_number,
 };
-use crate::machine::links::check_round_record;
 use crate::machine::pieces::check_piece_record;
+use crate::machine::rounds::links::check_round_record;
 use crate::machine::{
     Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_functions_record,
     check_heap_record, check_lease_record, check_replaced_record, keys,

@@ -1,7 +1,7 @@
 //! Identities, which are the users of a cluster: the calls that create and revoke them.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_core::Error;
 use drey_core::internal::{Command, Operation, Reply};
@@ -51,10 +51,13 @@ impl<B: Backend> Administration<'_, B> {
             created_ms,
             expires_ms: ttl_ms.map(|ttl_ms| created_ms.saturating_add(ttl_ms)),
         };
+        let began = Instant::now();
         let members = self.change(&action, SystemWrite::CreateIdentity { identity, only_first: false }).await?;
         // The first identity ends the access of its anonymous creator.
         let own_token = self.call().caller().token().filter(|_| self.identities().next().is_some());
-        future::or(self.wait_until_known(&members, own_token.or(token.clone())), runtime::sleep(LAG_MAX)).await;
+        // The token must reach its caller, because it cannot be read later.
+        let patience = LAG_MAX.min(Duration::from_millis(self.call().left_ms() / 2).saturating_sub(began.elapsed()));
+        future::or(self.wait_until_known(&members, own_token.or(token.clone())), runtime::sleep(patience)).await;
         Ok(token)
     }
 

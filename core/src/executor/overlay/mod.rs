@@ -20,7 +20,7 @@ use crate::Version;
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
-use crate::machine::links::OF_PREDECESSOR;
+use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BatchOp, Condition, Owner};

@@ -180,7 +180,8 @@ impl<'a> State<'a> {
     /// Goes back from the put of a version. A chain ends at a put that has filed its value under the key.
     fn follow_chain(&self, key: &[u8], mut version: Version) -> Result<Option<StoredRecord>, StoreError> {
         let Some(keys) = self.history else { return Ok(None) };
-        loop {
+        // A longer chain has passed a second put of one version, whose record under the key is nearer.
+        for _ in 0..INDEXED_PUTS {
             let store_key = keys.replaced_at(version, key);
             let Some(bytes) = self.reader.get(&store_key)? else { return Ok(None) };
             let record = StoredRecord::decode(&store_key, bytes)?;
@@ -189,6 +190,7 @@ impl<'a> State<'a> {
             }
             version = record.header.version;
         }
+        Ok(None)
     }
 
     fn has(&self, header: ValueHeader) -> bool {

@@ -108,10 +108,11 @@ impl<'a> CommandWriter<'a> {
             (self.len, first) = (self.bookmark.item, self.bookmark.position);
         }
         for (position, item) in items.iter().enumerate().skip(first) {
-            if self.len <= self.portion.end {
-                self.bookmark = Bookmark { list, item: self.len, position };
-            } else if self.portion.start > 0 {
+            if self.len > self.portion.end && self.portion.start > 0 {
                 return;
+            }
+            if self.len <= self.portion.end && list >= self.bookmark.list {
+                self.bookmark = Bookmark { list, item: self.len, position };
             }
             write(item, self);
         }

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::executor::predecessor::Predecessor;
 use crate::executor::round::{ExecutorName, RoundWrite};
 use crate::knobs::Knob;
-use crate::machine::links::Link;
+use crate::machine::rounds::links::Link;
 use crate::operation::typed::{Command, Reply};
 use crate::operation::{OpResult, WriteId};
 use crate::output::Output;

@@ -19,7 +19,7 @@ use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
 use crate::executor::{FinishedRound, Outcome, Round, Turns};
 use crate::knobs::Knob;
 use crate::limits::REQUESTS_PENDING_MAX;
-use crate::machine::links::ROUNDS_KEPT;
+use crate::machine::rounds::links::ROUNDS_KEPT;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, ReadOp, Reply, Write};

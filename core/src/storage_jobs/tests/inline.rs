@@ -11,10 +11,10 @@ use crate::types::Version;
 
 /// A store that counts its reads.
 #[derive(Default)]
-struct DiskStore {
-    data: MemoryStore,
-    reads: Cell<usize>,
-    is_full: bool,
+pub(super) struct DiskStore {
+    pub data: MemoryStore,
+    pub reads: Cell<usize>,
+    pub is_full: bool,
 }
 
 impl Read for DiskStore {

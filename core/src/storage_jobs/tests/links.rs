@@ -2,8 +2,8 @@
 
 use super::snapshots::{target, transfer};
 use super::*;
-use crate::machine::links::{Link, OF_PREDECESSOR};
-use crate::machine::receipts::Receipts;
+use crate::machine::rounds::links::{Link, OF_PREDECESSOR};
+use crate::machine::rounds::receipts::Receipts;
 use crate::operation::{BatchOp, Condition, Reply};
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;

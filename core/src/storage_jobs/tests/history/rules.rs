@@ -176,6 +176,23 @@ fn each_version_of_a_busy_key_is_found_through_its_chain() {
 }
 
 #[test]
+fn two_puts_in_each_version_make_no_endless_chain() {
+    let mut replica = Replica { format: crate::wire::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
+    replica.write(set("k", "3")).unwrap();
+    for version in 4..200 {
+        let put = |value: String| BatchOp::Put { key: key("k"), value: value.into(), ttl_ms: None };
+        replica.write(Write::Batch { ops: vec![put("replaced".into()), put(version.to_string())] }).unwrap();
+    }
+    for version in 3..200 {
+        assert_eq!(replica.value_at(Version(version), "k"), version.to_string());
+    }
+    let store = super::super::inline::DiskStore { data: replica.worker.store().clone(), ..Default::default() };
+    let (catalog, at) = (replica.machine().catalog(), Moment::Version(Version(3)));
+    catalog.get_at(&store, &name("h"), (&[key("k")], None), at, 0).unwrap();
+    assert!(store.reads.get() < 20, "{} reads", store.reads.get());
+}
+
+#[test]
 fn a_restore_converts_times_as_the_leader_says() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(set("a", "1")).unwrap();
@@ -183,7 +200,7 @@ fn a_restore_converts_times_as_the_leader_says() {
     let mut other = Replica::plain();
     other.write(Write::SkipVersions { last: Version(1_000) }).unwrap();
     for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
-        let steps = crate::machine::steps_with_walls_ahead(steps, 500);
+        let steps = crate::machine::steps_with_walls_ahead(steps, replica.machine().clock().stamp.walls_ahead_ms + 500);
         other.write(extended(ExtendedWrite::Replay { part, steps, is_copy: false })).unwrap();
     }
     assert_eq!(other.info().first_ms, replica.info().first_ms - 500);

@@ -12,8 +12,8 @@ use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::Applier;
 use crate::machine::apply::Answer;
-use crate::machine::links::Link;
 use crate::machine::reply;
+use crate::machine::rounds::links::Link;
 use crate::machine::sessions::Lookup;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::{Command, Reply};
@@ -56,7 +56,7 @@ impl Receipts {
         of_list + self.link.map_or(0, |_| LINK_BYTES)
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(in crate::machine) fn encode(&self, out: &mut Vec<u8>) {
         if let Some(Link { number, predecessor }) = self.link {
             out.put_u8(LINK);
             out.put_u64_le(number);
@@ -76,7 +76,10 @@ impl Receipts {
     }
 
     /// Returns the receipts in front of a command, and the bytes of that command.
-    pub(super) fn split_off(mut bytes: Bytes, may_have_link: bool) -> Result<(Receipts, Bytes), DecodeError> {
+    pub(in crate::machine) fn split_off(
+        mut bytes: Bytes,
+        may_have_link: bool,
+    ) -> Result<(Receipts, Bytes), DecodeError> {
         let mut receipts = Receipts::default();
         if may_have_link && bytes.first() == Some(&LINK) {
             let mut input = Cursor::new(bytes.slice(1..));
@@ -109,7 +112,7 @@ pub(crate) fn take_id(input: &mut Cursor) -> Result<WriteId, DecodeError> {
 impl Applier<'_> {
     /// Applies the transaction of a round, and keeps its receipts. If an id is not new, the
     /// transaction fails, and has a result with the position of each such receipt.
-    pub(super) fn apply_round(&mut self, command: &mut Command, receipts: &Receipts) -> Answer {
+    pub(in crate::machine) fn apply_round(&mut self, command: &mut Command, receipts: &Receipts) -> Answer {
         let (entry, Receipts { list: receipts, link }) = (self.applied_entry(), receipts);
         let mut results = Vec::new();
         for (position, Receipt { id, .. }) in receipts.iter().enumerate() {
