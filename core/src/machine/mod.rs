@@ -14,6 +14,7 @@
 //!   `Applier::change`.
 //! - `pending` keeps these changes in bounded memory until they are committed.
 //! - `sessions` applies a write once, however often it is sent.
+//! - `rounds` has what the write of a round needs in addition.
 //! - `blind_writes` recognizes entries that need no read of the store.
 //! - `expiry` removes the keys whose time to live has ended.
 //! - `collections` stores the pages of collections, and removes unused ones.
