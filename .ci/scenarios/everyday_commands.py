@@ -60,14 +60,19 @@ def import_from_redis(target):
         source.copy("k1", "k1", destination_db=2)
         refused = run(f"drey import redis://:wrong@127.0.0.1:{port} --server {target}").stderr
         check("WRONGPASS" in refused and "wrong@" not in refused, "a wrong password is named, and not shown")
-        summary = json.loads(run(f"drey import redis://:p%40ss@127.0.0.1:{port} --server {target}").stdout)
+        command = f"drey import redis://:p%40ss@127.0.0.1:{port} --server {target}"
+        lossy = run(command)
+        check(lossy.returncode == 5 and "``: its name is empty" in lossy.stderr, "a key that is left out fails it")
+        accepted = run(f"{command} --accept-losses")
+        summary = json.loads(accepted.stdout)
+        check(accepted.returncode == 0 and summary["left_out"]["count"] == 1, "unless that is accepted")
+        check(redis.Redis(port=target, db=2).keys() == [b"k1"], "each database is where SELECT finds it")
         check((copy.dbsize(), summary["expiring"]) == (len(strings) + 3, 1), f"all keys are copied: {summary}")
         for read in ("HGETALL hash", "XRANGE stream - +", "XPENDING stream workers", "GET huge"):
             check(copy.execute_command(*read.split()) == source.execute_command(*read.split()), f"{read} is the same")
         check(copy.mget(list(strings)) == list(strings.values()), "they have their exact bytes")
         check(500_000 < copy.pttl("k7") <= 600_000 and copy.pttl("k8") == -1, "and their times to live")
-        skipped = ["become bitmaps: 1", "too long: 1", "HOST/2 copies: 1"]
-        check(all(words in str(summary["notes"]) for words in skipped), "all other keys are counted")
+        check("database 2, for bucket `db2`: 1" in str(summary["notes"]), "the other database is named")
         source.save()
         check("redis://" in run("drey import dump.rdb --dry-run").stderr, "an RDB file is recognized")
 

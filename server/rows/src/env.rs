@@ -21,7 +21,7 @@ impl Parser for Env {
         }
         let (key, mut spaces) = (name(text)?, Vec::new());
         let value = match text.take(&mut spaces, is_space)? {
-            Some(quote @ (b'"' | b'\'')) => quoted_value(text, quote, notes)?,
+            Some(quote @ (b'"' | b'\'' | b'`')) => quoted_value(text, quote, notes)?,
             _ => plain_value(text, spaces)?,
         };
         if value.windows(2).any(|pair| pair[0] == b'$' && matches!(pair[1], b'{' | b'A'..=b'Z')) {
@@ -70,7 +70,8 @@ fn is_windows_path(value: &[u8]) -> bool {
     }
 }
 
-/// Reads a value that may have several lines. Only double quotes have escapes.
+/// Reads a value that may have several lines. Only double quotes have escapes. Backticks are quotes, as
+/// for Node.js.
 fn quoted_value(text: &mut Text, quote: u8, notes: &mut Notes) -> Result<Vec<u8>, Error> {
     const AS_WRITTEN: &str = "put the value in single quotes, which keep it as it is written";
     /// What follows a closing quote where a shell writes an apostrophe.

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use drey_core::Error;
 use drey_core::internal::{Command, Operation, Reply};
+use drey_core::name::BucketName;
+use drey_core::printable::printable;
 use drey_core::system::{Grant, Identity, Members, SystemWrite};
 use drey_io::runtime;
 use drey_tls::{generate_token, hash_token};
@@ -40,6 +42,7 @@ impl<B: Backend> Administration<'_, B> {
     /// are in reach accept it by then.
     pub async fn create_identity(&self, new: NewIdentity) -> Result<Option<String>, Error> {
         let NewIdentity { name, grants, is_admin, by_certificate, ttl_ms } = new;
+        grants.iter().try_for_each(check_can_match)?;
         let token = if by_certificate { None } else { Some(generate_token().map_err(no_token)?) };
         let created_ms = runtime::now().wall_ms;
         let action = format!("create identity {name}");
@@ -98,6 +101,19 @@ impl<B: Backend> Administration<'_, B> {
         }))
         .await;
     }
+}
+
+/// Users of etcd and Redis are used to grants for prefixes of keys. Such a grant would allow nothing.
+fn check_can_match(grant: &Grant) -> Result<(), Error> {
+    let name = grant.buckets.strip_suffix('*').unwrap_or(&grant.buckets);
+    if !grant.buckets.is_empty() && BucketName::new(name.to_owned()).is_ok() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the grant {:?} matches no bucket: a grant is for whole buckets, such as app:write or app-*:read, and not \
+         for a prefix of keys",
+        printable(&grant.to_string(), 200)
+    )))
 }
 
 fn no_token(error: impl std::fmt::Display) -> Error {

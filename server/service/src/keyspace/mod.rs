@@ -53,11 +53,15 @@ pub struct Description {
 /// wildcard, unless they also name the default.
 pub fn own_name(call: &Call) -> Result<BucketName, Error> {
     let identity = call.caller().identity(&call.backend().access());
-    let granted = || identity.iter().flat_map(|identity| &identity.grants).map(|grant| &grant.buckets);
-    match granted().find(|name| !name.ends_with('*')) {
-        Some(name) if granted().all(|name| name != DEFAULT_NAME) => BucketName::new(name.clone()),
-        _ => BucketName::new(DEFAULT_NAME),
-    }
+    BucketName::new(name_for(identity.as_ref().map_or(&[], |identity| &identity.grants)).to_owned())
+}
+
+/// Returns the [own keyspace](own_name) of an identity with these grants.
+#[doc(hidden)]
+pub fn name_for(grants: &[drey_core::system::Grant]) -> &str {
+    let granted = || grants.iter().map(|grant| grant.buckets.as_str());
+    let first = granted().find(|name| !name.ends_with('*'));
+    first.filter(|_| granted().all(|name| name != DEFAULT_NAME)).unwrap_or(DEFAULT_NAME)
 }
 
 fn outcome(reply: Reply) -> Result<(Header, Outcome), Error> {

@@ -18,7 +18,7 @@ const UNRECOGNIZED: &str = "If drey does not recognize the file";
 /// Arguments of `drey import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The bucket [default: default, or etcd for etcd://]
+    /// The bucket [default: default; etcd for etcd://; for redis://, that of each database]
     pub(super) bucket: Option<String>,
     /// File to read; - means stdin, redis://HOST a running Redis or Valkey, and etcd://HOST an etcd
     pub(super) file: PathBuf,
@@ -40,6 +40,9 @@ pub struct ImportArgs {
     /// File with the private key of --source-cert
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
+    /// Succeed although keys of Redis are left out, such as those of modules
+    #[arg(long)]
+    pub(super) accept_losses: bool,
     /// Switch as soon as the copy has caught up, instead of following etcd until Ctrl-C
     #[arg(long, help_heading = FROM_ETCD)]
     pub(super) once: bool,

@@ -3,8 +3,10 @@
 
 mod args;
 mod batches;
+mod databases;
 mod etcd;
 mod file;
+mod losses;
 mod redis;
 mod redis_collection;
 mod redis_url;
@@ -22,6 +24,7 @@ use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
 pub(crate) use args::ImportArgs;
 use batches::Batches;
+use losses::Losses;
 use redis_url::RedisUrl;
 
 /// The limits of one batch: the number of rows, and the approximate number of bytes. The largest row
@@ -64,14 +67,15 @@ struct Counted<'a> {
 }
 
 #[derive(Serialize)]
-struct Summary<'a> {
-    bucket: &'a str,
+struct Summary {
+    bucket: String,
     rows: u64,
     /// The number of rows that expire.
     expiring: u64,
     recognized: String,
     notes: Vec<String>,
     dry_run: bool,
+    left_out: Losses,
 }
 
 pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
@@ -83,8 +87,7 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
     }
     let (bucket, started) = (args.bucket.as_deref().unwrap_or(implied_bucket()), Instant::now());
     let summary = if let Some(url) = RedisUrl::parse(&args)? {
-        let mut source = redis::Redis::connect(url, &args, context.client.timeout())?;
-        if args.dry_run { check(bucket, &mut source)? } else { copy(context, bucket, &mut source, 0).await? }
+        databases::import(context, &args, url).await?
     } else {
         let input = file::Input::open(&args, bucket, context.connection_options.clone())?;
         if args.dry_run {
@@ -102,11 +105,12 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
             summary
         }
     };
-    print(context, &summary, started.elapsed())
+    print(context, &summary, started.elapsed())?;
+    if args.accept_losses { Ok(()) } else { summary.left_out.check() }
 }
 
 /// Reads all rows, and writes none.
-fn check<'a>(bucket: &'a str, source: &mut dyn Source) -> Result<Summary<'a>, Failure> {
+fn check(bucket: &str, source: &mut dyn Source) -> Result<Summary, Failure> {
     let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
     let (progress, mut batch) = (rows.progress("rows checked"), Vec::new());
     while rows.fill(&mut batch)? {
@@ -117,12 +121,7 @@ fn check<'a>(bucket: &'a str, source: &mut dyn Source) -> Result<Summary<'a>, Fa
 }
 
 /// Writes all rows after the first `rows_done`.
-async fn copy<'a>(
-    context: &Context,
-    bucket: &'a str,
-    source: &mut dyn Source,
-    rows_done: u64,
-) -> Result<Summary<'a>, Failure> {
+async fn copy(context: &Context, bucket: &str, source: &mut dyn Source, rows_done: u64) -> Result<Summary, Failure> {
     let all_expire = has_default_ttl(context, bucket).await?;
     let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
     while rows.rows < rows_done && rows.next()?.is_some() {}
@@ -212,9 +211,10 @@ impl Counted<'_> {
         progress.set(rows);
     }
 
-    fn summary<'a>(&self, bucket: &'a str) -> Summary<'a> {
+    fn summary(&self, bucket: &str) -> Summary {
         let (recognized, notes) = self.source.describe();
-        Summary { bucket, rows: self.keys, expiring: self.expiring, recognized, notes: notes.lines(), dry_run: false }
+        let (bucket, notes, left_out) = (bucket.to_owned(), notes.lines(), Losses::default());
+        Summary { bucket, rows: self.keys, expiring: self.expiring, recognized, notes, dry_run: false, left_out }
     }
 }
 
@@ -234,5 +234,6 @@ fn print(context: &mut Context, summary: &Summary, took: Duration) -> Result<(),
         false => format!("imported {rows} into bucket `{}` in {:.1}s; {expiring}", summary.bucket, took.as_secs_f64()),
     })?;
     output.line(&format!("  read: {}", summary.recognized))?;
-    Ok(summary.notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?)
+    summary.notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?;
+    Ok(summary.left_out.lines().try_for_each(|line| output.line(&format!("  left out: {line}")))?)
 }

@@ -14,6 +14,7 @@ use drey_rows::{Notes, Row};
 use drey_service::collections::{Element, Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
 
+use super::losses::Losses;
 use super::redis_collection::Reading;
 use super::redis_url::{RedisUrl, USAGE};
 use super::{ImportArgs, Source};
@@ -25,7 +26,7 @@ const KEYS_PER_STEP: &str = "500";
 const FETCHED_BYTES_MAX: usize = 4 << 20;
 
 const GONE: &str = "skipped keys that expired or changed their type meanwhile";
-const TOO_LARGE: &str = "skipped keys with a value or an element that is too large";
+const TOO_LARGE: &str = "it has a value or an element that is too large";
 
 pub(super) struct Redis {
     url: RedisUrl,
@@ -40,6 +41,9 @@ pub(super) struct Redis {
     may_expire_fields: bool,
     fetched_at: Instant,
     notes: Notes,
+    pub losses: Losses,
+    /// Those with keys, and the numbers of these. None if the user lacks the permission for `INFO`.
+    pub databases: Option<Vec<(u32, u64)>>,
 }
 
 impl Redis {
@@ -61,29 +65,35 @@ impl Redis {
             may_expire_fields: true,
             fetched_at: Instant::now(),
             notes,
+            losses: Losses::default(),
+            databases: None,
         };
         if !redis.url.login.is_empty() {
             redis.ask([vec!["AUTH".into()], redis.url.login.clone()].concat())?;
         }
-        if redis.url.database != 0 {
-            redis.ask(vec!["SELECT".into(), redis.url.database.to_string().into()])?;
+        if let Some(database @ 1..) = redis.url.database {
+            redis.ask(vec!["SELECT".into(), database.to_string().into()])?;
         }
-        redis.note_other_data()?;
+        redis.read_info()?;
         Ok(redis)
     }
 
-    /// Notes the keys that this import does not see. A user may lack the permission for `INFO`.
-    fn note_other_data(&mut self) -> Result<(), Failure> {
+    /// Finds the databases. Refuses a replica that may lack the latest writes.
+    fn read_info(&mut self) -> Result<(), Failure> {
         let info = self.stream.ask(&["INFO".into()]).map_err(|error| self.lost(&error))?;
         let BulkString(info) = info else { return Ok(()) };
+        let databases = self.databases.insert(Vec::new());
         for line in String::from_utf8_lossy(&info).lines() {
             let database = line.strip_prefix("db").and_then(|line| line.split(',').next()?.split_once(":keys="));
-            if let Some((Ok(number), Ok(keys))) = database.map(|(number, keys)| (number.parse::<u32>(), keys.parse()))
-                && number != self.url.database
-            {
-                self.notes.count(&format!("keys in database {number}, which redis://HOST/{number} copies"), keys);
+            if let Some((Ok(number), Ok(keys))) = database.map(|(number, keys)| (number.parse(), keys.parse())) {
+                databases.push((number, keys));
             } else if line == "cluster_enabled:1" {
                 self.notes.add("this is one node of a Redis Cluster: import from each of its primaries");
+            } else if line == "master_link_status:down" {
+                let what = format!("cannot import from Redis at {}", self.url.address);
+                let why = "it is a replica without a link to its primary, so it may lack the latest writes";
+                let failure = Failure::new(Exit::Refused, what, why, "the address of the primary");
+                return Err(failure.or("REPLICAOF NO ONE there, if the primary is gone"));
             }
         }
         Ok(())
@@ -97,9 +107,10 @@ impl Redis {
         let mut keys = Vec::new();
         for key in found {
             let BulkString(key) = key else { return Err(self.unexpected()) };
-            match Key::new(key) {
-                Ok(key) => keys.push(key.as_bytes().clone()),
-                Err(_) => self.notes.count("skipped keys that are empty or too long", 1),
+            let key = Bytes::from(key);
+            match Key::new(key.clone()) {
+                Ok(_) => keys.push(key),
+                Err(_) => self.losses.add(&key, "its name is empty or too long"),
             }
         }
         self.send_for_each(&keys, ["TYPE", "STRLEN"])?;
@@ -114,7 +125,7 @@ impl Redis {
                 ("string" | "none", _) => self.notes.count(GONE, 1),
                 (name, _) => match name.parse() {
                     Ok(kind) => self.collections.extend(Key::new(key).map(|key| Reading::new(key, kind))),
-                    Err(_) => self.notes.count(&format!("skipped keys of the type {}", printable(name, 32)), 1),
+                    Err(_) => self.losses.add(&key, &format!("it has the type {}", printable(name, 32))),
                 },
             }
         }
@@ -130,7 +141,7 @@ impl Redis {
         self.send_for_each(&keys, ["GET", "PTTL"])?;
         for key in keys {
             match (self.receive()?, self.receive()?) {
-                (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.notes.count(TOO_LARGE, 1),
+                (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.losses.add(&key, TOO_LARGE),
                 (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => self.push(key, value.into(), ttl_ms, None),
                 _ => self.notes.count(GONE, 1),
             }
@@ -149,16 +160,15 @@ impl Redis {
         }
         let parts = elements.map(|elements| reading.parts(elements));
         self.fetched_at = Instant::now();
-        let why = match (parts, ttl) {
-            (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => TOO_LARGE,
+        match (parts, ttl) {
+            (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => self.losses.add(&key, TOO_LARGE),
             (Some(parts), Integer(ttl_ms @ (-1 | 1..))) => {
                 parts.into_iter().for_each(|part| self.push(key.clone(), Bytes::new(), ttl_ms, Some(part)));
                 self.collections.push(reading);
                 return Ok(());
             }
-            _ => GONE,
-        };
-        self.notes.count(why, 1);
+            _ => self.notes.count(GONE, 1),
+        }
         reading.abandon().into_iter().for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
         Ok(())
     }
@@ -180,7 +190,7 @@ impl Redis {
                 }
             }
             OwnedFrame::Error(error) if error.starts_with("ERR unknown command") => self.may_expire_fields = false,
-            _ => self.notes.count("parts of hashes without the times to live of their fields, as HPTTL has failed", 1),
+            _ => self.losses.add(key, "its fields lack their times to live, because HPTTL has failed"),
         }
         Ok(())
     }
@@ -213,7 +223,7 @@ impl Redis {
                     Some("NOAUTH" | "WRONGPASS") => {
                         "drey import redis://USER:PASSWORD@HOST, or the password in REDISCLI_AUTH"
                     }
-                    Some("NOPERM") => "a user of Redis that may read all keys: ~* +@read",
+                    Some("NOPERM") => "a user of Redis that may read all keys: ~* +@read +select +info",
                     Some("LOADING" | "BUSY") => "the same command, when Redis is ready",
                     Some("MOVED" | "ASK") => "the address of a primary, while no slots of its cluster move",
                     _ => USAGE,
@@ -258,6 +268,7 @@ impl Source for Redis {
     }
 
     fn describe(&self) -> (String, &Notes) {
-        (format!("the keys of Redis at {}, database {}", self.url.address, self.url.database), &self.notes)
+        let database = self.url.database.unwrap_or_default();
+        (format!("the keys of Redis at {}, database {database}", self.url.address), &self.notes)
     }
 }

@@ -9,12 +9,13 @@ use crate::Failure;
 
 pub(super) const USAGE: &str = "drey import [BUCKET] redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]";
 
+#[derive(Clone)]
 pub(super) struct RedisUrl {
     pub address: String,
     pub has_tls: bool,
     /// The arguments of `AUTH`, if there are any.
     pub login: Vec<Bytes>,
-    pub database: u32,
+    pub database: Option<u32>,
 }
 
 impl RedisUrl {
@@ -40,7 +41,7 @@ impl RedisUrl {
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (host, database) = rest.split_once(['/', '?']).unwrap_or((rest, ""));
         let database = database.trim_start_matches('?').trim_start_matches("db=");
-        let database = if database.is_empty() { Ok(0) } else { database.parse() };
+        let database = (!database.is_empty()).then(|| database.parse()).transpose();
         let database = database.map_err(|_| invalid("only the number of a database may follow the host"))?;
         let (host, port) = host.rsplit_once(':').filter(|_| !host.ends_with(']')).unwrap_or((host, "6379"));
         let port: u16 = port.parse().map_err(|_| invalid("its port is not a number"))?;

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use drey_client::Bucket;
 use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
 use drey_etcd_api::{
-    EmptyRequest, KeyValue, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, RangeRequest, WatchResponse,
+    EmptyRequest, KeyValue, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse,
 };
 use futures_util::future::try_join_all;
 use tonic::{Code, Status};
 
-use super::source::{ALL, Source};
+use super::source::{ALL, Source, is_about_token};
 use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX};
 use crate::output::progress::Progress;
 
@@ -26,6 +27,10 @@ pub(super) enum Stopped {
     Drey(drey_client::Error),
     /// etcd no longer has the revisions that come next.
     Compacted,
+    /// The copy is not what etcd has at the same revision. This names a difference.
+    Differs(String),
+    /// A key was written after the switch was requested.
+    StillWritten,
 }
 
 impl From<Status> for Stopped {
@@ -42,6 +47,8 @@ pub(super) struct Copy<'a> {
     pub cluster: u64,
     /// The leases that were copied.
     pub leases: BTreeSet<u64>,
+    /// The revision of a first state that is being copied, and its next key.
+    pub unfinished: Option<(i64, Bytes)>,
 }
 
 /// The changes that were received, and are not copied yet.
@@ -49,6 +56,8 @@ pub(super) struct Copy<'a> {
 pub(super) struct Received {
     changes: Vec<Key>,
     bytes: usize,
+    /// The revision of the last put.
+    pub last_put: i64,
 }
 
 fn key(found: KeyValue) -> Key {
@@ -61,13 +70,19 @@ impl Received {
     pub(super) fn add(&mut self, response: Option<WatchResponse>) -> Result<(), Stopped> {
         let response = response.ok_or_else(|| Status::unavailable("it has ended the watch"))?;
         if response.canceled {
-            let is_compacted = response.compact_revision > 0;
-            return Err(if is_compacted { Stopped::Compacted } else { Status::aborted(response.cancel_reason).into() });
+            return Err(match response.cancel_reason {
+                _ if response.compact_revision > 0 => Stopped::Compacted,
+                reason if is_about_token(&reason) => Status::unauthenticated(reason).into(),
+                reason => Status::aborted(reason).into(),
+            });
         }
         for mut change in response.events.into_iter().filter_map(|event| event.kv).map(key) {
             if let Some(before) = self.changes.last_mut() {
                 before.is_last = before.version != change.version;
                 change.ordinal = if before.is_last { 0 } else { before.ordinal + 1 };
+            }
+            if change.puts > 0 {
+                self.last_put = change.version.cast_signed();
             }
             self.bytes += change.key.len() + change.value.len();
             self.changes.push(change);
@@ -87,7 +102,8 @@ impl Received {
     /// Takes the changes of which it is known whether they end their revision.
     fn take(&mut self) -> Vec<Key> {
         let open = self.changes.pop_if(|last| !last.is_last);
-        std::mem::replace(self, Received { changes: open.into_iter().collect(), bytes: 0 }).changes
+        self.bytes = 0;
+        std::mem::replace(&mut self.changes, open.into_iter().collect())
     }
 }
 
@@ -113,24 +129,20 @@ impl Copy<'_> {
         Ok(readable)
     }
 
-    /// Begins the import with the keys at a revision.
+    /// Begins the import with the keys at a revision, or continues with those that it lacks.
     pub(super) async fn first_state(&mut self, revision: i64) -> Result<(), Stopped> {
         let at = ImportRequest { version: revision.cast_unsigned(), ..ImportRequest::default() };
         self.step(Step::Begin, at.clone()).await?;
-        self.leases.clear();
-        let (progress, mut count, mut next) = (Progress::new(true, None, "keys", 0), 0, Some(ALL));
-        while let Some(start) = next {
-            let request = RangeRequest {
-                key: start,
-                range_end: ALL,
-                limit: BATCH_ROWS_MAX as i64,
-                revision,
-                ..Default::default()
-            };
-            let page = self.source.range(request).await?;
-            next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
-            count += page.kvs.len() as u64;
-            self.send(Step::Keys, &at, page.kvs.into_iter().map(key).collect()).await?;
+        if self.unfinished.as_ref().is_none_or(|(begun, _)| *begun != revision) {
+            self.leases.clear();
+            self.unfinished = Some((revision, ALL));
+        }
+        let (progress, mut count) = (Progress::new(true, None, "keys", 0), 0);
+        while let Some((_, start)) = self.unfinished.clone() {
+            let (keys, next) = self.source.page(revision, start).await?;
+            count += keys.len() as u64;
+            self.send(Step::Keys, &at, keys.into_iter().map(key).collect()).await?;
+            self.unfinished = next.map(|next| (revision, next));
             progress.set(count);
         }
         self.step(Step::LastKeys, at).await.map(drop)

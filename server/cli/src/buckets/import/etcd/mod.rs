@@ -2,16 +2,18 @@
 //!
 //! The keyspace knows how far the import is, so the same command continues after any interruption.
 
+mod compare;
 mod copy;
+mod quiet;
 mod source;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
 use drey_client::proto::ImportRequest;
 use drey_client::proto::import_request::Step;
-use drey_service::keyspace::DEFAULT_NAME;
+use drey_service::keyspace::{DEFAULT_NAME, name_for};
 use futures_lite::future;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -20,9 +22,10 @@ use tonic::Status;
 
 use super::{ImportArgs, TIMEOUT_MIN};
 use crate::child::Signals;
-use crate::output::printable;
+use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 use copy::{Copy, Received, Stopped};
+use quiet::Quiet;
 use source::{Source, USAGE, is_temporary};
 
 /// How often the import asks for etcd's revision, and after how many of these questions for its leases.
@@ -43,6 +46,9 @@ struct Import<'a> {
     failures: u32,
     /// The revision of a switch whose reply may be lost.
     switching_at: Option<i64>,
+    /// Whether this process has made the copy, or has compared all of it with etcd.
+    knows_source: bool,
+    quiet: Quiet,
 }
 
 /// Returns the rest of a URL of etcd, and whether its scheme asks for TLS.
@@ -66,9 +72,17 @@ pub(super) async fn import(
     }
     let (source, bucket) = (Source::new(url, has_tls, args)?, args.bucket.as_deref().unwrap_or(DEFAULT_NAME));
     let target = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN)).bucket(bucket);
-    let copy = Copy { source: &source, target, cluster: 0, leases: BTreeSet::new() };
-    let mut import =
-        Import { copy, once: args.once, signals: None, is_overtaken: false, failures: 0, switching_at: None };
+    let copy = Copy { source: &source, target, cluster: 0, leases: BTreeSet::new(), unfinished: None };
+    let mut import = Import {
+        copy,
+        once: args.once,
+        signals: None,
+        is_overtaken: false,
+        failures: 0,
+        switching_at: None,
+        knows_source: false,
+        quiet: Quiet::default(),
+    };
     let switched = if args.finish { import.finish_alone().await } else { import.run().await };
     let revision = switched.map_err(|stopped| import.explain(context, stopped))?.ok_or_else(|| match args.finish {
         true => {
@@ -86,10 +100,29 @@ pub(super) async fn import(
             latest.revision
         ));
     }
-    Ok(match context.output.is_json() {
-        true => context.output.json(&json!({ "bucket": bucket, "revision": revision })),
-        false => context.output.line(&format!("switched at revision {revision}: bucket `{bucket}` takes writes now")),
-    }?)
+    let elsewhere = identities_elsewhere(context, bucket).await;
+    let output = &mut context.output;
+    if output.is_json() {
+        return Ok(output.json(&json!({ "bucket": bucket, "revision": revision, "identities_elsewhere": elsewhere }))?);
+    }
+    output.line(&format!("switched at revision {revision}: bucket `{bucket}` takes writes now"))?;
+    for (identity, keyspace) in &elsewhere {
+        output.line(&format!("  note: `{identity}` uses the keyspace `{keyspace}`, and will not see these keys"))?;
+    }
+    if bucket != DEFAULT_NAME {
+        output.line(&format!("  note: a program finds these keys if its token's first grant is `{bucket}:write`"))?;
+    }
+    Ok(())
+}
+
+/// Returns the identities with grants whose own keyspace is another one. Only an administrator sees them.
+async fn identities_elsewhere(context: &Context, bucket: &str) -> BTreeMap<String, String> {
+    let tokens = context.client.list_tokens().await.unwrap_or_default();
+    let keyspaces = tokens.iter().filter(|token| !token.grants.is_empty()).map(|token| {
+        let grants: Vec<_> = token.grants.iter().filter_map(|grant| grant.parse().ok()).collect();
+        (printable(token.name.as_bytes()), printable(name_for(&grants).as_bytes()))
+    });
+    keyspaces.filter(|(_, keyspace)| keyspace != bucket).collect()
 }
 
 fn say(line: &str) {
@@ -106,17 +139,19 @@ impl Import<'_> {
     async fn run(&mut self) -> Result<Option<i64>, Stopped> {
         self.copy.cluster = self.copy.source.connect().await?.cluster_id;
         loop {
+            let before = self.copy.unfinished.clone();
             let stopped = match self.attempt().await {
                 Ok(revision) => return Ok(revision),
                 Err(stopped) => stopped,
             };
-            self.failures += 1;
+            let has_advanced = self.copy.unfinished.is_some() && self.copy.unfinished != before && !self.is_overtaken;
+            self.failures = if has_advanced { 1 } else { self.failures + 1 };
             let patience = if self.signal().is_some() { FAILURES_AT_SWITCH_MAX } else { FAILURES_MAX };
             match &stopped {
                 _ if self.failures > patience => return Err(stopped),
                 Stopped::Compacted => {
                     say("etcd has compacted revisions that were not copied yet: copying its current keys again");
-                    self.is_overtaken = true;
+                    (self.is_overtaken, self.copy.unfinished) = (true, None);
                 }
                 Stopped::Etcd(status) if is_temporary(status) => say(&format!("waiting for etcd: {}", reason(status))),
                 Stopped::Drey(error) if Exit::from(error.code) == Exit::Unavailable => {
@@ -141,28 +176,39 @@ impl Import<'_> {
         if let Some(copied) = copied.filter(|_| !self.is_overtaken) {
             // A watch from exactly the compacted revision can lack its deletes.
             self.copy.source.header_at(copied).await?;
+            // Between the parts of a revision, the copy cannot be read. The switch compares all of it.
+            if state.version == copied.cast_unsigned() {
+                self.copy.compare(copied, if self.knows_source { 1 } else { usize::MAX }).await?;
+                self.knows_source = true;
+            }
             self.copy.adopt_leases().await?;
             return self.follow(copied).await;
         }
-        let oldest =
-            if self.is_overtaken { current.revision } else { self.copy.oldest_revision(current.revision).await? };
+        self.copy.unfinished.take_if(|(revision, _)| revision.cast_unsigned() != state.version);
+        let oldest = match &self.copy.unfinished {
+            Some((revision, _)) => *revision,
+            None if self.is_overtaken => current.revision,
+            None => self.copy.oldest_revision(current.revision).await?,
+        };
         let first = oldest.max(state.version.cast_signed());
         self.copy.first_state(first).await?;
-        self.is_overtaken = false;
+        (self.is_overtaken, self.knows_source) = (false, true);
         self.follow(first).await
     }
 
     async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Stopped> {
         let (mut watch, mut received) = (self.copy.source.watch(copied + 1).await?, Received::default());
         let (mut reported, mut checks) = (None, 0);
+        self.quiet.see_put(0, Instant::now());
         loop {
             let switches = match self.signal() {
                 None => self.once && reported.is_some(),
                 Some(SIGINT | SIGTERM) => true,
                 Some(_) => return Ok(None),
             };
-            let next_check = Instant::now() + if switches || reported.is_none() { Duration::ZERO } else { CHECK_EVERY };
             let goal = self.copy.source.header_at(0).await?.revision;
+            let switches = switches && (self.once || self.quiet.allows_switch(goal, Instant::now())?);
+            let next_check = Instant::now() + if switches || reported.is_none() { Duration::ZERO } else { CHECK_EVERY };
             while copied < goal || Instant::now() < next_check {
                 let deadline = if copied < goal { Instant::now() + TIMEOUT_MIN } else { next_check };
                 match timeout_at(deadline, watch.message()).await {
@@ -176,8 +222,10 @@ impl Import<'_> {
                     received.add(response?)?;
                 }
                 copied = self.copy.changes(&mut received).await?.unwrap_or(copied);
+                self.quiet.see_put(received.last_put, Instant::now());
             }
-            if switches && received.is_empty() {
+            if switches && received.is_empty() && (self.once || self.quiet.allows_switch(goal, Instant::now())?) {
+                self.copy.compare(copied, usize::MAX).await?;
                 self.copy.update_leases(true).await?;
                 self.switching_at = Some(copied);
                 return self.copy.step(Step::End, ImportRequest::default()).await.map(|_| Some(copied));
@@ -232,6 +280,18 @@ impl Import<'_> {
                 what,
                 "it compacts faster than it is copied",
                 "a longer interval of compactions",
+            ),
+            Stopped::Differs(how) => {
+                let why = format!("it is not the etcd that was copied: {how}");
+                let next = format!("drop {}", shell_word(self.copy.target.name().as_bytes(), "BUCKET"));
+                Failure::new(Exit::Refused, what, why, format!("{}, to copy this etcd instead", context.suggest(&next)))
+                    .or("the same command with --finish, to switch with what is copied")
+            }
+            Stopped::StillWritten => Failure::new(
+                Exit::Unavailable,
+                "the import has not switched",
+                "a program still writes to etcd",
+                "the same command, which continues; stop all writers before its signal",
             ),
             Stopped::Etcd(status) if is_temporary(&status) => Failure::new(
                 Exit::Unavailable,

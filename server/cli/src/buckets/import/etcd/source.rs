@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_etcd_api::{
-    AuthenticateRequest, AuthenticateResponse, Header, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    AuthenticateRequest, AuthenticateResponse, Header, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse,
 };
 use futures_lite::{StreamExt, stream};
+use futures_util::TryFutureExt;
 use percent_encoding::percent_decode_str;
 use prost::Message;
 use tokio::time::timeout;
@@ -21,7 +22,7 @@ use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::Failure;
-use crate::buckets::import::ImportArgs;
+use crate::buckets::import::{BATCH_ROWS_MAX, ImportArgs};
 
 pub(super) const USAGE: &str = "drey import [BUCKET] etcd://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]]";
 
@@ -47,6 +48,13 @@ pub(super) fn is_temporary(status: &Status) -> bool {
         status.code(),
         Cancelled | DeadlineExceeded | Internal | ResourceExhausted | Unauthenticated | Unavailable | Unknown
     )
+}
+
+/// Returns whether a message of etcd asks for a new login. etcd's own client knows the same three.
+pub(super) fn is_about_token(message: &str) -> bool {
+    ["invalid auth token", "revision of auth store is old", "user name is empty"]
+        .iter()
+        .any(|end| message.ends_with(end))
 }
 
 impl Source {
@@ -89,23 +97,23 @@ impl Source {
         for _ in &self.members {
             if connected.as_ref().is_err_and(is_temporary) {
                 self.current.set((self.current.get() + 1) % self.members.len());
-                connected = self.log_in().await;
+                connected = self.log_in().and_then(|()| self.header_at(0)).await;
             }
         }
         connected
     }
 
-    async fn log_in(&self) -> Result<Header, Status> {
+    async fn log_in(&self) -> Result<(), Status> {
         self.token.take();
         if let Some(login) = self.login.clone() {
-            match self.call("/etcdserverpb.Auth/Authenticate", login).await {
+            match self.call_once("/etcdserverpb.Auth/Authenticate", login).await {
                 Ok(AuthenticateResponse { token, .. }) => drop(self.token.replace(token.parse().ok())),
                 // Its authentication is not enabled.
                 Err(status) if status.code() == Code::FailedPrecondition => {}
                 Err(status) => return Err(status),
             }
         }
-        self.header_at(0).await
+        Ok(())
     }
 
     /// Returns the current header. Fails if this revision cannot be read.
@@ -113,19 +121,44 @@ impl Source {
         Ok(self.range(RangeRequest { key: ALL, revision, ..RangeRequest::default() }).await?.header.unwrap_or_default())
     }
 
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+    /// Returns the keys of a revision from one on, as far as they fit into a page.
+    pub(super) async fn page(&self, revision: i64, start: Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), Status> {
+        let request =
+            RangeRequest { key: start, range_end: ALL, limit: BATCH_ROWS_MAX as i64, revision, ..Default::default() };
+        let page = self.range(request).await?;
+        let next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+        Ok((page.kvs, next))
+    }
+
+    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.call("/etcdserverpb.KV/Range", request).await
     }
 
-    /// Watches all keys.
+    /// Watches all keys, without fragments: for those, etcd takes the square of the number of events.
     pub(super) async fn watch(&self, start_revision: i64) -> Result<Streaming<WatchResponse>, Status> {
-        let create =
-            WatchCreateRequest { key: ALL, range_end: ALL, start_revision, fragment: true, ..Default::default() };
+        let create = WatchCreateRequest { key: ALL, range_end: ALL, start_revision, ..Default::default() };
         let create = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         self.send("/etcdserverpb.Watch/Watch", stream::once(create).chain(stream::pending()).boxed()).await
     }
 
+    /// Makes a call. If the token has ended, it logs in and repeats the call.
     pub(super) async fn call<A: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        request: impl Message + Clone + 'static,
+    ) -> Result<A, Status> {
+        match self.call_once(path, request.clone()).await {
+            Err(status) if self.login.is_some() && is_about_token(status.message()) => self.log_in().await?,
+            answer => return answer,
+        }
+        // Calls beside this one may be logging in, too.
+        let answer = self.call_once(path, request).await;
+        answer.map_err(|status| {
+            if is_about_token(status.message()) { Status::unauthenticated(status.message()) } else { status }
+        })
+    }
+
+    async fn call_once<A: Message + Default + 'static>(
         &self,
         path: &'static str,
         request: impl Message + 'static,

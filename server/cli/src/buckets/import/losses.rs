@@ -1,0 +1,44 @@
+//! The keys of a source that do not arrive whole.
+
+use crate::output::printable;
+use crate::{Exit, Failure};
+
+/// Further keys are only counted.
+const NAMED_MAX: usize = 100;
+const SHOWN_KEY_BYTES_MAX: usize = 200;
+
+#[derive(Default, serde::Serialize)]
+pub(super) struct Losses {
+    count: u64,
+    /// Each names a key and the reason.
+    keys: Vec<String>,
+}
+
+impl Losses {
+    pub(super) fn add(&mut self, key: &[u8], why: &str) {
+        let line = format!("`{}`: {why}", printable(&key[..key.len().min(SHOWN_KEY_BYTES_MAX)]));
+        // The parts of a large collection come one after the other.
+        if self.keys.last() != Some(&line) {
+            self.extend(Losses { count: 1, keys: vec![line] });
+        }
+    }
+
+    pub(super) fn extend(&mut self, other: Losses) {
+        self.count += other.count;
+        self.keys.extend(other.keys);
+        self.keys.truncate(NAMED_MAX);
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let further = self.count - self.keys.len() as u64;
+        self.keys.iter().cloned().chain((further > 0).then(|| format!("{further} further keys")))
+    }
+
+    /// Fails if there are any.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let Some(first) = self.keys.first() else { return Ok(()) };
+        let why = format!("keys that do not arrive whole: {}; the first is {first}", self.count);
+        let next = "the same command with --accept-losses, if no program needs them";
+        Err(Failure::new(Exit::Refused, "the import is not complete", why, next))
+    }
+}
