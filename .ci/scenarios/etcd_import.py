@@ -177,6 +177,13 @@ class Scene:
         check(refusal, f"drey refuses writes during the import: {refusal}")
         running.kill()
 
+    def refuse_switch(self):
+        running = Import(self, "early-import")
+        running.catch_up()
+        running.process.terminate()
+        status = running.process.wait(WITHIN_S)
+        check(status and "still writes" in running.log.read_text(), "a signal does not switch while etcd is written")
+
     def overtake(self):
         """Compacts revisions that drey lacks. Returns the revision that the next import reaches."""
         self.etcd("DeleteRange", key=b"row/%05d" % (ROWS - 10), range_end=b"row0")
@@ -253,6 +260,7 @@ def script(cleanup, directory):
     scene.fill()
     with scene.load():
         scene.copy()
+        scene.refuse_switch()
         compacted = scene.overtake()
         scene.etcd("Compact", revision=compacted)
         running = scene.follow()

@@ -4,6 +4,7 @@
 //! A wrong "no" costs a handover to the storage thread. A wrong "yes" can make a shard wait for the
 //! disk, so the simulator checks each.
 
+use crate::knobs::Knob;
 use crate::machine::entry::EntryCommands;
 use crate::machine::state::Machine;
 use crate::machine::writes::is_put;
@@ -17,6 +18,8 @@ use crate::store::Read;
 
 /// A transaction takes several times as long as a put, and is decoded once more for this check.
 const TRANSACTIONS_MAX: usize = 8;
+/// Far more operations would be read with a scan.
+const OPERATIONS_MAX: usize = 4;
 const TRANSACTION_ENTRY_BYTES_MAX: usize = 32 << 10;
 
 impl Machine {
@@ -63,7 +66,9 @@ impl Machine {
             TransactionOp::Query(query) => query.read.at.is_none() && has_range(&query.read.range),
             _ => false,
         };
-        !command.id.is_some_and(|id| self.may_be_retry(id))
+        let lengths = [transaction.compare.len(), transaction.success.len(), transaction.failure.len()];
+        lengths.iter().all(|length| *length <= Knob::ScannedKeys.or(OPERATIONS_MAX))
+            && !command.id.is_some_and(|id| self.may_be_retry(id))
             && transaction.compare.iter().all(|it| matches!(it, Comparison::Range { range, .. } if has_range(range)))
             && transaction.success.iter().chain(&transaction.failure).all(has_op)
     }

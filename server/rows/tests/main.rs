@@ -61,6 +61,7 @@ fn each_form_is_recognized_however_it_is_saved() {
         (&format!("{{\"entries\":[{first},{second}],\"next\":\"x\"}}"), "more keys"),
         ("{\n \"a\": \"café\",\n \"b\": 2\n}", "names are the keys"),
         ("# note\nexport a = 'café' # why\n\nb=2 # two", ".env"),
+        ("a=`café`\nb=`2` # two", ".env"),
         (r#"[{"key":"a","flags":0,"value":"Y2Fmw6k="},{"key":"b","flags":0,"value":"Mg=="}]"#, "Consul"),
         (etcd, "lease"),
         ("| key | value |\n|---|:-:|\n| a | café |\n| b | 2 |\n", "lines of dashes"),

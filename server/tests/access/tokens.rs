@@ -78,6 +78,8 @@ fn every_protocol_requires_tokens_and_enforces_their_grants() {
         // ones.
         let refused = anonymous.create_token(token("app", &["*:read"])).await.unwrap_err();
         assert!(refused.code == Code::Refused && refused.message.contains("administrator"), "{refused}");
+        let refused = anonymous.create_token(token("app", &["/registry/*:write"])).await.unwrap_err();
+        assert!(refused.message.contains("matches no bucket"), "{refused}");
         let root = anonymous.create_token(token("root", &[])).await.unwrap().unwrap();
 
         // From now on, every call needs a token, also on open connections.
