@@ -66,10 +66,14 @@ fn push(element: u64, view: &mut Overlay, blocked: &mut Blocked) -> Result<(), S
     let mut real = open(view, queue)?;
     if queue == STREAM {
         // Its readers need not see old entries. A task that adds one may remove another.
+        let len_before = real.len();
         real.add_entry((Id::new(element, 0), vec![value.clone(), value]))?;
         view.save(&key_of(queue), &mut real, "add")?;
+        // An attempt that its client has given up finds its own entry, if the next attempt came first.
+        if real.len() > len_before {
+            blocked.extends(queue);
+        }
         real.remove_ranks(0..real.len() - 1)?;
-        blocked.extends(queue);
         return Ok(view.save(&key_of(queue), &mut real, "trim")?);
     }
     // A list also gets its first element from another key.
