@@ -110,7 +110,7 @@ class Headline(QueueBenchmark, EtcdBenchmark):
         keys = f"--key-count {COLD_KEYS} --value-size 4096"
         with self.running(self.peer("etcd"), 1) as peer, self.running("drey", 1) as drey:
             for system in (peer, drey):
-                self.rate(system, f"fill {keys} --clients 8")
+                self.rate(system, f"fill {keys} --clients 64")
             wait_until_quiet(drey.nodes[0])
             table("a second", peer.name, "drey")
             updates = f"updates {keys} --duration {self.options.seconds}s"
