@@ -198,7 +198,7 @@ impl Import<'_> {
 
     async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Stopped> {
         let (mut watch, mut received) = (self.copy.source.watch(copied + 1).await?, Received::default());
-        let (mut reported, mut checks) = (None, 0);
+        let (mut reported, mut checks, mut is_compared) = (None, 0, false);
         self.quiet.see_put(0, Instant::now());
         loop {
             let switches = match self.signal() {
@@ -225,7 +225,11 @@ impl Import<'_> {
                 self.quiet.see_put(received.last_put, Instant::now());
             }
             if switches && received.is_empty() && (self.once || self.quiet.allows_switch(goal, Instant::now())?) {
-                self.copy.compare(copied, usize::MAX).await?;
+                if !std::mem::replace(&mut is_compared, true) {
+                    self.copy.compare(copied, usize::MAX).await?;
+                    // That takes time, in which etcd may have changed.
+                    continue;
+                }
                 self.copy.update_leases(true).await?;
                 self.switching_at = Some(copied);
                 return self.copy.step(Step::End, ImportRequest::default()).await.map(|_| Some(copied));
