@@ -4,6 +4,9 @@
 use super::EndpointId;
 use crate::Code;
 
+/// A write is not sent again in the last quarter of its time, or in so many milliseconds.
+const LAST_ATTEMPT_MS: u64 = 250;
+
 /// The effect of a call. It decides where the call goes, and when it may be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -78,6 +81,7 @@ pub struct Call {
     pub(super) kind: Kind,
     pub(super) bucket_hash: Option<u64>,
     pub(super) deadline_ms: u64,
+    timeout_ms: u64,
     /// What each attempt gets in addition to the policy's time, because the request is large.
     pub(crate) extra_ms: u64,
     /// The number of attempts that have timed out.
@@ -108,11 +112,12 @@ pub struct Call {
 }
 
 impl Call {
-    pub(super) fn new(kind: Kind, bucket_hash: Option<u64>, deadline_ms: u64) -> Call {
+    pub(super) fn new(kind: Kind, bucket_hash: Option<u64>, now_ms: u64, timeout_ms: u64) -> Call {
         Call {
             kind,
             bucket_hash,
-            deadline_ms,
+            deadline_ms: now_ms.saturating_add(timeout_ms),
+            timeout_ms,
             extra_ms: 0,
             timeouts: 0,
             resume_ms: 0,
@@ -127,6 +132,14 @@ impl Call {
             is_persistent: false,
             refusal: None,
         }
+    }
+
+    /// Returns the time from which on no attempt begins. One without the time for a reply would make the
+    /// outcome of a refused write unknown.
+    pub(super) fn attempts_end_ms(&self) -> u64 {
+        let is_write = matches!(self.kind, Kind::Write | Kind::RepeatableWrite);
+        let is_refused = is_write && self.last.is_some() && !self.maybe_applied;
+        self.deadline_ms - if is_refused { LAST_ATTEMPT_MS.min(self.timeout_ms / 4) } else { 0 }
     }
 
     /// Returns the error with which the call ends. If an attempt may have been applied, this is

@@ -131,13 +131,13 @@ impl Router {
     /// Starts a call that may take `timeout_ms` in total. If the call has a `bucket`, it goes to
     /// the leader of that bucket's group.
     pub fn begin(&self, now_ms: u64, kind: Kind, bucket: Option<&str>, timeout_ms: u64) -> Call {
-        Call::new(kind, bucket.map(bucket_hash), now_ms.saturating_add(timeout_ms))
+        Call::new(kind, bucket.map(bucket_hash), now_ms, timeout_ms)
     }
 
     /// Returns the next step of `call`. After [`Step::Send`], report the outcome to
     /// [`Router::finished`].
     pub fn next(&mut self, now_ms: u64, call: &mut Call) -> Step {
-        if now_ms >= call.deadline_ms {
+        if now_ms >= call.attempts_end_ms() {
             return Step::GiveUp(call.final_code(call.last.unwrap_or(Code::DeadlineExceeded)));
         }
         if call.resume_ms > now_ms {
@@ -247,7 +247,7 @@ impl Router {
         if round_is_over || matches!(code, Code::NoLeader | Code::Overloaded) {
             self.wait(now_ms, call);
         }
-        if call.resume_ms.max(now_ms) >= call.deadline_ms {
+        if call.resume_ms.max(now_ms) >= call.attempts_end_ms() {
             Verdict::Fail(call.final_code(code))
         } else {
             Verdict::Again

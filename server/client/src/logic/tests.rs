@@ -268,6 +268,16 @@ fn an_overloaded_cluster_gets_few_retries() {
 }
 
 #[test]
+fn a_refused_write_is_not_sent_again_without_time_for_the_reply() {
+    for kind in [Kind::Write, Kind::RepeatableWrite] {
+        let mut script = Script::new(kind, &[N1]);
+        assert_eq!(script.attempt(N1, Outcome::Refused { code: Code::NoLeader, named: true }), Verdict::Again);
+        assert!(matches!(script.router.next(9_749, &mut script.call.clone()), Step::Send { timeout_ms: 251, .. }));
+        assert_eq!(script.router.next(9_750, &mut script.call), Step::GiveUp(Code::NoLeader));
+    }
+}
+
+#[test]
 fn deadlines_limit_each_attempt_and_the_whole_call() {
     let mut script = Script::new(Kind::Read, &[N1, N2]);
     let timeout_of = |script: &mut Script| match script.router.next(script.now_ms, &mut script.call) {
