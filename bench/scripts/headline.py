@@ -22,7 +22,7 @@ import relay
 import speed
 import tenants
 from etcd_api import EtcdBenchmark
-from queues import LOADS, SMALL, Client, QueueBenchmark, rate
+from queues import DEPTH, LOADS, SMALL, QueueBenchmark, rate
 from speed import KEYS, ROWS, WARMUP_SECONDS, System, evict, redis_rate, table, wait_until_quiet
 
 COLD_KEYS = 500_000
@@ -123,7 +123,7 @@ class Headline(QueueBenchmark, EtcdBenchmark):
 
         with self.running(self.peer("Valkey"), 1) as peer, self.running("drey", 1) as drey:
             for system in (peer, drey):
-                Client(system).fill(f"LPUSH list {{}}{'x' * 244}", COLD_ELEMENTS)
+                rate(system, f"LPUSH list {'x' * 256}", COLD_ELEMENTS, f"-P {DEPTH}")
             wait_until_quiet(drey.nodes[0])
             table("a second", peer.name, "drey")
             self.compare("RPOP of 256 B, outside the page cache", *(partial(pops, one) for one in (peer, drey)))
