@@ -9,8 +9,8 @@ use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPL
 use crate::machine::applier::Failure;
 use crate::machine::history::Histories;
 use crate::machine::keys::{DataPrefix, Generation};
-use crate::machine::keyspace::KeyCounts;
-use crate::machine::record::{Bucket, ValueHeader, ValueRecord, damaged};
+use crate::machine::keyspace::{KeyCounts, LeaseTimes};
+use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
@@ -186,10 +186,23 @@ impl Catalog {
         key: &Key,
         clock_ms: u64,
     ) -> Result<Option<Entry>, StoreError> {
-        let Some(record) = read_record(reader, &data.key(key.as_bytes()))? else { return Ok(None) };
+        let store_key = data.key(key.as_bytes());
+        let Some(bytes) = reader.get(&store_key)? else { return Ok(None) };
+        let StoredRecord { header, value } = StoredRecord::decode(&store_key, bytes)?;
         let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.hidden_ms(bucket) };
+        if !header.lives_at(expiry_clock_ms) {
+            return Ok(None);
+        }
         // The estimate is from the start of the read, and this state may be a later one.
-        Ok(record.lives_at(expiry_clock_ms).then(|| record.entry(key.as_bytes(), clock_ms.max(self.clock_ms))))
+        let clock_ms = clock_ms.max(self.clock_ms);
+        let mut entry = header.entry(key.as_bytes().clone(), value, clock_ms);
+        if header.lineage.lease != 0
+            && let Some(history) = self.histories.get(bucket)
+        {
+            entry.ttl_ms =
+                Some(LeaseTimes::of(history, self.generation).ttl_ms(reader, header.lineage.lease, clock_ms)?);
+        }
+        Ok(Some(entry))
     }
 }
 

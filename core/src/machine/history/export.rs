@@ -150,7 +150,9 @@ impl Export {
         };
         if steps.is_empty() && matches!(self.next, Phase::Changes(_)) {
             steps.push(Step::End(past.history.version()));
-            next = Phase::CurrentState(PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, Moment::Now));
+            next = Phase::CurrentState(
+                PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, Moment::Now).without_lease_times(),
+            );
         }
         self.next = next;
         Ok((vec![Entry::of_history(steps.to_bytes())], ScanEnd::More))

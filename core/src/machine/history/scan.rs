@@ -4,6 +4,7 @@ use super::state::{Order, Span};
 use crate::error::Error;
 use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::machine::applier::Failure;
+use crate::machine::keyspace::LeaseTimes;
 use crate::machine::{Catalog, ScanEnd};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Moment;
@@ -24,6 +25,8 @@ pub(crate) struct PastScan {
     order: Order,
     /// How many more entries to return.
     wanted: u64,
+    /// Whether a key with a lease has its time to live.
+    shows_leases: bool,
 }
 
 impl PastScan {
@@ -37,7 +40,12 @@ impl PastScan {
         at: Moment,
     ) -> Self {
         let (order, wanted) = (Order { reverse, keys_only }, if limit == 0 { u64::MAX } else { limit });
-        PastScan { bucket: bucket.unshared(), history: None, at, range, order, wanted }
+        PastScan { bucket: bucket.unshared(), history: None, at, range, order, wanted, shows_leases: true }
+    }
+
+    /// Returns the keys as they are stored, for a backup, which has the leases themselves.
+    pub(super) fn without_lease_times(self) -> Self {
+        PastScan { shows_leases: false, ..self }
     }
 
     /// Returns the version that it reads, once it has read a page.
@@ -74,6 +82,14 @@ impl PastScan {
             None => ScanEnd::Exhausted,
         };
         self.wanted -= records.len() as u64;
-        Ok((records.into_iter().map(|(key, record)| record.entry(key, past.clock_ms)).collect(), end))
+        let (times, mut entries) = (LeaseTimes::of(past.history, past.generation), Vec::with_capacity(records.len()));
+        for (key, record) in records {
+            let (lease, mut entry) = (record.header.lineage.lease, record.entry(key, past.clock_ms));
+            if lease != 0 && self.shows_leases {
+                entry.ttl_ms = Some(times.ttl_ms(reader, lease, past.clock_ms)?);
+            }
+            entries.push(entry);
+        }
+        Ok((entries, end))
     }
 }

@@ -15,13 +15,13 @@ use bytes::Bytes;
 use crate::codec::DecodeError;
 use crate::codec::{Codec, codec};
 use crate::knobs::Knob;
-use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
-use crate::machine::history::{Past, visit_records};
-use crate::machine::keys::{DataPrefix, StoreRange, put_number, take_number};
+use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, TTL_MS_MAX};
+use crate::machine::history::{History, Past, visit_records};
+use crate::machine::keys::{DataPrefix, Generation, StoreRange, put_number, take_number};
 use crate::machine::record::damaged;
 use crate::name::after_prefix;
 use crate::operation::keyspace::Lease;
-use crate::store::StoreError;
+use crate::store::{Read, StoreError};
 
 const BY_EXPIRY: u8 = b'e';
 const BY_ID: u8 = b'i';
@@ -38,7 +38,7 @@ pub(super) struct LeaseRecord {
 codec! { struct LeaseRecord { ttl_ms, expiry_ms } }
 
 /// The keys of the records of one keyspace's leases.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct LeaseKeys(pub DataPrefix);
 
 impl LeaseKeys {
@@ -57,12 +57,48 @@ impl LeaseKeys {
         self.key(BY_ID, &[id]).into()
     }
 
+    fn read(&self, reader: &dyn Read, id: u64) -> Result<Option<LeaseRecord>, StoreError> {
+        let key = self.lease(id);
+        reader.get(&key)?.map(|bytes| LeaseRecord::from_bytes(bytes).map_err(|why| damaged(&key, why))).transpose()
+    }
+
     pub(super) fn expiry(&self, expiry_ms: u64, id: u64) -> Bytes {
         self.key(BY_EXPIRY, &[expiry_ms, id]).into()
     }
 
     pub(super) fn member(&self, id: u64, key: &[u8]) -> Bytes {
         [&self.key(KEYS, &[id]), key].concat().into()
+    }
+}
+
+/// Finds out how long the leases of a keyspace still last.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::machine) struct LeaseTimes {
+    keys: LeaseKeys,
+    restarted_ms: Option<u64>,
+    /// No lease expires during an import.
+    is_paused: bool,
+}
+
+impl LeaseTimes {
+    pub(in crate::machine) fn of(history: &History, generation: Generation) -> LeaseTimes {
+        let restarted_ms = history.keyspace.0.and_then(|keyspace| keyspace.restarted_ms.0);
+        LeaseTimes {
+            keys: LeaseKeys(generation.leases(history.id)),
+            restarted_ms,
+            is_paused: history.import().is_some(),
+        }
+    }
+
+    fn left_ms(&self, LeaseRecord { ttl_ms, expiry_ms }: LeaseRecord, clock_ms: u64) -> u64 {
+        let restarted_ms = self.restarted_ms.map(|restarted_ms| restarted_ms.saturating_add(ttl_ms));
+        expiry_ms.max(restarted_ms.unwrap_or_default()).saturating_sub(clock_ms)
+    }
+
+    /// Returns what plain reads show as the time to live of a key with this lease.
+    pub(in crate::machine) fn ttl_ms(&self, reader: &dyn Read, id: u64, clock_ms: u64) -> Result<u64, StoreError> {
+        let record = self.keys.read(reader, id)?.unwrap_or_default();
+        Ok(if self.is_paused { record.ttl_ms } else { self.left_ms(record, clock_ms) }.clamp(1, TTL_MS_MAX))
     }
 }
 
@@ -83,15 +119,12 @@ impl Past<'_> {
     }
 
     pub(super) fn lease_record(&self, id: u64) -> Result<Option<LeaseRecord>, StoreError> {
-        let key = self.lease_keys().lease(id);
-        self.reader.get(&key)?.map(|bytes| LeaseRecord::from_bytes(bytes).map_err(|why| damaged(&key, why))).transpose()
+        self.lease_keys().read(self.reader, id)
     }
 
-    fn describe_lease(&self, id: u64, LeaseRecord { ttl_ms, expiry_ms }: LeaseRecord) -> Lease {
-        let restarted_ms = self.history.keyspace.0.and_then(|keyspace| keyspace.restarted_ms.0);
-        let expiry_ms =
-            restarted_ms.map_or(expiry_ms, |restarted_ms| expiry_ms.max(restarted_ms.saturating_add(ttl_ms)));
-        Lease { id, ttl_ms, left_ms: expiry_ms.saturating_sub(self.clock_ms) }
+    fn describe_lease(&self, id: u64, record: LeaseRecord) -> Lease {
+        let left_ms = LeaseTimes::of(self.history, self.generation).left_ms(record, self.clock_ms);
+        Lease { id, ttl_ms: record.ttl_ms, left_ms }
     }
 
     pub(in crate::machine) fn lease(&self, id: u64) -> Result<Lease, StoreError> {

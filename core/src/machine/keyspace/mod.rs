@@ -18,6 +18,7 @@ mod reads;
 mod writes;
 
 pub(super) use counts::KeyCounts;
+pub(super) use lease_records::LeaseTimes;
 pub(crate) use lease_records::check_lease_record;
 pub(super) use query::Allowance;
 
