@@ -26,7 +26,7 @@ pub use holder::Holder;
 pub use issue::{Ca, Issued, Subject};
 pub use keyring::{Keyring, TlsError};
 pub use secret::{ClusterSecret, SecretError, SecretSource};
-pub use token::{generate_token, hash_token};
+pub use token::{derive_token, generate_token, hash_token, is_generated_token};
 
 /// The maximum size of a file. All public authorities together take less than a tenth of it.
 const FILE_BYTES_MAX: usize = 4 << 20;

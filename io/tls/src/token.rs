@@ -1,5 +1,6 @@
 //! Tokens: random text that identifies a client.
 
+use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest;
@@ -15,6 +16,27 @@ pub fn generate_token() -> Result<String, SecretError> {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).map_err(|_| SecretError::NoRandomness)?;
     Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)))
+}
+
+/// Derives the token that a password stands for. It takes some milliseconds and 19 MiB.
+///
+/// Stored hashes depend on these parameters, which are those that OWASP advises for Argon2id. The name and the
+/// time of creation are the salt.
+#[doc(hidden)]
+pub fn derive_token(password: &[u8], name: &str, created_ms: u64) -> String {
+    let parameters = Params::new(19 << 10, 2, 1, None).expect("they are in range");
+    let (salt, mut bytes) = ([&created_ms.to_le_bytes(), name.as_bytes()].concat(), [0; 32]);
+    let hasher = Argon2::new(Algorithm::Argon2id, Version::V0x13, parameters);
+    hasher.hash_password_into(password, &salt, &mut bytes).expect("the salt has 8 bytes, and the password is bounded");
+    format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+}
+
+/// Returns whether a secret has the form of a generated token.
+#[doc(hidden)]
+pub fn is_generated_token(secret: &[u8]) -> bool {
+    secret
+        .strip_prefix(PREFIX.as_bytes())
+        .is_some_and(|rest| URL_SAFE_NO_PAD.decode(rest).is_ok_and(|it| it.len() == 32))
 }
 
 /// Returns the hash of a token, which the cluster stores. A fast hash is enough, because 256 random

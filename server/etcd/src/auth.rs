@@ -1,4 +1,4 @@
-//! The service `Auth`. A token of drey is the password, and also the token that the client gets for it.
+//! The service `Auth`. A client gets drey's token for its password. That token also serves as a password.
 
 use drey_core::Error;
 use drey_etcd_api::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, EmptyRequest};
@@ -22,7 +22,8 @@ pub(crate) async fn authenticate(keyspace: Keyspace<'_>, request: AuthenticateRe
     if !keyspace.call.permissions()?.has_tokens {
         return Err(AUTH_NOT_ENABLED.into());
     }
-    let token = request.password.trim().to_owned();
+    let token = keyspace.call.token_for(request.name.as_bytes(), request.password.as_bytes()).await?;
+    let token = token.unwrap_or_else(|| request.password.trim().to_owned());
     match keyspace.call.permissions_with(bearer(token.as_bytes()).ok_or(AUTH_FAILED)?) {
         Ok(_) => Ok(AuthenticateResponse { header: local_header(keyspace).await?, token }),
         Err(Error::Unauthenticated(_)) => Err(AUTH_FAILED.into()),

@@ -10,10 +10,10 @@ use drey_service::identities::NewIdentity;
 
 /// `Cluster.CreateToken`.
 pub(crate) async fn create(call: &Call, request: CreateTokenRequest) -> Result<CreateTokenResponse, Error> {
-    let CreateTokenRequest { name, grants, admin, certificate, ttl_ms } = request;
+    let CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password } = request;
     let grants = grants.iter().map(|grant| grant.parse()).collect::<Result<_, _>>()?;
     let new = NewIdentity { name, grants, is_admin: admin, by_certificate: certificate, ttl_ms };
-    Ok(CreateTokenResponse { token: call.administration().await?.create_identity(new).await? })
+    Ok(CreateTokenResponse { token: call.administration().await?.create_identity_with(new, password).await? })
 }
 
 /// `Cluster.ListTokens`.

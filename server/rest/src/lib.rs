@@ -47,6 +47,7 @@ use hyper::service::service_fn;
 
 use events::ReplyBody;
 use hangup::Watched;
+use refusal::Refusal;
 pub use refusal::status_of;
 
 /// The time limit for the pause between two requests, and for the headers of a request.
@@ -118,11 +119,7 @@ fn call_of(
 async fn answer(call: &Call, route: Option<Route>, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
     let (origin, answered) = match origin::check(&head, call.client().cors_origins(), call.is_host_trusted()) {
         Err(refusal) => (None, Err(refusal)),
-        Ok(origin) => match (call.client().begin(), route) {
-            (Ok(guard), None) => (origin, routes::answer(call, guard, &head, &mut body).await),
-            (Ok(guard), Some(route)) => (origin, Ok(Box::pin(rpc::answer(call, guard, route, &head, &mut body)).await)),
-            (Err(error), _) => (origin, Err(error.into())),
-        },
+        Ok(origin) => (origin, admit_and_answer(call, route, &head, &mut body).await),
     };
     // Read the rest of the body. Otherwise, the connection would be closed, and the requests that
     // follow would be lost. A client that waits for `100 Continue` has not sent the body.
@@ -138,6 +135,21 @@ async fn answer(call: &Call, route: Option<Route>, head: Parts, mut body: Incomi
         without_body(&mut response);
     }
     response
+}
+
+async fn admit_and_answer(
+    call: &Call,
+    route: Option<Route>,
+    head: &Parts,
+    body: &mut Incoming,
+) -> Result<Response<ReplyBody>, Refusal> {
+    let guard = call.client().begin()?;
+    let logged_in = call.with_basic_login(&head.headers).await?;
+    let call = logged_in.as_ref().unwrap_or(call);
+    match route {
+        None => routes::answer(call, guard, head, body).await,
+        Some(route) => Ok(Box::pin(rpc::answer(call, guard, route, head, body)).await),
+    }
 }
 
 /// Removes the body, but leaves the headers as they would be with it.

@@ -158,6 +158,18 @@ impl Caller {
 
     /// Gives the caller this token, if the token is valid and belongs to `name`.
     pub(crate) fn log_in(&self, rules: &AccessRules, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
+        self.0.token.set(Some(self.check_token(rules, name, token)?));
+        self.0.cached_rights.take();
+        Ok(())
+    }
+
+    /// Returns the hash of a token, if it is valid and belongs to `name`.
+    pub(crate) fn check_token(
+        &self,
+        rules: &AccessRules,
+        name: Option<&[u8]>,
+        token: &[u8],
+    ) -> Result<TokenHash, Error> {
         if !rules.is_certain {
             return Err(Error::NotReady(NOT_KNOWN_YET.to_owned()));
         }
@@ -168,9 +180,7 @@ impl Caller {
         if !is_valid {
             return Err(Error::Unauthenticated("the name or the token is wrong".to_owned()));
         }
-        self.0.token.set(Some(hash));
-        self.0.cached_rights.take();
-        Ok(())
+        Ok(hash)
     }
 
     /// Forgets the token.

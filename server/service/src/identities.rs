@@ -41,10 +41,25 @@ impl<B: Backend> Administration<'_, B> {
     /// Creates an identity. Returns its token, which cannot be read later. The members that
     /// are in reach accept it by then.
     pub async fn create_identity(&self, new: NewIdentity) -> Result<Option<String>, Error> {
+        self.create_identity_with(new, None).await
+    }
+
+    /// Like [`Self::create_identity`]. With a password, the identity can also log in with that.
+    #[doc(hidden)]
+    pub async fn create_identity_with(
+        &self,
+        new: NewIdentity,
+        password: Option<String>,
+    ) -> Result<Option<String>, Error> {
         let NewIdentity { name, grants, is_admin, by_certificate, ttl_ms } = new;
         grants.iter().try_for_each(check_can_match)?;
-        let token = if by_certificate { None } else { Some(generate_token().map_err(no_token)?) };
         let created_ms = runtime::now().wall_ms;
+        let token = match (by_certificate, password) {
+            (true, None) => None,
+            (true, Some(_)) => return Err(Error::invalid("an identity has a certificate or a password, not both")),
+            (false, None) => Some(generate_token().map_err(no_token)?),
+            (false, Some(password)) => Some(self.call().token_of_password(password, &name, created_ms).await?),
+        };
         let action = format!("create identity {name}");
         let identity = Identity {
             name,

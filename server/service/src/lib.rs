@@ -15,6 +15,7 @@
 //! - [`collections`] has hashes, lists, sets, sorted sets, streams and bitmaps;
 //! - [`tasks`] read, compute and then write, at their bucket's executor;
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
+//! - [`passwords`] turns a password into its token, and limits guesses;
 //! - [`time_slice`] and [`large_json`] let long work take turns with other clients;
 //! - [`members`], [`identities`] and [`backups`] are the calls of administrators;
 //! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
@@ -42,6 +43,7 @@ pub mod logging;
 pub mod members;
 pub mod metrics;
 mod ownership;
+mod passwords;
 pub mod pattern;
 mod released;
 mod reload;

@@ -1,6 +1,7 @@
 //! Tests who may reach a cluster and its data: secrets, certificates and tokens.
 
 mod owners;
+mod passwords;
 mod secret;
 mod tls;
 mod tokens;

@@ -12,6 +12,6 @@ mod lookalikes;
 mod notifications;
 mod others;
 mod scripts;
-mod server;
+pub(crate) mod server;
 mod sessions;
 mod tracking;

@@ -16,14 +16,14 @@ use tempfile::TempDir;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node. Dropping it stops the node, and fails the test if the node had failed.
-pub(super) struct Server {
+pub(crate) struct Server {
     node: Option<Node>,
     _directory: TempDir,
 }
 
 impl Server {
     /// Starts a single node that keeps its data in memory, and waits until it can serve.
-    pub(super) fn start() -> Server {
+    pub(crate) fn start() -> Server {
         Server::with(Settings::default())
     }
 
@@ -69,11 +69,11 @@ impl Server {
         server
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.node.as_ref().unwrap().address().unwrap()
     }
 
-    pub(super) fn connect(&self) -> Client {
+    pub(crate) fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_write_timeout(Some(TIMEOUT)).unwrap();
@@ -92,7 +92,7 @@ impl Drop for Server {
 }
 
 /// A connection to the server.
-pub(super) struct Client {
+pub(crate) struct Client {
     pub stream: TcpStream,
 }
 
@@ -121,13 +121,13 @@ impl Client {
     }
 
     /// Sends a line, and returns the first line of the reply.
-    pub(super) fn request(&mut self, line: &str) -> String {
+    pub(crate) fn request(&mut self, line: &str) -> String {
         self.send(line);
         self.line()
     }
 
     /// Sends a line, and checks the reply.
-    pub(super) fn check(&mut self, line: &str, reply: &str) {
+    pub(crate) fn check(&mut self, line: &str, reply: &str) {
         self.send(line);
         self.expect(reply);
     }

@@ -1,5 +1,6 @@
 //! `drey token`: creates, lists and revokes tokens.
 
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
@@ -11,6 +12,8 @@ use drey_service::text::duration;
 use serde::Serialize;
 
 use crate::{Context, Exit, Failure};
+
+const PASSWORD_FILE_BYTES_MAX: usize = 8 << 10;
 
 /// The commands about tokens.
 #[derive(Debug, Subcommand)]
@@ -45,6 +48,11 @@ pub struct CreateArgs {
     /// Create no token, and accept a client certificate with this name instead
     #[arg(long)]
     certificate: bool,
+    /// Also accept NAME with the password in this file, for Redis, etcd and HTTP; - means stdin
+    ///
+    /// A client of Redis that sends no user name is the identity `default`.
+    #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
+    password_file: Option<PathBuf>,
     /// Refuse the token after this time, such as 12h or 90d
     #[arg(long, value_name = "TIME", value_parser = duration::parse_ttl_ms, allow_hyphen_values = true)]
     expires: Option<u64>,
@@ -85,10 +93,24 @@ impl TokenCommand {
     }
 }
 
+/// A password can have spaces, also at its ends, and only lacks the file's last line break.
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let failed = |why: &str| {
+        Failure::usage(&format!("cannot read a password from {}", path.display()), why, "drey token create --help")
+    };
+    let file = if path.as_os_str() == "-" { Path::new("/dev/stdin") } else { path };
+    let text = drey_text::read_file(file, PASSWORD_FILE_BYTES_MAX).map_err(|error| failed(&error.to_string()))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        password if password.contains('\n') => Err(failed("it has more than one line")),
+        password => Ok(password.to_owned()),
+    }
+}
+
 async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> {
-    let CreateArgs { name, grants, admin, certificate, expires } = args;
+    let CreateArgs { name, grants, admin, certificate, password_file, expires } = args;
+    let password = password_file.as_deref().map(read_password).transpose()?;
     let grants = grants.iter().map(ToString::to_string).collect();
-    let request = CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires };
+    let request = CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires, password };
     let created = context.client.create_token(request).await;
     let what = format!("cannot create a token for {name}");
     let token = created.map_err(|error| {

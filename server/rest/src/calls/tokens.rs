@@ -39,6 +39,8 @@ pub(crate) struct NewToken {
     certificate: bool,
     /// The token expires after this time.
     expires: Option<Ttl>,
+    /// With it, the name and this password serve instead of the token.
+    password: Option<String>,
 }
 
 /// A token that was created.
@@ -94,14 +96,14 @@ pub(crate) async fn create(
     call: &Call,
     input: Input<(), (), (), JsonBody<NewToken>>,
 ) -> Result<Json<CreatedToken>, Refusal> {
-    let JsonBody(NewToken { name, grants, admin, certificate, expires }) = input.body;
+    let JsonBody(NewToken { name, grants, admin, certificate, expires, password }) = input.body;
     let grants = grants.iter().map(|grant| grant.parse()).collect::<Result<Vec<Grant>, _>>()?;
     let ttl_ms = match expires {
         Some(Ttl::Ms(ttl_ms)) => Some(ttl_ms),
         Some(Ttl::Never) | None => None,
     };
     let new = NewIdentity { name: name.clone(), grants, is_admin: admin, by_certificate: certificate, ttl_ms };
-    Ok(Json(CreatedToken { name, token: call.administration().await?.create_identity(new).await? }))
+    Ok(Json(CreatedToken { name, token: call.administration().await?.create_identity_with(new, password).await? }))
 }
 
 /// The parameters in the path of a token.

@@ -90,7 +90,7 @@ impl Session {
     }
 
     /// `HELLO`. Unlike in Redis, it needs no login, because the port is also that of a Sentinel.
-    pub(super) fn hello(&mut self, call: &Call, arguments: &[Bytes]) -> Result<Value, Refusal> {
+    pub(super) async fn hello(&mut self, call: &Call, arguments: &[Bytes]) -> Result<Value, Refusal> {
         let (version, mut options) =
             arguments.split_first().map_or((None, arguments), |(version, options)| (Some(version), options));
         let protocol = match version.map(|version| integer(version)) {
@@ -105,7 +105,7 @@ impl Session {
             options = match options {
                 [] => break,
                 [option, user, password, rest @ ..] if is(option, "AUTH") => {
-                    authenticate(call, Some(user), password)?;
+                    authenticate(call, Some(user), password).await?;
                     rest
                 }
                 [option, given, rest @ ..] if is(option, "SETNAME") => {
@@ -147,16 +147,19 @@ fn is_stranger(call: &Call) -> bool {
     call.permissions().is_ok_and(|known| !known.is_served && (known.has_certificate || !known.requires_certificates))
 }
 
-/// `AUTH`. The password is a token. In a cluster without tokens, the default user can use any
+/// `AUTH`. The password can be a token. In a cluster without tokens, the default user can use any
 /// password, as in Redis.
-pub(super) fn authenticate(call: &Call, user: Option<&Bytes>, password: &Bytes) -> Result<(), Refusal> {
+pub(super) async fn authenticate(call: &Call, user: Option<&Bytes>, password: &Bytes) -> Result<(), Refusal> {
     const WRONG: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
     let name = user.filter(|user| *user != "default" && !user.is_empty()).map(|user| &user[..]);
     if call.has_identities() {
-        return call.log_in(name, password).map_err(|error| match error {
-            Error::Unauthenticated(_) => WRONG,
-            error => error.into(),
-        });
+        let token = call.token_for(name.unwrap_or(b"default"), password).await?;
+        return call.log_in(name, token.as_ref().map_or(password, |token| token.as_bytes())).map_err(
+            |error| match error {
+                Error::Unauthenticated(_) => WRONG,
+                error => error.into(),
+            },
+        );
     }
     match user {
         None => Err(Refusal::new(

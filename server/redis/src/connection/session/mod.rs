@@ -328,12 +328,12 @@ impl Session {
             },
             "ECHO" => Ok(Value::Bytes(arguments[0].clone())),
             "TIME" => Ok(time()),
-            "HELLO" => self.hello(call, arguments),
+            "HELLO" => self.hello(call, arguments).await,
             // This is inside a transaction, which has already ended the watch.
             "UNWATCH" => Ok(Value::OK),
             "AUTH" => match arguments {
-                [password] => authenticate(call, None, password),
-                [user, password] => authenticate(call, Some(user), password),
+                [password] => authenticate(call, None, password).await,
+                [user, password] => authenticate(call, Some(user), password).await,
                 _ => Err(Refusal::SYNTAX),
             }
             .map(|()| Value::OK),
