@@ -131,7 +131,6 @@ def maintenance(cluster, etcdctl):
 def own_ways(cluster, etcdctl):
     for command, way in OWN_WAYS.items():
         check_refused(etcdctl, command, way)
-    check_refused(Etcdctl(cluster.nodes[:1]), f"snapshot save {cluster.nodes[0].data_dir}.db", "drey backup")
     cluster.drey("set etcd native 1")
     check_equal((etcdctl("get native"), cluster.drey("get etcd a")), ("native 1", "3"), "drey sees the same keys")
 

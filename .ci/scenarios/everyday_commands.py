@@ -74,7 +74,7 @@ def import_from_redis(target):
         check(500_000 < copy.pttl("k7") <= 600_000 and copy.pttl("k8") == -1, "and their times to live")
         check("database 2, for bucket `db2`: 1" in str(summary["notes"]), "the other database is named")
         source.save()
-        check("redis://" in run("drey import dump.rdb --dry-run").stderr, "an RDB file is recognized")
+        check("``: its name is empty" in run("drey import dump.rdb --dry-run").stderr, "a dry run checks its RDB file")
 
 
 def questions_of_the_shell(port):

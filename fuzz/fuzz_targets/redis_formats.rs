@@ -31,10 +31,16 @@ fn on_sketch(encoding: u8, registers: &[u8]) -> Vec<u8> {
     request(&[&[b"SET", b"a", &sketch], &[b"PFADD", b"a", b"x"], &[b"PFCOUNT", b"a"], &[b"PFMERGE", b"b", b"a"]])
 }
 
+/// Adds the version and the checksum of a payload.
+fn sealed(body: &[u8]) -> Vec<u8> {
+    let rest = [body, &[14, 0]].concat();
+    [&rest[..], &Crc::<u64>::new(&CRC_64_REDIS).checksum(&rest).to_le_bytes()].concat()
+}
+
 fuzz_target!(|data: &[u8]| {
     let mut input = Choices(data);
     let (format, cut, rest) = (input.byte(), input.byte(), input.0);
-    let request = match format % 5 {
+    let request = match format % 6 {
         0 => on_sketch(1, rest),
         1 => on_sketch(0, &rest.iter().copied().cycle().take(DENSE_BYTES).collect::<Vec<_>>()),
         2 => {
@@ -42,11 +48,8 @@ fuzz_target!(|data: &[u8]| {
             request(&[&[b"EVAL", STRUCT, b"0", format, packed]])
         }
         3 => request(&[&[b"FUNCTION", b"LOAD", b"REPLACE", &[b"#!", rest].concat()], &[b"FUNCTION", b"FLUSH"]]),
-        _ => {
-            let body = [&[245], rest, &[11, 0]].concat();
-            let checksum = Crc::<u64>::new(&CRC_64_REDIS).checksum(&body);
-            request(&[&[b"FUNCTION", b"RESTORE", &[&body[..], &checksum.to_le_bytes()].concat(), b"FLUSH"]])
-        }
+        4 => request(&[&[b"RESTORE", b"a", b"0", &sealed(rest), b"REPLACE"], &[b"DUMP", b"a"]]),
+        _ => request(&[&[b"FUNCTION", b"RESTORE", &sealed(&[&[245], rest].concat()), b"FLUSH"]]),
     };
     let replies = exchange(&[&request[..], b"PING\r\n"].concat());
     assert!(replies.ends_with(b"+PONG\r\n"), "{}", replies.escape_ascii());

@@ -56,7 +56,7 @@ fn the_gateway_shares_its_keys_with_rest() {
     assert_eq!(post("kv/put", "", "{}", 400)["message"], "etcdserver: key is not provided");
     post("kv/put", "", &json!({"key": "Yg==", "value": "AAAA".repeat(400_000)}).to_string(), 200);
     post("kv/put", "origin: https://example.com\r\n", r#"{"key":"YQ=="}"#, 403);
-    assert!(post("maintenance/snapshot", "", "", 501)["error"].as_str().unwrap().contains("drey backup"));
+    assert!(post("maintenance/hash", "", "", 501)["error"].as_str().unwrap().contains("drey node"));
     assert_eq!(client.get("/v1/buckets/etcd/keys/a").text(), "b");
 }
 

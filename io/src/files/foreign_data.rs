@@ -14,13 +14,13 @@ const ENTRIES_MAX: usize = 10_000;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ForeignData {
     #[error(
-        "it has data of etcd ({}), which drey cannot read. Start etcd on it again, start drey with a new directory, \
-         and copy the keys with `drey import etcd://HOST:2379`", .0.display()
+        "it has data of etcd ({}), which a node cannot serve. Start drey with a new directory, and copy the keys with \
+         `drey import DIRECTORY`, or with `drey import etcd://HOST:2379` while etcd runs", .0.display()
     )]
     Etcd(PathBuf),
     #[error(
-        "it has data of Redis or Valkey ({}), which drey cannot read. Start that server on it again, start drey with \
-         a new directory, and copy the keys with `drey import redis://HOST:6379`", .0.display()
+        "it has data of Redis or Valkey ({}), which a node cannot serve. Start drey with a new directory, and copy \
+         the keys with `drey import FILE.rdb`, or with `drey import redis://HOST:6379` while that server runs", .0.display()
     )]
     Redis(PathBuf),
 }

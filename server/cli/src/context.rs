@@ -8,6 +8,7 @@ use drey_client::logic::RetryPolicy;
 use crate::access::credentials::Login;
 use crate::contexts::connection_options;
 use crate::output::Output;
+use crate::resp::Connection;
 use crate::{ClientCommand, CommonArgs, Failure, LiveCommand, config, live};
 
 /// How often a command tries all addresses before it fails. A restarting node is worth a short
@@ -19,11 +20,17 @@ pub(crate) struct Context {
     pub(crate) client: drey_client::Client,
     pub(crate) login: Login,
     pub(crate) output: Output,
+    pub(crate) servers: Vec<String>,
     /// The options with which suggested commands reach the same cluster.
     pub(crate) connection_options: String,
 }
 
 impl Context {
+    /// Returns a connection to the cluster in the Redis protocol. Its first command opens it.
+    pub(crate) fn redis_connection(&self) -> Connection {
+        Connection::new(self.servers.clone(), self.login.clone(), self.client.timeout())
+    }
+
     /// Returns a command to try next, on the same cluster.
     pub(crate) fn suggest(&self, command: &str) -> String {
         format!("drey {command}{}", self.connection_options)
@@ -88,7 +95,7 @@ pub(crate) fn run_with<T>(
     block_on(async {
         let (client, login) = connect(common, makes_many_calls)?;
         let (output, connection_options) = (Output::stdout(common.output), connection_options(common, &common.server));
-        let mut context = Context { client, login, output, connection_options };
+        let mut context = Context { client, login, output, servers: common.server.clone(), connection_options };
         let result = command(&mut context).await?;
         context.output.finish()?;
         Ok(result)

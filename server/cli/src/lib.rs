@@ -61,6 +61,7 @@ pub use shell::shell;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::config::stray_variables::stray_variables;
     pub use crate::options::etcd_limits::etcd_limits;
     pub use crate::options::failover::FailoverArgs;
     pub use crate::options::start::max_script_time;

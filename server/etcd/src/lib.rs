@@ -6,7 +6,7 @@
 //! - [`kv`] serves keys. [`requests`] checks its requests, and [`responses`] builds its responses;
 //! - [`watch`] serves the streams of watchers, and [`leases`] leases;
 //! - [`queue`] has what [`locks`] and elections share;
-//! - [`cluster`] describes the node, and [`auth`] takes tokens as passwords.
+//! - [`cluster`] describes the node, [`snapshot`] writes etcd's file, and [`auth`] takes passwords.
 
 mod auth;
 mod cluster;
@@ -19,6 +19,7 @@ mod queue;
 mod requests;
 mod responses;
 mod routes;
+mod snapshot;
 mod watch;
 mod wire;
 

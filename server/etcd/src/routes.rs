@@ -5,7 +5,7 @@ use drey_service::rpc::{Code, Format, Head, Method, Route, Status};
 use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 
 use crate::context::{streaming, unary};
-use crate::{auth, cluster, errors, kv, leases, locks, watch};
+use crate::{auth, cluster, errors, kv, leases, locks, snapshot, watch};
 
 macro_rules! unary {
     ($serve:path) => {
@@ -20,8 +20,8 @@ macro_rules! refused {
 }
 
 const MEMBERS: &str = "drey changes its members with `drey start --join ADDRESS` and `drey remove NAME`";
-const USERS: &str = "drey has no users and roles: `drey token create NAME --grant etcd:admin` makes a token, which \
-                     serves as a password; see also `drey token list`";
+const USERS: &str = "drey has no users and roles: `drey token create NAME --grant etcd:admin --password-file \
+                     FILE` makes an identity; see also `drey token list`";
 
 /// Finds a call of etcd's API: see [`drey_service::rpc::Router`].
 pub fn route(format: Format, path: &str, headers: &mut HeaderMap) -> Option<Route> {
@@ -90,10 +90,7 @@ const CALLS: &[Row] = &[
     (&["Maintenance/Defragment", "maintenance/defragment"], unary!(cluster::defragment)),
     (&["Maintenance/HashKV", "maintenance/hashkv"], unary!(cluster::hash)),
     (&["Maintenance/MoveLeader", "maintenance/transfer-leadership"], unary!(cluster::move_leader)),
-    (
-        &["Maintenance/Snapshot", "maintenance/snapshot"],
-        refused!(Unimplemented, "drey writes no snapshots of etcd: use `drey backup`"),
-    ),
+    (&["Maintenance/Snapshot", "maintenance/snapshot"], Method::Stream(streaming::<snapshot::Snapshot>)),
     (
         &["Maintenance/Hash", "maintenance/hash"],
         refused!(Unimplemented, "drey compares its replicas by itself: `drey node` shows the scrubs"),

@@ -13,7 +13,6 @@
 //! - [`commands`] is the table of commands, with the meaning of each;
 //! - [`databases`] maps the numbers of databases to buckets;
 //! - [`value`] encodes replies, [`refusal`] is the table of errors, and [`doubles`] formats numbers;
-//! - `rdb` has the payload of `FUNCTION DUMP`;
 //! - [`shared_cache`] keeps scripts and cursors for their owners.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -30,8 +29,6 @@ mod interpreter;
 mod lookups;
 mod notices;
 mod questions;
-#[cfg(feature = "scripts")]
-mod rdb;
 mod refusal;
 mod shared_cache;
 mod value;

@@ -27,6 +27,7 @@ impl Refusal {
     pub(crate) const WRONG_TYPE: Refusal =
         Refusal::new("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
+    pub(crate) const WRONG_PAYLOAD: Refusal = Refusal::new("ERR DUMP payload version or checksum are wrong");
 
     /// Creates an error that Redis has too, from a text with its code in front.
     pub(crate) const fn new(text: &'static str) -> Refusal {

@@ -10,25 +10,20 @@ const START_BYTES: u64 = 512;
 /// A browser may compress a download that is compressed already.
 const GZIP_LAYERS_MAX: usize = 2;
 
-const FROM_REDIS: &str = "load it into Redis or Valkey (redis-server --port 6390 --dir DIR --dbfilename FILE), \
-                          then drey import redis://127.0.0.1:6390";
+/// The command line reads these itself, twice.
+const AS_FILE: &str = "save it to a file, and name that";
 const UNPACK: &str = "unpack it, and import the file in it";
 
 /// The offset and the bytes that mark a kind of file, its name, and how to go on.
 const OTHER_FILES: &[(usize, &[u8], &str, &str)] = &[
-    (0, b"REDIS00", "an RDB file of Redis", FROM_REDIS),
-    (0, b"VALKEY0", "an RDB file of Valkey", FROM_REDIS),
+    (0, b"REDIS00", "an RDB file of Redis", AS_FILE),
+    (0, b"VALKEY0", "an RDB file of Valkey", AS_FILE),
     (0, b"*2\r\n$6\r\nSELECT", "an append-only file of Redis", "start Redis on it, then drey import redis://HOST"),
     (0, drey_core::archive::MAGIC, "a backup of drey", "drey backup restore FILE"),
     (0, b"PK\x03\x04", "a workbook (.xlsx, .ods) or a zip archive", "save the sheet as CSV, or unpack the archive"),
     (0, b"\xd0\xcf\x11\xe0", "a workbook of Excel (.xls)", "save the sheet as CSV"),
     (0, b"SQLite format 3\0", "a database of SQLite", "sqlite3 -csv -header FILE 'SELECT … AS key, … AS value FROM …'"),
-    (
-        16,
-        b"\xed\xda\x0c\xed",
-        "a snapshot of etcd",
-        "restore it, and import the output of etcdctl get --prefix '' -w json",
-    ),
+    (16, b"\xed\xda\x0c\xed", "a snapshot of etcd", AS_FILE),
     (0, b"meta.json\0", "a snapshot of Consul", "restore it, and import the output of consul kv export"),
     (0, b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -dc FILE | drey import -"),
     (0, b"\xfd7zXZ\0", "compressed with xz", "xz -dc FILE | drey import -"),

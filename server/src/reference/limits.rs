@@ -124,6 +124,11 @@ const REDIS: &[Row] = &[
         "A third of a `--memory` below 768 MiB; a twelfth of one above 3 GiB, up to 1 GiB. Each changed collection counts about 2 KiB",
     ),
     ("a pattern", Words("64 KiB"), ""),
+    (
+        "the value of `DUMP`, or of `RESTORE`",
+        Words("32 MiB, or 64 MiB"),
+        "Each string counts up to 96 bytes more. [RDB files](import.md#rdb-files) have no such limit",
+    ),
 ];
 
 const SCRIPTS: &[Row] = &[

@@ -48,6 +48,9 @@ pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
         Failure::new(Exit::Refused, "the node cannot run", why, "").report();
         return Exit::Refused;
     }
+    for warning in drey_cli::internal::stray_variables() {
+        tracing::warn!("{warning}");
+    }
     let exit = run_until_stopped(args, common);
     logging::flush();
     exit

@@ -6,6 +6,7 @@ mod endless_input;
 mod files;
 mod history;
 mod locks;
+mod moves;
 mod private_files;
 mod process_trees;
 mod recover;

@@ -38,6 +38,8 @@ set -o pipefail
 shopt -s expand_aliases
 export PYTHONPATH=$PWD CURL_HOME=$PWD
 drey() {
+  # In the background, `$!` must be the program itself.
+  [[ " $* " != *' --follow '* || $BASHPID == "$$" ]] || exec drey "$@"
   if [ "${1:-}" != start ]; then command drey "$@"; return; fi
   local name=n1 log=$nodes/log-$RANDOM
   [[ " $* " =~ \\ --name\\ ([^ ]+) ]] && name=${BASH_REMATCH[1]}

@@ -17,7 +17,8 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint;
-use super::export_format::{RowFormat, is_gzip};
+use super::export_format::{Format, FormatName, RowFormat, is_gzip};
+use super::export_rdb::RdbExport;
 use crate::keys::key_path::implied_bucket;
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
@@ -30,13 +31,13 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// Arguments of `drey export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// The bucket [default: default]
+    /// The bucket [default: default; for RDB, also db1 to db15]
     bucket: Option<String>,
     /// File to write; - means stdout
     file: PathBuf,
-    /// Format of the file [default: csv if its name ends so, with or without .gz, else json]
+    /// Format of the file [default: csv or rdb if its name ends so, with or without .gz, else json]
     #[arg(long, value_enum)]
-    format: Option<RowFormat>,
+    format: Option<FormatName>,
     /// Continue where an interrupted export to this file stopped
     ///
     /// An export writes to FILE.new, which replaces FILE at the end. It notes its progress in
@@ -66,10 +67,13 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         rows: u64,
     }
     refuse_surprises(context, &args).await?;
+    let format = match Format::of(args.format, &args.file) {
+        Format::Rows(format) => format,
+        Format::Rdb(dialect) => return export_rdb(context, args, dialect).await,
+    };
     let name = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let path = args.file;
     let is_stdout = path.as_os_str() == "-";
-    let format = args.format.unwrap_or_else(|| RowFormat::of(&path));
     let before = if args.resume && !is_stdout { checkpoint::load::<Checkpoint>(&path)? } else { None };
     if let Some(before) = before.as_ref().filter(|before| before.bucket != name) {
         let what = format!("cannot continue the export to {}", path.display());
@@ -155,6 +159,32 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     Ok(())
 }
 
+async fn export_rdb(
+    context: &mut Context,
+    args: ExportArgs,
+    dialect: Option<drey_rdb::Dialect>,
+) -> Result<(), Failure> {
+    if args.resume {
+        return Err(Failure::usage(
+            "cannot continue the export",
+            "an RDB file is of one moment",
+            "the same command without --resume",
+        ));
+    }
+    let bucket = args.bucket.or_else(|| Some(implied_bucket()).filter(|name| *name != "default").map(str::to_owned));
+    let RdbExport { buckets, keys, notes, .. } = RdbExport::run(context, bucket, &args.file, dialect).await?;
+    let output = &mut context.output;
+    if args.file.as_os_str() == "-" {
+        return Ok(());
+    }
+    if output.is_json() {
+        return Ok(output
+            .json(&serde_json::json!({ "bucket": buckets[0], "buckets": buckets, "rows": keys, "notes": notes }))?);
+    }
+    output.line(&format!("exported {} of bucket `{}`", format_quantity(keys, "key"), buckets.join("`, `")))?;
+    Ok(notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?)
+}
+
 fn not_for_csv(context: &Context, bucket: &str) -> Failure {
     let what = format!("cannot export bucket `{bucket}`");
     let next = context.suggest(&format!("export {0} {0}.jsonl", shell_word(bucket.as_bytes(), "BUCKET")));
@@ -200,7 +230,7 @@ fn is_backup(path: &Path) -> bool {
             || File::open(path).is_ok_and(|file| begins_one(&mut GzDecoder::new(file))))
 }
 
-fn failed(context: &Context, bucket: &str, path: &Path, done: Option<u64>, error: &Error) -> Failure {
+pub(super) fn failed(context: &Context, bucket: &str, path: &Path, done: Option<u64>, error: &Error) -> Failure {
     if error.code == Code::BucketNotFound && done.is_none() {
         let what = format!("bucket `{bucket}` does not exist");
         return Failure::new(Exit::NotFound, what, "it was never created, or it was dropped", context.suggest("ls"));

@@ -5,19 +5,60 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use drey_client::proto::{Entry, ScanChunk};
+use drey_rdb::Dialect;
 use drey_service::collections::part_of;
 use drey_service::json::JsonBytes;
 use serde::Serialize;
 
 use crate::keys::collection::PartLine;
 
-/// The format of a file.
+/// The values of `--format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RowFormat {
+pub(crate) enum FormatName {
     /// JSON lines, as `drey scan` prints them
     Json,
     /// Comma-separated, with the columns key, value and ttl_ms
     Csv,
+    /// RDB for Redis 7.2 and Valkey, and their later versions; if fields expire, for Valkey 9
+    Rdb,
+    /// RDB for Redis 6 and later, without the counters of streams
+    #[value(name = "rdb-redis6")]
+    RdbRedis6,
+    /// RDB for Redis 7.4 and later
+    #[value(name = "rdb-redis7.4")]
+    RdbRedis74,
+    /// RDB for Valkey 9
+    #[value(name = "rdb-valkey9")]
+    RdbValkey9,
+}
+
+/// The format of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Rows(RowFormat),
+    /// Without a dialect, the data decides.
+    Rdb(Option<Dialect>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowFormat {
+    Json,
+    Csv,
+}
+
+impl Format {
+    /// Without a name, the file's extension decides, ignoring `.gz`.
+    pub(crate) fn of(name: Option<FormatName>, path: &Path) -> Format {
+        let plain = if is_gzip(path) { path.with_extension("") } else { path.to_owned() };
+        match name.or_else(|| FormatName::from_str(plain.extension()?.to_str()?, true).ok()) {
+            None | Some(FormatName::Json) => Format::Rows(RowFormat::Json),
+            Some(FormatName::Csv) => Format::Rows(RowFormat::Csv),
+            Some(FormatName::Rdb) => Format::Rdb(None),
+            Some(FormatName::RdbRedis6) => Format::Rdb(Some(Dialect::Redis6)),
+            Some(FormatName::RdbRedis74) => Format::Rdb(Some(Dialect::Redis74)),
+            Some(FormatName::RdbValkey9) => Format::Rdb(Some(Dialect::Valkey9)),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -29,13 +70,6 @@ struct JsonLine<'a> {
 }
 
 impl RowFormat {
-    /// Returns the format for a file name, ignoring `.gz` at its end.
-    pub(crate) fn of(path: &Path) -> RowFormat {
-        let plain = if is_gzip(path) { path.with_extension("") } else { path.to_owned() };
-        let is_csv = plain.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
-        if is_csv { RowFormat::Csv } else { RowFormat::Json }
-    }
-
     /// Returns the start of a file.
     pub(crate) fn header(self) -> &'static [u8] {
         if self == RowFormat::Csv { drey_rows::csv::HEADER.as_bytes() } else { b"" }
@@ -149,10 +183,11 @@ mod tests {
 
     #[test]
     fn the_file_name_determines_the_format() {
-        let of = |name: &str| (RowFormat::of(Path::new(name)), is_gzip(Path::new(name)));
-        assert_eq!(of("users.csv"), (RowFormat::Csv, false));
-        assert_eq!(of("users.csv.gz"), (RowFormat::Csv, true));
-        assert_eq!(of("users.jsonl.gz"), (RowFormat::Json, true));
-        assert_eq!(of("users"), (RowFormat::Json, false));
+        let of = |name: &str| (Format::of(None, Path::new(name)), is_gzip(Path::new(name)));
+        assert_eq!(of("users.csv"), (Format::Rows(RowFormat::Csv), false));
+        assert_eq!(of("users.csv.gz"), (Format::Rows(RowFormat::Csv), true));
+        assert_eq!(of("users.jsonl.gz"), (Format::Rows(RowFormat::Json), true));
+        assert_eq!(of("dump.RDB"), (Format::Rdb(None), false));
+        assert_eq!(of("users"), (Format::Rows(RowFormat::Json), false));
     }
 }

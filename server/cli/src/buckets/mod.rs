@@ -3,6 +3,7 @@
 pub(crate) mod checkpoint;
 pub(crate) mod export;
 mod export_format;
+mod export_rdb;
 pub(crate) mod folders;
 pub(crate) mod import;
 
@@ -40,16 +41,18 @@ pub enum BucketCommand {
     /// Write the rows of a file, or the keys of Redis or etcd, to a bucket
     ///
     /// drey recognizes a file by its content: a table with the columns key, value and ttl_ms; JSON,
-    /// such as {"key": "a", "value": "b", "ttl_ms": 60000}; .env; an export of Consul or etcdctl. It
-    /// checks the whole file before it writes the first row.
+    /// such as {"key": "a", "value": "b", "ttl_ms": 60000}; .env; an export of Consul or etcdctl; an RDB
+    /// file; a snapshot of etcd. It checks the whole file before it writes the first row.
     ///
-    /// An etcd is copied with its revisions and leases, and followed until Ctrl-C switches to drey.
+    /// A running etcd is copied with its revisions and leases, and followed until Ctrl-C switches to drey.
+    /// --follow does the same for Redis, also behind Sentinel or in a cluster.
     #[command(allow_missing_positional = true)]
     Import(import::ImportArgs),
     /// Write a bucket to a file
     ///
-    /// The file has JSON lines, or CSV if its name ends with .csv. drey compresses it with gzip if
-    /// its name ends with .gz. Keys that expire have their remaining time to live.
+    /// The file has JSON lines, or CSV if its name ends with .csv. With .rdb, Redis and Valkey can start
+    /// from it. drey compresses it with gzip if its name ends with .gz. Keys that expire, also with a lease,
+    /// have their remaining time to live.
     #[command(allow_missing_positional = true)]
     Export(export::ExportArgs),
 }

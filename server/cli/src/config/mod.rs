@@ -18,6 +18,7 @@ pub(crate) mod command;
 pub mod example;
 pub mod file;
 pub mod origins;
+pub(crate) mod stray_variables;
 mod syntax;
 pub mod table;
 pub mod variables;

@@ -17,7 +17,11 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "--tls-cert and --tls-key serve clients and members with TLS 1.2 or 1.3, and --tls-ca requires their certificates",
         "drey cert --help",
     ),
-    (&["auth-token", "bcrypt-cost"], "drey's tokens serve as passwords", "drey token create --help"),
+    (
+        &["auth-token", "bcrypt-cost"],
+        "an identity of drey has a token, and can have a password",
+        "drey token create --help",
+    ),
     (
         &["auto-compaction-"],
         "each keyspace has its own time for which it keeps revisions",
@@ -89,8 +93,15 @@ pub(super) fn explain(name: &str) -> Option<(&'static str, &'static str)> {
     found.map(|(_, why, next)| (*why, *next))
 }
 
-/// Returns the address in the value of a flag with URLs, if it has exactly one.
-pub(super) fn address(urls: &str) -> Option<&str> {
-    let address = urls.strip_prefix("http://").or_else(|| urls.strip_prefix("https://"))?;
-    (!address.contains(',')).then(|| address.trim_end_matches('/'))
+/// Returns the address in the value of a flag with URLs, or why there is none, and a command to try.
+pub(super) fn address(urls: &str) -> Result<&str, (&'static str, &'static str)> {
+    const NEXT: &str = "drey start --listen 0.0.0.0:2379 --advertise HOST:2379";
+    if urls.contains(',') {
+        return Err((
+            "a node has one address: name one URL, or listen on 0.0.0.0, which has all of this machine",
+            NEXT,
+        ));
+    }
+    let address = urls.strip_prefix("http://").or_else(|| urls.strip_prefix("https://"));
+    address.map(|address| address.trim_end_matches('/')).ok_or(("a URL begins with http:// or https://", NEXT))
 }

@@ -9,7 +9,7 @@ pub(crate) mod address;
 mod etcd_flags;
 pub(crate) mod etcd_limits;
 pub(crate) mod failover;
-mod other_systems;
+pub(crate) mod other_systems;
 pub(crate) mod parse;
 pub(crate) mod paths;
 pub(crate) mod start;

@@ -117,7 +117,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
     let table = if command == "start" { START } else { CLIENT };
     let known = drey.find_subcommand(command);
     let is_joining = words.iter().filter_map(|word| option(word)).any(|(name, _)| name.ends_with("join"));
-    let (mut refused, mut is_for_etcd) = (None, false);
+    let (mut refused, mut is_for_etcd, mut wants_tls) = (None, false, false);
     let mut words = words.iter().enumerate().peekable();
     while let Some((index, word)) = words.next() {
         if index == at && index > 0 {
@@ -148,10 +148,11 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
             Some(Url(own)) => {
                 is_for_etcd = true;
                 let urls = if value.is_empty() { words.next().map_or(value, |(_, next)| next) } else { value };
-                match urls.to_str().and_then(|urls| etcd_flags::address(urls.trim_start_matches('='))) {
-                    Some(address) => ours.push(format!("--{own}={address}").into()),
-                    None => ours.push(of_etcd().map_or(Ok(word.clone()), Err)?),
-                }
+                let urls = urls.to_str().unwrap_or_default().trim_start_matches('=');
+                wants_tls |= urls.contains("https://");
+                let address = etcd_flags::address(urls)
+                    .map_err(|(why, next)| Failure::usage(&format!("cannot use --{name}"), why, next))?;
+                ours.push(format!("--{own}={address}").into());
             }
             Some(Same(name)) => ours.push(long(name, value)),
             Some(Implied) if value == "=false" && !is_joining => {
@@ -167,7 +168,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
         }
     }
     match refused {
-        None if is_for_etcd => refuse_data_of_etcd(&ours).map(|()| ours),
+        None if is_for_etcd => check_start_for_etcd(&ours, wants_tls).map(|()| ours),
         None => Ok(ours),
         Some((name, why, next)) if next.is_empty() || next.starts_with("--") => {
             let next = format!("{} {next}", shell_line(&ours));
@@ -177,10 +178,18 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
     }
 }
 
-/// Fails if a command line of etcd names no directory, so that etcd would find its data, and drey none.
-fn refuse_data_of_etcd(words: &[OsString]) -> Result<(), Failure> {
+/// Fails if etcd would serve TLS or find its data with this command line, and drey would not.
+fn check_start_for_etcd(words: &[OsString], wants_tls: bool) -> Result<(), Failure> {
     let Ok(matches) = super::parse::definition().try_get_matches_from(words) else { return Ok(()) };
     let Some(start) = matches.subcommand_matches("start") else { return Ok(()) };
+    if wants_tls && !start.contains_id("tls_cert") && !start.contains_id("config") {
+        let why = "an https:// URL needs a certificate, and drey reads none from ETCD_CERT_FILE";
+        return Err(Failure::usage(
+            "cannot serve TLS",
+            why,
+            "--cert-file FILE and --key-file FILE, or drey cert --help",
+        ));
+    }
     let is_new = start.get_one::<PathBuf>("data_dir").is_some_and(|path| !path.exists());
     if !is_new || start.value_source("data_dir") != Some(ValueSource::DefaultValue) || start.contains_id("config") {
         return Ok(());
@@ -193,10 +202,22 @@ fn refuse_data_of_etcd(words: &[OsString]) -> Result<(), Failure> {
     }
     Err(Failure::new(
         Exit::Refused,
-        format!("etcd would serve {}, which drey cannot read", directory.display()),
-        "start etcd again, start drey with a new directory, and copy the keys with `drey import etcd://HOST:2379`",
+        format!("etcd would serve {}, which a node cannot", directory.display()),
+        "start drey with a new directory, and copy the keys with `drey import DIRECTORY`, or with \
+         `drey import etcd://HOST:2379` while etcd runs",
         "drey start --data-dir NEW, then drey import --help",
     ))
+}
+
+/// Says what to use instead of the variable of a flag, if etcd has that flag.
+pub(crate) fn advice_for_flag_of_etcd(flag: &str) -> Option<String> {
+    let drey = super::parse::definition();
+    let own = match find(START, flag) {
+        Some(Same(own) | Url(own)) if !own.contains('=') => Some(own),
+        _ => drey.find_subcommand("start").filter(|start| is_option(start, flag)).map(|_| flag),
+    };
+    let with_own = own.map(|own| format!("use {} or --{own}", crate::config::variables::name(own)));
+    with_own.or_else(|| etcd_flags::explain(flag).map(|(why, _)| why.to_owned()))
 }
 
 fn refusal(what: &str, why: &str, next: &str) -> Failure {

@@ -8,8 +8,9 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches, Subcommand};
 
 use super::{other_systems, paths};
+use crate::buckets::import::CompareCommand;
 use crate::config::command::ConfigCommand;
-use crate::config::{ConfigFile, Origins, Table, variables};
+use crate::config::{ConfigFile, Origins, Table, stray_variables, variables};
 use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
 use crate::history::HistoryCommand;
@@ -45,7 +46,7 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
     let mut groups = vec![
         ("Nodes", words(&["start", "demo", "config", "secret", "cert"])),
         ("Keys", [names::<KeyCommand>(), words(&["shell"])].concat()),
-        ("Buckets", names::<BucketCommand>()),
+        ("Buckets", [names::<BucketCommand>(), names::<CompareCommand>()].concat()),
         ("History", names::<HistoryCommand>()),
         ("Cluster", [names::<ClusterCommand>(), words(&["context", "bench"])].concat()),
         ("Live", names::<LiveCommand>()),
@@ -109,7 +110,7 @@ pub(super) fn definition() -> Command {
     let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
     let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
-    let drey = HistoryCommand::augment_subcommands(drey);
+    let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
     paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.arg(check)))
 }
 
@@ -119,6 +120,7 @@ enum Parsed {
     CheckCluster(CommonArgs, Given),
     Context(CommonArgs, Given, ContextCommand),
     History(CommonArgs, Given, HistoryCommand),
+    Compare(CommonArgs, Given, CompareCommand),
 }
 
 impl Parsed {
@@ -153,6 +155,11 @@ impl Parsed {
                     _ => Ok(Err(Exit::Success)),
                 }
             }
+            Parsed::Compare(mut common, given, command) => {
+                given.apply(&mut common)?;
+                crate::context::run_with(&common, true, async |it| Box::pin(command.run(it)).await)
+                    .map(|()| Err(Exit::Success))
+            }
             Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
         }
     }
@@ -183,6 +190,10 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
         Some((name, _)) if HistoryCommand::has_subcommand(name) => {
             let asked = HistoryCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
             return Ok(Parsed::History(common()?, given, asked));
+        }
+        Some((name, _)) if CompareCommand::has_subcommand(name) => {
+            let asked = CompareCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
+            return Ok(Parsed::Compare(common()?, given, asked));
         }
         Some(("context", options)) => {
             let asked =
@@ -264,7 +275,14 @@ pub fn parse_start_args(words: &[OsString]) -> Result<StartArgs, String> {
 /// prints the message and returns the exit code. It does the same for `drey context` and
 /// `drey cluster --check`, after it has run them.
 pub fn parse(words: Vec<OsString>) -> Result<Cli, Exit> {
-    read_or_translate(&words)?.finish().unwrap_or_else(|failure| Err(report(Refusal::Settings(failure), &words)))
+    let parsed = read_or_translate(&words)?;
+    // A node writes its warnings to its log.
+    if !matches!(&parsed, Parsed::Cli(cli, _) if matches!(cli.command, crate::Command::Start(_))) {
+        stray_variables::of_drey(false)
+            .iter()
+            .for_each(|warning| drop(writeln!(std::io::stderr(), "warning: {warning}")));
+    }
+    parsed.finish().unwrap_or_else(|failure| Err(report(Refusal::Settings(failure), &words)))
 }
 
 /// Like [`parse`], but runs nothing, and applies no context.
@@ -311,6 +329,8 @@ fn print_message(error: &Error, words: &[OsString]) -> Exit {
         _ => error.render(),
     };
     let text = if std::io::stderr().is_terminal() { rendered.ansi().to_string() } else { rendered.to_string() };
+    let urls = words.iter().filter_map(|word| word.to_str()).filter(|word| word.contains("://"));
+    let text = urls.fold(text, |text, url| text.replace(url, &crate::output::without_login(url)));
     let text = match text.split_once(HINT) {
         Some((message, _)) => format!("{}\n  try: {}\n", message.trim_end(), help(words)),
         // The text is the help, not an error.

@@ -159,6 +159,12 @@ pub(crate) fn shell_word(bytes: &[u8], placeholder: &str) -> String {
     quoted(bytes).filter(|_| !is_option).unwrap_or_else(|| placeholder.to_owned())
 }
 
+/// Hides the password in a word that may be a mistyped URL.
+pub(crate) fn without_login(word: &str) -> String {
+    let parts = word.rsplit_once('@').and_then(|(login, rest)| Some((login.split_once(':')?.0, rest)));
+    parts.map_or_else(|| word.to_owned(), |(start, rest)| format!("{start}:…@{rest}"))
+}
+
 /// Quotes a command line, for a suggestion. The first word is the program.
 pub(crate) fn shell_line(words: &[OsString]) -> String {
     let words = words.iter().skip(1).map(|word| quoted(word.as_bytes()).unwrap_or_else(|| "VALUE".to_owned()));

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use drey_client::internal::Cause;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::{DATABASES, Stream, bucket_of_database};
 use crate::access::credentials::Login;
 use crate::output::advice;
-use crate::resp::Stream;
 use crate::{Exit, Failure};
 
 /// The connection failed, or could not be made.
-pub(super) struct Lost(pub(super) Failure);
+pub(crate) struct Lost(pub(crate) Failure);
 
 impl From<Lost> for Failure {
     fn from(Lost(failure): Lost) -> Failure {
@@ -21,7 +21,7 @@ impl From<Lost> for Failure {
 }
 
 /// A connection, and the state of its session.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     servers: Vec<String>,
     login: Login,
     timeout: Duration,
@@ -32,37 +32,36 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(servers: Vec<String>, login: Login, timeout: Duration) -> Connection {
+    pub(crate) fn new(servers: Vec<String>, login: Login, timeout: Duration) -> Connection {
         Connection { servers, login, timeout, stream: None, selected: None, in_transaction: false }
     }
 
     /// Returns the address of the node.
-    pub(super) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         self.stream.as_ref().map_or("no node", |(_, address)| address)
     }
 
     /// Returns the bucket that commands use.
-    pub(super) fn bucket(&self) -> String {
+    pub(crate) fn bucket(&self) -> String {
         let selected = self.selected.as_ref().map(|name| String::from_utf8_lossy(name).into_owned());
         match selected.as_deref() {
-            None | Some("0") => "default".to_owned(),
-            Some(name) if name.parse::<u8>().is_ok_and(|number| number < 16) => format!("db{name}"),
-            Some(name) => name.to_owned(),
+            None => "default".to_owned(),
+            Some(name) => name.parse().ok().and_then(bucket_of_database).unwrap_or_else(|| name.to_owned()),
         }
     }
 
-    pub(super) fn is_in_transaction(&self) -> bool {
+    pub(crate) fn is_in_transaction(&self) -> bool {
         self.in_transaction
     }
 
-    pub(super) fn prompt(&self) -> String {
+    pub(crate) fn prompt(&self) -> String {
         let bucket = self.selected.as_ref().map(|_| format!("/{}", self.bucket())).unwrap_or_default();
         let transaction = if self.in_transaction { " (transaction)" } else { "" };
         format!("{}{bucket}{transaction}", self.address())
     }
 
     /// Runs one command.
-    pub(super) fn run(&mut self, words: &[Bytes]) -> Result<OwnedFrame, Lost> {
+    pub(crate) fn run(&mut self, words: &[Bytes]) -> Result<OwnedFrame, Lost> {
         if self.stream.is_none() {
             self.connect()?;
         }
@@ -80,6 +79,32 @@ impl Connection {
             self.in_transaction = false;
         }
         Ok(reply)
+    }
+
+    /// Lets the next commands use a bucket.
+    pub(crate) fn select(&mut self, bucket: &str) -> Result<(), Failure> {
+        let refused =
+            |why: &str| Failure::new(Exit::Refused, format!("cannot use bucket `{bucket}`"), why, "another bucket");
+        if bucket.parse().is_ok_and(|number: u32| number < DATABASES) {
+            return Err(refused("Redis's protocol takes its name for the number of a database"));
+        }
+        if self.selected.as_ref().is_some_and(|selected| selected == bucket) {
+            return Ok(());
+        }
+        match self.run(&["SELECT".into(), bucket.to_owned().into()])? {
+            OwnedFrame::Error(error) => Err(refused(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs commands in a pipeline. They must leave the session as it was.
+    pub(crate) fn run_all(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<OwnedFrame>, Lost> {
+        if self.stream.is_none() {
+            self.connect()?;
+        }
+        let Some((stream, _)) = &mut self.stream else { return Err(self.lost("it is closed")) };
+        let replies = stream.send(commands).and_then(|()| commands.iter().map(|_| stream.receive()).collect());
+        replies.map_err(|error| self.lost(&error.to_string()))
     }
 
     /// Connects to the first node that accepts a connection, logs in, and selects the bucket.

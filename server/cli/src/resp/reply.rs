@@ -14,10 +14,26 @@ const ELEMENTS_MAX: usize = 2 << 20;
 const DEPTH_MAX: usize = 64;
 const LINE_BYTES_MAX: usize = 4 << 20;
 
+/// Reads the next line that is not empty. A primary sends empty ones while it prepares a copy.
+pub(crate) fn receive_line(input: &mut impl BufRead) -> io::Result<String> {
+    loop {
+        let line = read_line(&mut *input, LINE_BYTES_MAX)?;
+        if !line.ends_with(b"\n") {
+            return Err(closed());
+        }
+        if !line.trim_ascii().is_empty() {
+            return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
+        }
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection")
+}
+
 /// Reads exactly one reply.
-pub(super) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
+pub(crate) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
     let too_large = |what: String| io::Error::other(format!("the reply has more than {what}"));
-    let closed = || io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection");
     let (mut received, mut elements) = (Vec::new(), 0_usize);
     // The number of elements that each unfinished array still lacks.
     let mut missing = vec![1];

@@ -6,13 +6,19 @@ use std::sync::LazyLock;
 use clap::Subcommand;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::history::HistoryCommand;
+
 /// The maximum width of the list of commands.
 const WIDTH: usize = 78;
 
 /// drey's own commands that work with a cluster.
 static OWN: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let drey = crate::command();
-    let is_of_cluster = |name: &str| crate::ClientCommand::has_subcommand(name) || name == "bench";
+    let is_of_cluster = |name: &str| {
+        crate::ClientCommand::has_subcommand(name)
+            || HistoryCommand::has_subcommand(name)
+            || matches!(name, "bench" | "compare")
+    };
     let own = drey.get_subcommands().filter(|own| is_of_cluster(own.get_name())).map(|own| Command {
         name: own.get_name().to_owned(),
         summary: own.get_about().map(ToString::to_string).unwrap_or_default(),

@@ -4,7 +4,6 @@
 //! knows the commands of the node's version.
 
 mod commands;
-mod connection;
 #[cfg(feature = "terminal-ui")]
 mod editor;
 #[cfg(not(feature = "terminal-ui"))]
@@ -20,9 +19,9 @@ use drey_service::text::words::split_words;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::output::confirm;
+use crate::resp::{Connection, Lost};
 use crate::{CommonArgs, Exit, Failure};
 use commands::Commands;
-use connection::{Connection, Lost};
 use editor::Editor;
 use own::OwnCommands;
 

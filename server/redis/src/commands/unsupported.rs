@@ -18,7 +18,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("ACL|LOG", "the node's log has each denial"),
     ("SAVE BGSAVE BGREWRITEAOF", BACKUPS),
     ("FAILOVER PSYNC REPLCONF REPLICAOF SLAVEOF SYNC", MEMBERS),
-    ("DUMP MIGRATE RESTORE RESTORE-ASKING SWAPDB", EXPORTS),
+    ("MIGRATE RESTORE-ASKING SWAPDB", EXPORTS),
     ("LATENCY MONITOR SLOWLOG", CALLS),
     ("CONFIG|REWRITE", SETTINGS),
     ("CONFIG|RESETSTAT", "its counters only grow, and `drey stat` shows their rates"),

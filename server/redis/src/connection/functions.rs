@@ -10,6 +10,7 @@ use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_io::calls::functions;
 use drey_io::runtime;
+use drey_rdb::payload::{self, Payload};
 use drey_service::internal::script_time_limit;
 use drey_service::{Backend, Call, TimeSlice};
 use prost::Message;
@@ -20,7 +21,6 @@ use crate::commands::scan::checked_pattern;
 use crate::databases::is_unwritten;
 use crate::interpreter::Context;
 use crate::interpreter::script::libraries::{Function, Libraries, Library};
-use crate::rdb;
 use crate::refusal::{Refusal, repeat};
 use crate::value::Value;
 
@@ -51,7 +51,7 @@ pub(super) async fn manage(
                     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
                 ));
             }
-            let new = load(call, bucket, rdb::read_libraries(payload, VALUE_BYTES_MAX)?).await?;
+            let new = load(call, bucket, codes_in(payload)?).await?;
             change(call, bucket, has("FLUSH"), |libraries| libraries.add(&new, has("REPLACE"))).await
         }
         (b"DELETE", [name]) => {
@@ -65,13 +65,27 @@ pub(super) async fn manage(
         (b"FLUSH", [mode]) if is(mode, "SYNC") || is(mode, "ASYNC") => change(call, bucket, true, |_| Ok(())).await,
         (b"FLUSH", _) => Err(Refusal::new("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         (b"LIST", options) => list(read(call, bucket).await?, options).await,
-        (b"DUMP", []) => Ok(Value::Bytes(rdb::write_libraries(
+        (b"DUMP", []) => Ok(Value::Bytes(payload::of_libraries(
             read(call, bucket).await?.all.iter().map(|library| &library.code[..]),
         ))),
         (b"STATS", []) => Ok(stats(&read(call, bucket).await?)),
         (b"LOAD" | b"RESTORE" | b"DELETE" | b"DUMP" | b"STATS", _) => Err(Refusal::arity("function")),
         _ => Err(Refusal::unknown_subcommand("FUNCTION", subcommand)),
     }
+}
+
+fn codes_in(payload: &[u8]) -> Result<Vec<Bytes>, Refusal> {
+    // A compressed library counts with both its sizes.
+    let payload = Payload::open(payload, 2 * VALUE_BYTES_MAX).ok_or(Refusal::WRONG_PAYLOAD)?;
+    payload.libraries().map_err(|error| match error {
+        drey_rdb::Error::TooLarge => too_large(),
+        drey_rdb::Error::Unknown(_) => Refusal::new("ERR given type is not a function"),
+        _ => Refusal::new("ERR Failed loading library payload"),
+    })
+}
+
+fn too_large() -> Refusal {
+    Refusal::limit(format_args!("the functions have more than {VALUE_BYTES_MAX} bytes"))
 }
 
 async fn read_stored(call: &Call, bucket: &BucketName) -> Result<(Version, Bytes), Error> {
@@ -98,7 +112,6 @@ async fn load(call: &Call, bucket: &BucketName, codes: Vec<Bytes>) -> Result<Vec
             context.script_time_limit = if bytes == 0 { time_limit } else { left };
             let library = Library::load(code, &mut context)?;
             bytes += library.encoded_len();
-            let too_large = || Refusal::limit(format_args!("the functions have more than {VALUE_BYTES_MAX} bytes"));
             (bytes <= VALUE_BYTES_MAX).then_some(library).ok_or_else(too_large)
         };
         codes.into_iter().map(load).collect()

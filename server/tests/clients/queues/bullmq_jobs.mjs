@@ -27,7 +27,10 @@ async function work() {
   // A job stalls when the reply that delivers it is lost. By default, its second stall fails it.
   const recovery = process.env.FAILOVER ? { lockDuration: 10_000, stalledInterval: 5_000, maxStalledCount: 100 } : {};
   const worker = new Worker(queue.name, perform, { connection, concurrency: 2, autorun: false, ...recovery });
+  process.once("SIGTERM", () => worker.close().then(() => process.exit()));
   await worker.on("error", report).run();
+  // `run` returns before the worker has closed.
+  await new Promise(() => {});
 }
 
 async function check() {

@@ -104,7 +104,7 @@ pub(super) fn inputs() -> Vec<Input> {
     nested.into_iter().chain(own).collect()
 }
 
-const UNIMPLEMENTED: [&str; 3] = ["Maintenance/Snapshot", "Maintenance/Hash", "Maintenance/Downgrade"];
+const UNIMPLEMENTED: [&str; 2] = ["Maintenance/Hash", "Maintenance/Downgrade"];
 
 fn keys() -> Vec<Input> {
     let by_value = RangeRequest { sort_target: SortTarget::Value.into(), limit: 1, keys_only: true, ..everything() };
@@ -222,6 +222,13 @@ fn others() -> Vec<Input> {
         unknown_fields("Maintenance/Alarm"),
         unknown_fields("Maintenance/Defragment"),
         call("Maintenance/HashKV", "everything", RevisionRequest::default()),
+        call("Maintenance/Snapshot", "everything", EmptyRequest {})
+            // It reads and encodes all keys twice.
+            .within(Cost {
+                read_bytes: 2 * Cost::MAX.read_bytes,
+                allocated_bytes: 2 * Cost::MAX.allocated_bytes,
+                ..Cost::MAX
+            }),
         call("Maintenance/MoveLeader", "the last id", MoveLeaderRequest { target_id: u64::MAX }).refused("transferee"),
     ];
     inputs.extend(UNIMPLEMENTED.map(|row| raw(row, "nested groups", ALL, vec![nested_groups()]).refused("drey")));

@@ -1,4 +1,4 @@
-//! The options of `drey import`.
+//! The options of `drey import` and `drey compare`.
 
 use std::path::PathBuf;
 
@@ -12,18 +12,14 @@ use crate::output::shell_word;
 const SYSTEM_CAS: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-const FROM_ETCD: &str = "From etcd";
+const FOLLOWING: &str = "From a running Redis or etcd";
 const UNRECOGNIZED: &str = "If drey does not recognize the file";
 
 /// Arguments of `drey import`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// The bucket [default: default; etcd for etcd://; for redis://, that of each database]
-    pub(super) bucket: Option<String>,
-    /// File to read; - means stdin, redis://HOST a running Redis or Valkey, and etcd://HOST an etcd
-    pub(super) file: PathBuf,
-    /// Check all rows, and write none
-    #[arg(long, conflicts_with = "resume")]
+    /// Read the source, say what would not arrive or not work, and write nothing
+    #[arg(long, conflicts_with_all = ["resume", "finish"])]
     pub(super) dry_run: bool,
     /// Continue where an interrupted import of this file stopped
     ///
@@ -31,6 +27,32 @@ pub struct ImportArgs {
     /// Without such a file, the import starts at the beginning.
     #[arg(long)]
     pub(super) resume: bool,
+    /// Succeed although something is left out, such as the keys of Redis's modules
+    #[arg(long)]
+    pub(super) accept_losses: bool,
+    /// Copy Redis as its replica, and follow it until Ctrl-C; etcd is always followed
+    #[arg(long, help_heading = FOLLOWING)]
+    pub(super) follow: bool,
+    /// Switch as soon as the copy has caught up, instead of waiting for Ctrl-C
+    #[arg(long, help_heading = FOLLOWING)]
+    pub(super) once: bool,
+    /// Switch with what an interrupted import has copied, if the source is gone
+    #[arg(long, conflicts_with = "once", help_heading = FOLLOWING)]
+    pub(super) finish: bool,
+    #[command(flatten)]
+    pub(super) source: SourceArgs,
+}
+
+/// The bucket and the source of an import or a comparison.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SourceArgs {
+    /// The bucket [default: default; etcd for etcd; for Redis, that of each database]
+    pub(super) bucket: Option<String>,
+    /// File to read, or directory of etcd; - means stdin, redis://HOST a running Redis or Valkey, and etcd://HOST an etcd
+    pub(super) file: PathBuf,
+    /// Take only this database of Redis [default: all; with a bucket, 0]
+    #[arg(long, value_name = "NUMBER")]
+    pub(super) database: Option<u32>,
     /// File with the CA of a source with TLS, rediss:// or etcds:// [default: those of this system]
     #[arg(long, value_name = "FILE")]
     pub(super) source_ca: Option<PathBuf>,
@@ -40,15 +62,6 @@ pub struct ImportArgs {
     /// File with the private key of --source-cert
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
-    /// Succeed although keys of Redis are left out, such as those of modules
-    #[arg(long)]
-    pub(super) accept_losses: bool,
-    /// Switch as soon as the copy has caught up, instead of following etcd until Ctrl-C
-    #[arg(long, help_heading = FROM_ETCD)]
-    pub(super) once: bool,
-    /// Switch with what an interrupted import has copied, if etcd is gone
-    #[arg(long, conflicts_with = "once", help_heading = FROM_ETCD)]
-    pub(super) finish: bool,
     /// Format of the file
     #[arg(long, value_enum, ignore_case = true, help_heading = UNRECOGNIZED)]
     format: Option<FormatName>,
@@ -100,7 +113,7 @@ impl From<FormatName> for Format {
     }
 }
 
-impl ImportArgs {
+impl SourceArgs {
     pub(super) fn source_credentials(&self) -> Result<Credentials, Failure> {
         let failed = |why: &str| Failure::usage("cannot use TLS", why, "--source-ca FILE, with the CA of the source");
         let ca =
@@ -137,12 +150,11 @@ impl ImportArgs {
             .collect()
     }
 
-    /// Returns this command with further options, without the word `drey`.
-    pub(super) fn command_with(&self, further: &str) -> String {
+    /// Returns these arguments with further options.
+    pub(super) fn typed_with(&self, further: &str) -> String {
         let bucket = self.bucket.as_ref().map(|name| shell_word(name.as_bytes(), "BUCKET") + " ").unwrap_or_default();
         let file = shell_word(self.file.as_os_str().as_encoded_bytes(), "FILE");
-        let dry_run = if self.dry_run { " --dry-run" } else { "" };
-        format!("import {bucket}{file}{dry_run}{} {further}", self.typed_options(further))
+        format!("{bucket}{file}{} {further}", self.typed_options(further))
     }
 }
 

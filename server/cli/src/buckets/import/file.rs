@@ -9,10 +9,10 @@ use bytes::Bytes;
 use drey_rows::{Notes, Row, Rows};
 use serde::{Deserialize, Serialize};
 
-use super::{ImportArgs, Source};
+use super::{Source, SourceArgs};
 use crate::Failure;
 use crate::buckets::checkpoint;
-use crate::output::printable;
+use crate::output::{printable, without_login};
 
 /// The progress of an import.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,8 +28,17 @@ struct Checkpoint {
     options: Option<String>,
 }
 
+/// What a file is read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Use {
+    Import,
+    DryRun,
+    Comparison,
+}
+
 pub(super) struct Input<'a> {
-    args: &'a ImportArgs,
+    args: &'a SourceArgs,
+    purpose: Use,
     /// The options that reach the same cluster, for suggestions.
     connection: String,
     file: File,
@@ -47,7 +56,12 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub(super) fn open(args: &'a ImportArgs, bucket: &str, connection: String) -> Result<Input<'a>, Failure> {
+    pub(super) fn open(
+        args: &'a SourceArgs,
+        purpose: Use,
+        bucket: &str,
+        connection: String,
+    ) -> Result<Input<'a>, Failure> {
         let open = || {
             let is_stdin = args.file.as_os_str() == "-";
             let mut file =
@@ -58,7 +72,7 @@ impl<'a> Input<'a> {
             let options = Some(args.typed_options(""));
             let state = Checkpoint { bucket: bucket.to_owned(), rows: 0, bytes: metadata.len(), modified_ms, options };
             let start = metadata.is_file().then(|| file.stream_position()).transpose()?;
-            Ok(Input { args, connection, file, start, state })
+            Ok(Input { args, purpose, connection, file, start, state })
         };
         open().map_err(|error| unreadable(args, &error))
     }
@@ -111,19 +125,24 @@ impl<'a> Input<'a> {
     }
 
     fn invalid(&self, error: &drey_rows::Error) -> Failure {
-        let with = |options| format!("drey{} {}", self.connection, self.args.command_with(options));
+        let verb = if self.purpose == Use::Comparison { "compare" } else { "import" };
+        let dry_run = if self.purpose == Use::DryRun { "--dry-run " } else { "" };
+        let with = |options| {
+            format!("drey{} {verb} {}", self.connection, self.args.typed_with(&format!("{dry_run}{options}")))
+        };
         let next = match error.advice.as_deref() {
             Some(options) if options.starts_with("--") => with(options),
             Some(advice) => advice.to_owned(),
             None if error.line.is_some() => with("").trim_end().to_owned() + ", when that line is mended",
             None => "drey import --help".to_owned(),
         };
-        Failure::usage(&format!("cannot import {}", self.args.file.display()), &error.to_string(), &next)
+        Failure::usage(&format!("cannot {verb} {}", self.args.file.display()), &error.to_string(), &next)
     }
 }
 
-fn unreadable(args: &ImportArgs, error: &io::Error) -> Failure {
-    Failure::usage(&format!("cannot read {}", args.file.display()), &error.to_string(), "drey import [BUCKET] FILE")
+fn unreadable(args: &SourceArgs, error: &io::Error) -> Failure {
+    let name = without_login(&args.file.to_string_lossy());
+    Failure::usage(&format!("cannot read {name}"), &error.to_string(), "drey import [BUCKET] FILE")
 }
 
 impl Pass<'_> {
@@ -163,6 +182,6 @@ impl Source for Pass<'_> {
         let Input { args, state, .. } = self.input;
         let is_saved =
             self.input.is_resumable() && checkpoint::save(&args.file, &Checkpoint { rows, ..state.clone() }).is_ok();
-        is_saved.then(|| args.command_with("--resume"))
+        is_saved.then(|| format!("import {}", args.typed_with("--resume")))
     }
 }

@@ -16,7 +16,8 @@ pub(super) struct Losses {
 
 impl Losses {
     pub(super) fn add(&mut self, key: &[u8], why: &str) {
-        let line = format!("`{}`: {why}", printable(&key[..key.len().min(SHOWN_KEY_BYTES_MAX)]));
+        let line =
+            format!("`{}`: {}", printable(&key[..key.len().min(SHOWN_KEY_BYTES_MAX)]), printable(why.as_bytes()));
         // The parts of a large collection come one after the other.
         if self.keys.last() != Some(&line) {
             self.extend(Losses { count: 1, keys: vec![line] });
@@ -27,6 +28,10 @@ impl Losses {
         self.count += other.count;
         self.keys.extend(other.keys);
         self.keys.truncate(NAMED_MAX);
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
     }
 
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {

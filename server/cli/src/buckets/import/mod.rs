@@ -1,16 +1,19 @@
-//! `drey import`: writes the rows of a [`mod@file`], or the keys of a running [`redis`], to a
-//! bucket, in [`batches`]. A running [`etcd`] is copied with its revisions.
+//! `drey import`: writes the rows of a [`mod@file`], or the keys of [`redis`], to a bucket, in [`batches`]. An
+//! [`etcd`] is copied with its revisions. [`binary`] recognizes the files of both.
+//!
+//! An import that follows its source switches once that is [`quiet`], and after a [`compare`].
 
 mod args;
 mod batches;
-mod databases;
+mod binary;
+mod compare;
 mod etcd;
 mod file;
 mod losses;
+mod quiet;
 mod redis;
-mod redis_collection;
-mod redis_url;
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use drey_client::{Code, Error};
@@ -22,10 +25,14 @@ use crate::keys::key_path::implied_bucket;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
-pub(crate) use args::ImportArgs;
+pub(crate) use args::{ImportArgs, SourceArgs};
 use batches::Batches;
+use binary::BinaryFile;
+pub(crate) use compare::CompareCommand;
 use losses::Losses;
-use redis_url::RedisUrl;
+use redis::RedisUrl;
+pub(crate) use redis::SENTINEL_PASSWORD_VARIABLE;
+pub(super) use redis::follow::claims::MARK;
 
 /// The limits of one batch: the number of rows, and the approximate number of bytes. The largest row
 /// must still fit on top of them.
@@ -45,6 +52,11 @@ trait Source {
 
     /// Returns what the source is, and what was left out.
     fn describe(&self) -> (String, &Notes);
+
+    /// Takes the keys that it has left out so far.
+    fn take_losses(&mut self) -> Losses {
+        Losses::default()
+    }
 
     /// Returns the number of bytes that were read, and of all bytes, if the source knows them.
     fn bytes(&self) -> Option<(u64, u64)> {
@@ -76,37 +88,56 @@ struct Summary {
     notes: Vec<String>,
     dry_run: bool,
     left_out: Losses,
+    /// How programs find the data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    settings: Vec<String>,
 }
 
 pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
-    if let Some(url) = etcd::url(&args) {
+    if let Some(url) = etcd::url(&args.source) {
         return Box::pin(etcd::import(context, &args, url)).await;
     }
-    if args.once || args.finish {
-        return Err(Failure::usage("cannot import", "--once and --finish are for etcd://", "drey import --help"));
-    }
-    let (bucket, started) = (args.bucket.as_deref().unwrap_or(implied_bucket()), Instant::now());
-    let summary = if let Some(url) = RedisUrl::parse(&args)? {
-        databases::import(context, &args, url).await?
-    } else {
-        let input = file::Input::open(&args, bucket, context.connection_options.clone())?;
-        if args.dry_run {
-            check(bucket, &mut input.rows()?)?
-        } else {
-            let rows_done = if args.resume { input.rows_done()? } else { 0 };
-            if input.can_be_read_twice() {
-                // A wrong bucket or address shows before the check of a large file.
-                has_default_ttl(context, bucket).await?;
-                let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
-                checked.map_err(|failure| failure.and_because("nothing was imported"))?;
+    let (url, started) = (RedisUrl::parse(&args.source, context.client.timeout())?, Instant::now());
+    let refused = |why| Err(Failure::usage("cannot import", why, "drey import --help"));
+    let follows = args.follow || args.once || args.finish;
+    let summary = match url {
+        Some(_) if args.resume => return refused("--resume is for files"),
+        Some(url) if follows && !args.dry_run => return Box::pin(redis::follow::import(context, &args, &url)).await,
+        Some(url) => redis::import(context, &args, &url).await?,
+        None if follows => return refused("--follow, --once and --finish are for redis:// and etcd://"),
+        None => match binary::open(&args.source)? {
+            Some(BinaryFile::Etcd(file, path)) => {
+                return Box::pin(etcd::file::import(context, &args, file, &path)).await;
             }
-            let summary = copy(context, bucket, &mut input.rows()?, rows_done).await?;
-            input.forget_progress()?;
-            summary
-        }
+            Some(BinaryFile::Rdb(file)) => redis::import_file(context, &args, &file).await?,
+            None => import_text(context, &args).await?,
+        },
     };
     print(context, &summary, started.elapsed())?;
     if args.accept_losses { Ok(()) } else { summary.left_out.check() }
+}
+
+async fn import_text(context: &Context, args: &ImportArgs) -> Result<Summary, Failure> {
+    let bucket = args.source.bucket.as_deref().unwrap_or(implied_bucket());
+    let purpose = if args.dry_run { file::Use::DryRun } else { file::Use::Import };
+    let input = file::Input::open(&args.source, purpose, bucket, context.connection_options.clone())?;
+    if args.dry_run {
+        return check(bucket, &mut input.rows()?);
+    }
+    let rows_done = if args.resume { input.rows_done()? } else { 0 };
+    if input.can_be_read_twice() {
+        // A wrong bucket or address shows before the check of a large file.
+        has_default_ttl(context, bucket).await?;
+        let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
+        checked.map_err(|failure| failure.and_because("nothing was imported"))?;
+    }
+    let summary = copy(context, bucket, &mut input.rows()?, rows_done).await?;
+    input.forget_progress().map(|()| summary)
+}
+
+/// Reports progress, apart from the result.
+fn say(line: &str) {
+    drop(writeln!(std::io::stderr(), "{line}"));
 }
 
 /// Reads all rows, and writes none.
@@ -211,10 +242,19 @@ impl Counted<'_> {
         progress.set(rows);
     }
 
-    fn summary(&self, bucket: &str) -> Summary {
+    fn summary(&mut self, bucket: &str) -> Summary {
+        let left_out = self.source.take_losses();
         let (recognized, notes) = self.source.describe();
-        let (bucket, notes, left_out) = (bucket.to_owned(), notes.lines(), Losses::default());
-        Summary { bucket, rows: self.keys, expiring: self.expiring, recognized, notes, dry_run: false, left_out }
+        Summary {
+            bucket: bucket.to_owned(),
+            rows: self.keys,
+            expiring: self.expiring,
+            recognized,
+            notes: notes.lines(),
+            dry_run: false,
+            left_out,
+            settings: Vec::new(),
+        }
     }
 }
 
@@ -235,5 +275,6 @@ fn print(context: &mut Context, summary: &Summary, took: Duration) -> Result<(),
     })?;
     output.line(&format!("  read: {}", summary.recognized))?;
     summary.notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?;
-    Ok(summary.left_out.lines().try_for_each(|line| output.line(&format!("  left out: {line}")))?)
+    summary.left_out.lines().try_for_each(|line| output.line(&format!("  left out: {line}")))?;
+    Ok(summary.settings.iter().try_for_each(|line| output.line(&format!("  {line}")))?)
 }

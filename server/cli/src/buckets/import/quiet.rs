@@ -1,26 +1,30 @@
-//! Decides whether the programs that write to etcd have stopped. Only puts count, because leases still
-//! delete their keys.
+//! Decides whether the programs that write to a source have stopped. Only puts count, because leases and
+//! times to live still delete their keys.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::copy::Stopped;
-
-/// etcd counts as quiet after twice the last pause between its puts, within these bounds.
-const QUIET_MIN: Duration = Duration::from_secs(3);
+/// A source counts as quiet after twice the last pause between its puts, or after this time.
 const QUIET_MAX: Duration = Duration::from_secs(25);
 
-#[derive(Default)]
+/// A put has followed the request for a switch.
+pub(super) struct StillWritten;
+
 pub(super) struct Quiet {
+    min: Duration,
     /// The revision of the last put that the import has followed, and when it arrived.
     last_put: Option<(i64, Instant)>,
     pause: Duration,
-    /// The revision that etcd had when the switch was requested.
+    /// The revision that the source had when the switch was requested.
     requested_at: Option<i64>,
 }
 
 impl Quiet {
+    pub(super) fn new(min: Duration) -> Quiet {
+        Quiet { min, last_put: None, pause: Duration::ZERO, requested_at: None }
+    }
+
     /// The first call can have revision 0: nothing is known about the time before it.
     pub(super) fn see_put(&mut self, revision: i64, now: Instant) {
         if self.last_put.is_none_or(|(last, _)| revision > last) {
@@ -30,11 +34,11 @@ impl Quiet {
     }
 
     /// Returns whether a requested switch may happen. Fails after a put that follows the request.
-    pub(super) fn allows_switch(&mut self, revision: i64, now: Instant) -> Result<bool, Stopped> {
+    pub(super) fn allows_switch(&mut self, revision: i64, now: Instant) -> Result<bool, StillWritten> {
         let requested_at = *self.requested_at.get_or_insert(revision);
         match self.last_put {
-            Some((put, _)) if put > requested_at => Err(Stopped::StillWritten),
-            last => Ok(last.is_some_and(|(_, at)| now - at >= (2 * self.pause).clamp(QUIET_MIN, QUIET_MAX))),
+            Some((put, _)) if put > requested_at => Err(StillWritten),
+            last => Ok(last.is_some_and(|(_, at)| now - at >= (2 * self.pause).clamp(self.min, QUIET_MAX))),
         }
     }
 }
@@ -45,12 +49,12 @@ mod tests {
 
     #[test]
     fn a_switch_waits_for_twice_the_pause_of_a_slow_writer() {
-        let (mut quiet, start) = (Quiet::default(), Instant::now());
+        let (mut quiet, start) = (Quiet::new(Duration::from_secs(3)), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         quiet.see_put(5, at(0));
         quiet.see_put(6, at(10));
         assert_eq!([11, 29, 30].map(|now| quiet.allows_switch(6, at(now)).ok()), [false, false, true].map(Some));
         quiet.see_put(7, at(31));
-        assert!(matches!(quiet.allows_switch(7, at(99)), Err(Stopped::StillWritten)));
+        assert!(matches!(quiet.allows_switch(7, at(99)), Err(StillWritten)));
     }
 }

@@ -10,6 +10,7 @@ mod bitmaps;
 mod browse;
 mod consumer_groups;
 mod deliveries;
+mod dump;
 mod field_expiry;
 mod geo;
 mod hashes;
@@ -50,12 +51,13 @@ pub(super) static GROUPS: &[(&str, &[Command])] = &[
     ("stream", streams::COMMANDS),
     ("bitmap", bitmaps::COMMANDS),
     ("generic", sort::COMMANDS),
+    ("generic", dump::COMMANDS),
 ];
 
 /// The events of changes for which Redis sends no notification.
 pub(crate) const SILENT_EVENTS: [&str; 3] = ["xack", "xclaim", "xreadgroup"];
 
-/// How much of a collection `COPY` reads at once.
+/// How much of a collection `COPY` and `DUMP` read at once.
 const COPIED_BYTES_MAX: usize = 256 << 10;
 
 type Answer = Result<Value, Stop>;

@@ -1,50 +1,103 @@
-//! Compares a copy with its etcd, page by page.
+//! Compares a keyspace with a running etcd, or with a file of one.
 //!
 //! The id of a cluster does not identify it: etcd derives that from its settings, so a rebuilt or restored
 //! etcd has the id of the former one.
 
-use std::collections::VecDeque;
+use std::fs::File;
 
+use bytes::Bytes;
 use drey_client::Scan;
+use drey_client::proto::import_request::Step;
+use drey_client::proto::{ImportRequest, KeyRange};
+use drey_etcd_api::KeyValue;
 
 use super::copy::{Copy, Stopped};
-use super::source::ALL;
-use crate::output::printable;
+use super::source::{ALL, Source};
+use super::target::Target;
+use super::{explain, file};
+use crate::buckets::import::SourceArgs;
+use crate::buckets::import::compare::{Comparison, Fingerprint, Report, Times};
+use crate::{Context, Failure};
+
+fn fingerprint(key: KeyValue) -> Fingerprint {
+    let print = Fingerprint::of_string(key.key, &key.value, (key.lease != 0).into());
+    Fingerprint { version: key.mod_revision.cast_unsigned(), kind: print.kind.filter(|_| key.version > 0), ..print }
+}
+
+/// Adds so many pages of a revision. Returns the key at which the next one begins.
+async fn add_pages(
+    comparison: &mut Comparison,
+    source: &Source,
+    revision: i64,
+    pages_max: usize,
+) -> Result<Option<Bytes>, Stopped> {
+    let mut next = Some(ALL);
+    for _ in 0..pages_max {
+        let Some(start) = next else { break };
+        let keys;
+        (keys, next) = source.page(revision, start).await?;
+        keys.into_iter().try_for_each(|key| comparison.add(&fingerprint(key), 0))?;
+    }
+    Ok(next)
+}
 
 impl Copy<'_> {
-    /// Fails if the keys, their values or their revisions differ at a revision, within so many pages.
+    /// Compares the keys, their values and their revisions at a revision that both have, within so many pages.
+    async fn comparison_at(&self, revision: i64, pages_max: usize) -> Result<Comparison, Stopped> {
+        let mut comparison = Comparison::new(Times::Ignored);
+        let end = add_pages(&mut comparison, self.source, revision, pages_max).await?;
+        let scan = Scan::range(KeyRange { end, ..KeyRange::default() }).at_version(revision.cast_unsigned());
+        comparison.add_scan(&self.target.bucket, scan).await?.map_err(Stopped::Drey).map(|()| comparison)
+    }
+
+    /// Fails at the first difference.
     pub(super) async fn compare(&self, revision: i64, pages_max: usize) -> Result<(), Stopped> {
-        let scan = Scan::all().at_version(revision.cast_unsigned());
-        let (mut scan, mut copies) = (self.target.scan(scan).await.map_err(Stopped::Drey)?, VecDeque::new());
-        let mut next_copy = async || {
-            while copies.is_empty()
-                && let Some(chunk) = scan.next_chunk().await.map_err(Stopped::Drey)?
-            {
-                copies.extend(chunk.entries);
+        let mut comparison = self.comparison_at(revision, pages_max).await?;
+        while let Some(differences) = comparison.next_differences()? {
+            if let Some(difference) = differences.first() {
+                return Err(Stopped::Differs(format!("at revision {revision}, {difference}")));
             }
-            Ok::<_, Stopped>(copies.pop_front())
-        };
-        let differs =
-            |key: &[u8], how| Err(Stopped::Differs(format!("at revision {revision}, `{}` {how}", printable(key))));
-        let mut start = ALL;
-        for _ in 0..pages_max {
-            let (originals, next) = self.source.page(revision, start).await?;
-            for original in originals {
-                match next_copy().await? {
-                    Some(copy) if copy.key < original.key => return differs(&copy.key, "is only in drey"),
-                    Some(copy) if copy.key == original.key => {
-                        if (copy.version.cast_signed(), copy.value) != (original.mod_revision, original.value) {
-                            return differs(&copy.key, "has another value or revision");
-                        }
-                    }
-                    _ => return differs(&original.key, "is only in etcd"),
-                }
-            }
-            let Some(next) = next else {
-                return next_copy().await?.map_or(Ok(()), |copy| differs(&copy.key, "is only in drey"));
-            };
-            start = next;
         }
         Ok(())
     }
+}
+
+/// During an import, both sides are read at the last revision that drey has. So writers need not stop.
+pub(in crate::buckets::import) async fn with_running(
+    context: &mut Context,
+    args: &SourceArgs,
+    (url, has_tls): (&str, bool),
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let source = Source::new(url, has_tls, args)?;
+    let copy = Copy::new(&source, Target::new(context, args));
+    let compare = async {
+        let current = source.connect().await?.revision;
+        let import = copy.target.step(Step::Describe, ImportRequest::default()).await.unwrap_or_default();
+        if let Some(copied) = import.complete_version.map(u64::cast_signed).filter(|copied| *copied <= current) {
+            report.notes.push(format!("both sides were read at revision {copied}, without their leases"));
+            return copy.comparison_at(copied, usize::MAX).await;
+        }
+        let mut comparison = Comparison::new(Times::Present);
+        add_pages(&mut comparison, &source, current, usize::MAX).await?;
+        Ok(comparison.add_bucket(context, copy.target.bucket.name()).await.map(|()| comparison)?)
+    };
+    let comparison = compare.await.map_err(|stopped| explain(context, &copy, stopped))?;
+    report.add(context, copy.target.bucket.name(), comparison)
+}
+
+pub(in crate::buckets::import) async fn with_file(
+    context: &mut Context,
+    args: &SourceArgs,
+    file: File,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let (mut file, mut comparison) = (file::EtcdFile::open(file, &args.file)?, Comparison::new(Times::Present));
+    let mut changes = file.changes()?;
+    while let Some(change) = file.next_change(&mut changes)? {
+        comparison.add(&fingerprint(change.key), 0)?;
+    }
+    let bucket = Target::new(context, args).bucket;
+    comparison.add_bucket(context, bucket.name()).await?;
+    report.add(context, bucket.name(), comparison)
 }

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drey_client::Bucket;
 use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
-use drey_etcd_api::{
-    EmptyRequest, KeyValue, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse,
-};
+use drey_etcd_api::{EmptyRequest, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse};
 use futures_util::future::try_join_all;
 use tonic::{Code, Status};
 
 use super::source::{ALL, Source, is_about_token};
+use super::survey::Survey;
+use super::target::{Target, check, key};
+use crate::Failure;
+use crate::buckets::import::quiet::StillWritten;
 use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX};
 use crate::output::progress::Progress;
 
@@ -31,6 +32,20 @@ pub(super) enum Stopped {
     Differs(String),
     /// A key was written after the switch was requested.
     StillWritten,
+    /// This machine has failed.
+    Failed(Failure),
+}
+
+impl From<Failure> for Stopped {
+    fn from(failure: Failure) -> Stopped {
+        Stopped::Failed(failure)
+    }
+}
+
+impl From<StillWritten> for Stopped {
+    fn from(StillWritten: StillWritten) -> Stopped {
+        Stopped::StillWritten
+    }
 }
 
 impl From<Status> for Stopped {
@@ -42,13 +57,13 @@ impl From<Status> for Stopped {
 
 pub(super) struct Copy<'a> {
     pub source: &'a Source,
-    pub target: Bucket,
-    /// The id of etcd's cluster.
-    pub cluster: u64,
+    pub target: Target,
     /// The leases that were copied.
     pub leases: BTreeSet<u64>,
     /// The revision of a first state that is being copied, and its next key.
     pub unfinished: Option<(i64, Bytes)>,
+    /// Whether the keyspace has all keys of some revision.
+    pub is_complete: bool,
 }
 
 /// The changes that were received, and are not copied yet.
@@ -58,12 +73,6 @@ pub(super) struct Received {
     bytes: usize,
     /// The revision of the last put.
     pub last_put: i64,
-}
-
-fn key(found: KeyValue) -> Key {
-    let [version, created, puts, lease] =
-        [found.mod_revision, found.create_revision, found.version, found.lease].map(i64::cast_unsigned);
-    Key { key: found.key, value: found.value, version, created, puts, lease, ..Key::default() }
 }
 
 impl Received {
@@ -107,12 +116,13 @@ impl Received {
     }
 }
 
-impl Copy<'_> {
+impl<'a> Copy<'a> {
+    pub(super) fn new(source: &'a Source, target: Target) -> Copy<'a> {
+        Copy { source, target, leases: BTreeSet::new(), unfinished: None, is_complete: false }
+    }
+
     pub(super) async fn step(&self, step: Step, request: ImportRequest) -> Result<ImportResponse, Stopped> {
-        self.target
-            .import(ImportRequest { source: self.cluster, step: step.into(), ..request })
-            .await
-            .map_err(Stopped::Drey)
+        self.target.step(step, request).await.map_err(Stopped::Drey)
     }
 
     /// Returns the revision from which to copy the past.
@@ -133,6 +143,7 @@ impl Copy<'_> {
     pub(super) async fn first_state(&mut self, revision: i64) -> Result<(), Stopped> {
         let at = ImportRequest { version: revision.cast_unsigned(), ..ImportRequest::default() };
         self.step(Step::Begin, at.clone()).await?;
+        self.is_complete = false;
         if self.unfinished.as_ref().is_none_or(|(begun, _)| *begun != revision) {
             self.leases.clear();
             self.unfinished = Some((revision, ALL));
@@ -141,11 +152,14 @@ impl Copy<'_> {
         while let Some((_, start)) = self.unfinished.clone() {
             let (keys, next) = self.source.page(revision, start).await?;
             count += keys.len() as u64;
+            let mut survey = Survey::default();
+            keys.iter().for_each(|key| check(key, &mut survey.left_out));
+            survey.check()?;
             self.send(Step::Keys, &at, keys.into_iter().map(key).collect()).await?;
             self.unfinished = next.map(|next| (revision, next));
             progress.set(count);
         }
-        self.step(Step::LastKeys, at).await.map(drop)
+        self.step(Step::LastKeys, at).await.map(|_| self.is_complete = true)
     }
 
     /// Returns the last revision that the changes complete.
@@ -159,21 +173,7 @@ impl Copy<'_> {
     async fn send(&mut self, step: Step, request: &ImportRequest, keys: Vec<Key>) -> Result<(), Stopped> {
         self.copy_leases(keys.iter().map(|key| key.lease).filter(|id| *id != 0 && !self.leases.contains(id)).collect())
             .await?;
-        let mut rest = &keys[..];
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let fitting = rest.iter().take(BATCH_ROWS_MAX).take_while(|key| {
-                bytes += key.key.len() + key.value.len();
-                bytes <= BATCH_BYTES_MAX
-            });
-            // Between the parts of one revision, the keyspace cannot be read.
-            let count = fitting.count().max(1);
-            let (batch, later) =
-                rest.split_at(rest[..count].iter().rposition(|key| key.is_last).map_or(count, |at| at + 1));
-            self.step(step, ImportRequest { keys: batch.to_vec(), ..request.clone() }).await?;
-            rest = later;
-        }
-        Ok(())
+        self.target.send(step, request, &keys).await.map_err(Stopped::Drey)
     }
 
     /// Copies the leases that were granted or have ended, or else all, with the times that they have left.

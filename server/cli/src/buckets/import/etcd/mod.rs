@@ -1,39 +1,46 @@
 //! `drey import etcd://`: copies a running etcd into a keyspace, and follows it until the switch.
 //!
 //! The keyspace knows how far the import is, so the same command continues after any interruption.
+//!
+//! A [`copy`] reads the [`source`], and sends steps to the [`target`]. [`mod@file`] has those of a snapshot, and
+//! [`survey`] only reads.
 
-mod compare;
+pub(super) mod compare;
 mod copy;
-mod quiet;
+pub(super) mod file;
 mod source;
+mod survey;
+mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::time::Duration;
 
 use drey_client::proto::ImportRequest;
 use drey_client::proto::import_request::Step;
-use drey_service::keyspace::{DEFAULT_NAME, name_for};
 use futures_lite::future;
-use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
-use super::{ImportArgs, TIMEOUT_MIN};
+use super::quiet::Quiet;
+use super::{ImportArgs, SourceArgs, TIMEOUT_MIN, say};
 use crate::child::Signals;
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 use copy::{Copy, Received, Stopped};
-use quiet::Quiet;
 use source::{Source, USAGE, is_temporary};
+use survey::Survey;
+use target::Target;
 
+/// The shortest time without puts before a switch.
+const QUIET_MIN: Duration = Duration::from_secs(3);
 /// How often the import asks for etcd's revision, and after how many of these questions for its leases.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CHECKS_PER_LEASE_UPDATE: u32 = 10;
 /// How many attempts in a row may fail, a second apart, and how many once the switch is requested.
 const FAILURES_MAX: u32 = 60;
 const FAILURES_AT_SWITCH_MAX: u32 = 5;
+
+const FINISH: &str = "the same command with --finish, to switch with what is copied";
 
 struct Import<'a> {
     copy: Copy<'a>,
@@ -52,7 +59,7 @@ struct Import<'a> {
 }
 
 /// Returns the rest of a URL of etcd, and whether its scheme asks for TLS.
-pub(super) fn url(args: &ImportArgs) -> Option<(&str, bool)> {
+pub(super) fn url(args: &SourceArgs) -> Option<(&str, bool)> {
     let (scheme, rest) = args.file.to_str()?.split_once("://")?;
     let has_tls = scheme.eq_ignore_ascii_case("etcds");
     (has_tls || scheme.eq_ignore_ascii_case("etcd")).then_some((rest, has_tls))
@@ -63,16 +70,16 @@ pub(super) async fn import(
     args: &ImportArgs,
     (url, has_tls): (&str, bool),
 ) -> Result<(), Failure> {
-    if args.dry_run || !args.typed_options("").is_empty() {
-        return Err(Failure::usage(
-            "cannot import from etcd",
-            "--dry-run and the options about formats are for files",
-            USAGE,
-        ));
+    if !args.source.typed_options("").is_empty() {
+        return Err(Failure::usage("cannot import from etcd", "the options about formats are for files", USAGE));
     }
-    let (source, bucket) = (Source::new(url, has_tls, args)?, args.bucket.as_deref().unwrap_or(DEFAULT_NAME));
-    let target = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN)).bucket(bucket);
-    let copy = Copy { source: &source, target, cluster: 0, leases: BTreeSet::new(), unfinished: None };
+    let source = Source::new(url, has_tls, &args.source)?;
+    let copy = Copy::new(&source, Target::new(context, &args.source));
+    if args.dry_run {
+        let survey = Survey::of_running(&copy).await.map_err(|stopped| explain(context, &copy, stopped))?;
+        return survey.print(context);
+    }
+    let bucket = copy.target.bucket.name().to_owned();
     let mut import = Import {
         copy,
         once: args.once,
@@ -81,17 +88,20 @@ pub(super) async fn import(
         failures: 0,
         switching_at: None,
         knows_source: false,
-        quiet: Quiet::default(),
+        quiet: Quiet::new(QUIET_MIN),
     };
     let switched = if args.finish { import.finish_alone().await } else { import.run().await };
-    let revision = switched.map_err(|stopped| import.explain(context, stopped))?.ok_or_else(|| match args.finish {
-        true => {
-            Failure::usage("cannot finish the import", &format!("bucket `{bucket}` has none with all its keys"), USAGE)
-        }
-        false => {
-            Failure::new(Exit::Unavailable, "the import was interrupted", "it has not switched", "the same command")
-        }
-    })?;
+    let revision =
+        switched.map_err(|stopped| explain(context, &import.copy, stopped))?.ok_or_else(|| match args.finish {
+            true => Failure::usage(
+                "cannot finish the import",
+                &format!("bucket `{bucket}` has none with all its keys"),
+                USAGE,
+            ),
+            false => {
+                Failure::new(Exit::Unavailable, "the import was interrupted", "it has not switched", "the same command")
+            }
+        })?;
     let latest = if args.finish { None } else { source.header_at(0).await.ok() };
     if let Some(latest) = latest.filter(|latest| latest.revision > revision) {
         say(&format!(
@@ -100,33 +110,7 @@ pub(super) async fn import(
             latest.revision
         ));
     }
-    let elsewhere = identities_elsewhere(context, bucket).await;
-    let output = &mut context.output;
-    if output.is_json() {
-        return Ok(output.json(&json!({ "bucket": bucket, "revision": revision, "identities_elsewhere": elsewhere }))?);
-    }
-    output.line(&format!("switched at revision {revision}: bucket `{bucket}` takes writes now"))?;
-    for (identity, keyspace) in &elsewhere {
-        output.line(&format!("  note: `{identity}` uses the keyspace `{keyspace}`, and will not see these keys"))?;
-    }
-    if bucket != DEFAULT_NAME {
-        output.line(&format!("  note: a program finds these keys if its token's first grant is `{bucket}:write`"))?;
-    }
-    Ok(())
-}
-
-/// Returns the identities with grants whose own keyspace is another one. Only an administrator sees them.
-async fn identities_elsewhere(context: &Context, bucket: &str) -> BTreeMap<String, String> {
-    let tokens = context.client.list_tokens().await.unwrap_or_default();
-    let keyspaces = tokens.iter().filter(|token| !token.grants.is_empty()).map(|token| {
-        let grants: Vec<_> = token.grants.iter().filter_map(|grant| grant.parse().ok()).collect();
-        (printable(token.name.as_bytes()), printable(name_for(&grants).as_bytes()))
-    });
-    keyspaces.filter(|(_, keyspace)| keyspace != bucket).collect()
-}
-
-fn say(line: &str) {
-    drop(writeln!(std::io::stderr(), "{line}"));
+    import.copy.target.print_switch(context, revision, &[]).await
 }
 
 fn reason(status: &Status) -> String {
@@ -137,7 +121,9 @@ fn reason(status: &Status) -> String {
 impl Import<'_> {
     /// Returns the revision of the switch. None: a signal other than the two for that has ended it.
     async fn run(&mut self) -> Result<Option<i64>, Stopped> {
-        self.copy.cluster = self.copy.source.connect().await?.cluster_id;
+        let state = self.copy.step(Step::Describe, ImportRequest::default()).await;
+        self.copy.is_complete = state.is_ok_and(|state| state.complete_version.is_some());
+        self.copy.target.source = self.copy.source.connect().await?.cluster_id;
         loop {
             let before = self.copy.unfinished.clone();
             let stopped = match self.attempt().await {
@@ -169,8 +155,9 @@ impl Import<'_> {
             return Ok(self.switching_at);
         }
         let current = self.copy.source.connect().await?;
-        let copied = state.complete_version.filter(|_| state.source == Some(self.copy.cluster)).map(u64::cast_signed);
-        if current.cluster_id != self.copy.cluster || copied > Some(current.revision) {
+        let copied =
+            state.complete_version.filter(|_| state.source == Some(self.copy.target.source)).map(u64::cast_signed);
+        if current.cluster_id != self.copy.target.source || copied > Some(current.revision) {
             return Err(Status::aborted("it is not the etcd with which the import began").into());
         }
         if let Some(copied) = copied.filter(|_| !self.is_overtaken) {
@@ -264,47 +251,49 @@ impl Import<'_> {
         if state.version > copied {
             say(&format!("warning: only a part of revision {} was copied", state.version));
         }
-        self.copy.cluster = cluster;
+        self.copy.target.source = cluster;
         self.copy.adopt_leases().await?;
         self.copy.step(Step::End, ImportRequest::default()).await.map(|_| Some(state.version.cast_signed()))
     }
+}
 
-    fn explain(&self, context: &Context, stopped: Stopped) -> Failure {
-        let what = format!("cannot import from etcd at {}", self.copy.source.address());
-        match stopped {
-            Stopped::Drey(error) => {
-                let what = format!("cannot import into bucket `{}`", self.copy.target.name());
-                Failure::of_call(what, &error, |code| match code {
-                    drey_client::Code::Refused => USAGE.to_owned(),
-                    code => context.suggest_for(code),
-                })
-            }
-            Stopped::Compacted => Failure::new(
-                Exit::Refused,
-                what,
-                "it compacts faster than it is copied",
-                "a longer interval of compactions",
-            ),
-            Stopped::Differs(how) => {
-                let why = format!("it is not the etcd that was copied: {how}");
-                let next = format!("drop {}", shell_word(self.copy.target.name().as_bytes(), "BUCKET"));
-                Failure::new(Exit::Refused, what, why, format!("{}, to copy this etcd instead", context.suggest(&next)))
-                    .or("the same command with --finish, to switch with what is copied")
-            }
-            Stopped::StillWritten => Failure::new(
-                Exit::Unavailable,
-                "the import has not switched",
-                "a program still writes to etcd",
-                "the same command, which continues; stop all writers before its signal",
-            ),
-            Stopped::Etcd(status) if is_temporary(&status) => Failure::new(
-                Exit::Unavailable,
-                what,
-                reason(&status),
-                "the same command, once `etcdctl endpoint health` passes",
-            )
-            .or("the same command with --finish, to switch with what is copied"),
-            Stopped::Etcd(status) => Failure::new(Exit::Refused, what, reason(&status), USAGE),
+fn explain(context: &Context, copy: &Copy, stopped: Stopped) -> Failure {
+    let what = format!("cannot import from etcd at {}", copy.source.address());
+    match stopped {
+        Stopped::Failed(failure) => failure,
+        Stopped::Drey(error) => drey_failed(context, &copy.target, &error),
+        Stopped::Compacted => Failure::new(
+            Exit::Refused,
+            what,
+            "it compacts faster than it is copied",
+            "a longer interval of compactions",
+        ),
+        Stopped::Differs(how) => {
+            let why = format!("it is not the etcd that was copied: {how}");
+            let next = format!("drop {}", shell_word(copy.target.bucket.name().as_bytes(), "BUCKET"));
+            Failure::new(Exit::Refused, what, why, format!("{}, to copy this etcd instead", context.suggest(&next)))
+                .or(FINISH)
+        }
+        Stopped::StillWritten => Failure::new(
+            Exit::Unavailable,
+            "the import has not switched",
+            "a program still writes to etcd",
+            "the same command, which continues; stop all writers before its signal",
+        ),
+        Stopped::Etcd(status) if is_temporary(&status) => {
+            let next = "the same command, once `etcdctl endpoint health` passes";
+            let failure = Failure::new(Exit::Unavailable, what, reason(&status), next);
+            if copy.is_complete { failure.or(FINISH) } else { failure }
+        }
+        Stopped::Etcd(status) => {
+            Failure::new(Exit::Refused, what, reason(&status), USAGE).or("the login in ETCDCTL_USER, as USER:PASSWORD")
         }
     }
+}
+
+fn drey_failed(context: &Context, target: &Target, error: &drey_client::Error) -> Failure {
+    Failure::of_call(format!("cannot import into bucket `{}`", target.bucket.name()), error, |code| match code {
+        drey_client::Code::Refused => "drey import BUCKET SOURCE, with a bucket that is new".to_owned(),
+        code => context.suggest_for(code),
+    })
 }

@@ -22,7 +22,7 @@ use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::Failure;
-use crate::buckets::import::{BATCH_ROWS_MAX, ImportArgs};
+use crate::buckets::import::{BATCH_ROWS_MAX, SourceArgs};
 
 pub(super) const USAGE: &str = "drey import [BUCKET] etcd://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]]";
 
@@ -60,7 +60,7 @@ pub(super) fn is_about_token(message: &str) -> bool {
 impl Source {
     /// `url` is the part behind the scheme. As for etcdctl, `ETCDCTL_USER` and `ETCDCTL_PASSWORD` can
     /// have the login.
-    pub(super) fn new(url: &str, has_tls: bool, args: &ImportArgs) -> Result<Source, Failure> {
+    pub(super) fn new(url: &str, has_tls: bool, args: &SourceArgs) -> Result<Source, Failure> {
         let (login, hosts) = url.rsplit_once('@').unwrap_or(("", url));
         let has_tls = has_tls || hosts.contains("https://") || args.source_ca.is_some() || args.source_cert.is_some();
         let credentials = has_tls.then(|| args.source_credentials()).transpose()?;

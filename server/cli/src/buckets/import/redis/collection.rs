@@ -9,7 +9,7 @@ use drey_service::collections::{Element, Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer};
 
 const ELEMENTS_PER_STEP: usize = 100;
-const PART_BYTES: usize = 256 << 10;
+pub(super) const PART_BYTES: usize = 256 << 10;
 
 /// A command to send.
 enum Step {
@@ -24,9 +24,14 @@ enum Step {
 }
 
 pub(super) struct Reading {
+    pub splitter: Splitter,
+    steps: VecDeque<Step>,
+}
+
+/// Makes the parts of one collection.
+pub(super) struct Splitter {
     pub key: Key,
     pub kind: Kind,
-    steps: VecDeque<Step>,
     position: u64,
 }
 
@@ -83,13 +88,13 @@ impl Reading {
             Kind::Stream => vec![Step::Entries(Id(0)), Step::State, Step::Groups],
             _ => vec![Step::Scan(text(0))],
         };
-        Reading { key, kind, steps: steps.into(), position: 0 }
+        Reading { splitter: Splitter::new(key, kind), steps: steps.into() }
     }
 
     /// Returns the next command, unless the collection is complete.
     pub(super) fn command(&self) -> Option<Vec<Bytes>> {
         let count = text(ELEMENTS_PER_STEP);
-        let (name, arguments) = match (self.steps.front()?, self.kind) {
+        let (name, arguments) = match (self.steps.front()?, self.splitter.kind) {
             (Step::Scan(cursor), kind) => {
                 let name = match kind {
                     Kind::Hash => "HSCAN",
@@ -106,7 +111,7 @@ impl Reading {
             (Step::Consumers(group), _) => ("XINFO CONSUMERS", vec![group.clone()]),
             (Step::Pending(group, first), _) => ("XPENDING", vec![group.clone(), text(first), text("+"), count]),
         };
-        Some(name.split(' ').map(Bytes::from).chain([self.key.as_bytes().clone()]).chain(arguments).collect())
+        Some(name.split(' ').map(Bytes::from).chain([self.splitter.key.as_bytes().clone()]).chain(arguments).collect())
     }
 
     /// Takes the reply to that command. None if it does not fit.
@@ -114,11 +119,13 @@ impl Reading {
         let (next, elements) = match self.steps.pop_front()? {
             Step::Scan(_) => {
                 let [cursor, found] = items(reply)? else { return None };
-                let elements =
-                    strings(found)?.chunks(if self.kind == Kind::Set { 1 } else { 2 }).map(Vec::from).collect();
+                let elements = strings(found)?
+                    .chunks(if self.splitter.kind == Kind::Set { 1 } else { 2 })
+                    .map(Vec::from)
+                    .collect();
                 (string(cursor).filter(|cursor| cursor != "0").map(Step::Scan), elements)
             }
-            Step::Range(first) if self.kind == Kind::List => {
+            Step::Range(first) if self.splitter.kind == Kind::List => {
                 let elements = each(reply, |value| Some(vec![string(value)?]))?;
                 ((elements.len() == ELEMENTS_PER_STEP).then_some(Step::Range(first + ELEMENTS_PER_STEP)), elements)
             }
@@ -177,6 +184,17 @@ impl Reading {
 
     /// Returns the parts for the elements of a step.
     pub(super) fn parts(&mut self, elements: Vec<Element>) -> Vec<Part> {
+        self.splitter.parts(elements, !self.steps.is_empty())
+    }
+}
+
+impl Splitter {
+    pub(super) fn new(key: Key, kind: Kind) -> Splitter {
+        Splitter { key, kind, position: 0 }
+    }
+
+    /// Returns the parts for the next elements, after which there may be `more`.
+    pub(super) fn parts(&mut self, elements: Vec<Element>, more: bool) -> Vec<Part> {
         let (mut rest, mut parts) = (VecDeque::from(elements), Vec::new());
         while parts.is_empty() || !rest.is_empty() {
             let (mut part, mut bytes) = (Part::new(self.key.clone(), self.kind, Vec::new()), 0);
@@ -185,15 +203,16 @@ impl Reading {
                 bytes += Part::size_of(&element);
                 part.elements.push(element);
             }
-            (part.position, part.more) = (self.position, !rest.is_empty() || !self.steps.is_empty());
+            (part.position, part.more) = (self.position, !rest.is_empty() || more);
             self.position += part.elements.len() as u64;
             parts.push(part);
         }
         parts
     }
 
-    /// Ends the reading. Returns the part that removes what was copied so far, if there is anything.
-    pub(super) fn abandon(self) -> Option<Part> {
-        (self.position > 0).then(|| Part::new(self.key, Kind::List, Vec::new()))
+    /// Ends the collection before its `unsent` parts. Returns the part that removes what was copied so far, if there is anything.
+    pub(super) fn abandon(self, unsent: &[Part]) -> Option<Part> {
+        (unsent.first().map_or(self.position, |part| part.position) > 0)
+            .then(|| Part::new(self.key, Kind::List, Vec::new()))
     }
 }

@@ -4,7 +4,7 @@
 //! amount at once.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
@@ -14,23 +14,28 @@ use drey_rows::{Notes, Row};
 use drey_service::collections::{Element, Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
 
-use super::losses::Losses;
-use super::redis_collection::Reading;
-use super::redis_url::{RedisUrl, USAGE};
-use super::{ImportArgs, Source};
-use crate::resp::Stream;
-use crate::{Exit, Failure};
+use super::collection::Reading;
+use super::link::{Link, Server, words};
+use crate::Failure;
+use crate::buckets::import::{Losses, Source};
 
-const KEYS_PER_STEP: &str = "500";
+const KEYS_PER_STEP: usize = 500;
 /// About the most bytes of values that are requested at once.
 const FETCHED_BYTES_MAX: usize = 4 << 20;
 
 const GONE: &str = "skipped keys that expired or changed their type meanwhile";
-const TOO_LARGE: &str = "it has a value or an element that is too large";
+pub(super) const BAD_NAME: &str = "its name is empty or too long";
+pub(super) const LONG_STRINGS: &str = "strings of more than 16 MiB, which become bitmaps";
+pub(super) const CUT_TIME: &str = "keys whose time to live is cut to 100 years";
+pub(super) const TOO_LARGE: &str = "it has a value or an element that is too large";
 
-pub(super) struct Redis {
-    url: RedisUrl,
-    stream: Stream,
+pub(super) struct Scanner {
+    link: Link,
+    /// The further primaries of a cluster.
+    next_servers: Vec<Server>,
+    database: u32,
+    /// The keys to read instead of all.
+    chosen: Vec<Bytes>,
     /// `None` after the last step.
     cursor: Option<Bytes>,
     /// The strings that are still to be fetched, with their sizes.
@@ -41,84 +46,69 @@ pub(super) struct Redis {
     may_expire_fields: bool,
     fetched_at: Instant,
     notes: Notes,
-    pub losses: Losses,
-    /// Those with keys, and the numbers of these. None if the user lacks the permission for `INFO`.
-    pub databases: Option<Vec<(u32, u64)>>,
+    losses: Losses,
 }
 
-impl Redis {
-    pub(super) fn connect(url: RedisUrl, args: &ImportArgs, timeout: Duration) -> Result<Redis, Failure> {
-        let credentials = url.has_tls.then(|| args.source_credentials()).transpose()?;
-        let stream = Stream::connect(&url.address, credentials.as_ref(), timeout).map_err(|error| {
-            let why = error.to_string().replace("--tls-ca", "--source-ca");
-            let next = "redis-cli -u URL PING, to see whether Redis runs there";
-            Failure::new(Exit::Unavailable, format!("cannot connect to Redis at {}", url.address), why, next).or(USAGE)
-        })?;
-        let (keys, collections, rows, notes) = Default::default();
-        let mut redis = Redis {
-            url,
-            stream,
+fn connect(server: &Server, database: u32) -> Result<Link, Failure> {
+    let mut link = server.connect()?;
+    if database > 0 {
+        link.ask(words(&format!("SELECT {database}")))?;
+    }
+    Ok(link)
+}
+
+impl Scanner {
+    /// Reads all keys of a database from these servers, of which there is at least one.
+    pub(super) fn new(servers: &[Server], database: u32) -> Result<Scanner, Failure> {
+        Ok(Scanner {
+            link: connect(&servers[0], database)?,
+            next_servers: servers[1..].to_vec(),
+            database,
+            chosen: Vec::new(),
             cursor: Some("0".into()),
-            keys,
-            collections,
-            rows,
+            keys: VecDeque::new(),
+            collections: Vec::new(),
+            rows: VecDeque::new(),
             may_expire_fields: true,
             fetched_at: Instant::now(),
-            notes,
+            notes: Notes::default(),
             losses: Losses::default(),
-            databases: None,
-        };
-        if !redis.url.login.is_empty() {
-            redis.ask([vec!["AUTH".into()], redis.url.login.clone()].concat())?;
-        }
-        if let Some(database @ 1..) = redis.url.database {
-            redis.ask(vec!["SELECT".into(), database.to_string().into()])?;
-        }
-        redis.read_info()?;
-        Ok(redis)
+        })
     }
 
-    /// Finds the databases. Refuses a replica that may lack the latest writes.
-    fn read_info(&mut self) -> Result<(), Failure> {
-        let info = self.stream.ask(&["INFO".into()]).map_err(|error| self.lost(&error))?;
-        let BulkString(info) = info else { return Ok(()) };
-        let databases = self.databases.insert(Vec::new());
-        for line in String::from_utf8_lossy(&info).lines() {
-            let database = line.strip_prefix("db").and_then(|line| line.split(',').next()?.split_once(":keys="));
-            if let Some((Ok(number), Ok(keys))) = database.map(|(number, keys)| (number.parse(), keys.parse())) {
-                databases.push((number, keys));
-            } else if line == "cluster_enabled:1" {
-                self.notes.add("this is one node of a Redis Cluster: import from each of its primaries");
-            } else if line == "master_link_status:down" {
-                let what = format!("cannot import from Redis at {}", self.url.address);
-                let why = "it is a replica without a link to its primary, so it may lack the latest writes";
-                let failure = Failure::new(Exit::Refused, what, why, "the address of the primary");
-                return Err(failure.or("REPLICAOF NO ONE there, if the primary is gone"));
-            }
-        }
-        Ok(())
+    pub(super) fn of_keys(server: &Server, database: u32, chosen: Vec<Bytes>) -> Result<Scanner, Failure> {
+        Ok(Scanner { chosen, cursor: None, ..Scanner::new(std::slice::from_ref(server), database)? })
     }
 
     fn scan(&mut self, cursor: Bytes) -> Result<(), Failure> {
-        let reply = self.ask(vec!["SCAN".into(), cursor, "COUNT".into(), KEYS_PER_STEP.into()])?;
-        let Array(parts) = reply else { return Err(self.unexpected()) };
-        let Ok([BulkString(cursor), Array(found)]) = <[_; 2]>::try_from(parts) else { return Err(self.unexpected()) };
+        let reply = self.link.ask(vec!["SCAN".into(), cursor, "COUNT".into(), KEYS_PER_STEP.to_string().into()])?;
+        let Array(parts) = reply else { return Err(self.link.server.unexpected()) };
+        let Ok([BulkString(cursor), Array(found)]) = <[_; 2]>::try_from(parts) else {
+            return Err(self.link.server.unexpected());
+        };
         self.cursor = (cursor != b"0").then(|| cursor.into());
         let mut keys = Vec::new();
         for key in found {
-            let BulkString(key) = key else { return Err(self.unexpected()) };
+            let BulkString(key) = key else { return Err(self.link.server.unexpected()) };
             let key = Bytes::from(key);
             match Key::new(key.clone()) {
                 Ok(_) => keys.push(key),
-                Err(_) => self.losses.add(&key, "its name is empty or too long"),
+                Err(_) => self.losses.add(&key, BAD_NAME),
             }
         }
+        self.inspect(keys)
+    }
+
+    /// Asks for the types and sizes of keys.
+    fn inspect(&mut self, keys: Vec<Bytes>) -> Result<(), Failure> {
         self.send_for_each(&keys, ["TYPE", "STRLEN"])?;
         for key in keys {
-            let (SimpleString(kind), size) = (self.receive()?, self.receive()?) else { return Err(self.unexpected()) };
+            let (SimpleString(kind), size) = (self.link.receive()?, self.link.receive()?) else {
+                return Err(self.link.server.unexpected());
+            };
             match (&*String::from_utf8_lossy(&kind), size) {
                 ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => {
-                    self.notes.count("strings of more than 16 MiB, which become bitmaps", 1);
+                    self.notes.count(LONG_STRINGS, 1);
                     self.collections.extend(Key::new(key).map(|key| Reading::new(key, Kind::Bitmap)));
                 }
                 ("string", Integer(size)) => self.keys.push_back((key, size as usize)),
@@ -140,7 +130,7 @@ impl Redis {
         }
         self.send_for_each(&keys, ["GET", "PTTL"])?;
         for key in keys {
-            match (self.receive()?, self.receive()?) {
+            match (self.link.receive()?, self.link.receive()?) {
                 (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.losses.add(&key, TOO_LARGE),
                 (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => self.push(key, value.into(), ttl_ms, None),
                 _ => self.notes.count(GONE, 1),
@@ -152,24 +142,30 @@ impl Redis {
 
     /// Takes the next step of a collection.
     fn fetch_elements(&mut self, mut reading: Reading) -> Result<(), Failure> {
-        let (Some(command), key) = (reading.command(), reading.key.as_bytes().clone()) else { return Ok(()) };
-        self.stream.send([command, vec!["PTTL".into(), key.clone()]]).map_err(|error| self.lost(&error))?;
-        let (mut elements, ttl) = (reading.take(&self.receive()?), self.receive()?);
-        if let Some(fields) = elements.as_mut().filter(|fields| reading.kind == Kind::Hash && !fields.is_empty()) {
+        let (Some(command), key) = (reading.command(), reading.splitter.key.as_bytes().clone()) else { return Ok(()) };
+        self.link.send([command, vec!["PTTL".into(), key.clone()]])?;
+        let (mut elements, ttl) = (reading.take(&self.link.receive()?), self.link.receive()?);
+        if let Some(fields) =
+            elements.as_mut().filter(|fields| reading.splitter.kind == Kind::Hash && !fields.is_empty())
+        {
             self.add_times_to_live(&key, fields)?;
         }
         let parts = elements.map(|elements| reading.parts(elements));
         self.fetched_at = Instant::now();
-        match (parts, ttl) {
+        match (&parts, ttl) {
             (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => self.losses.add(&key, TOO_LARGE),
-            (Some(parts), Integer(ttl_ms @ (-1 | 1..))) => {
-                parts.into_iter().for_each(|part| self.push(key.clone(), Bytes::new(), ttl_ms, Some(part)));
+            (Some(_), Integer(ttl_ms @ (-1 | 1..))) => {
+                parts.into_iter().flatten().for_each(|part| self.push(key.clone(), Bytes::new(), ttl_ms, Some(part)));
                 self.collections.push(reading);
                 return Ok(());
             }
             _ => self.notes.count(GONE, 1),
         }
-        reading.abandon().into_iter().for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
+        reading
+            .splitter
+            .abandon(&parts.unwrap_or_default())
+            .into_iter()
+            .for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
         Ok(())
     }
 
@@ -180,8 +176,8 @@ impl Redis {
         }
         let start = ["HPTTL".into(), key.clone(), "FIELDS".into(), fields.len().to_string().into()];
         let command: Vec<Bytes> = start.into_iter().chain(fields.iter().map(|field| field[0].clone())).collect();
-        self.stream.send([command]).map_err(|error| self.lost(&error))?;
-        match self.stream.receive().map_err(|error| self.lost(&error))? {
+        self.link.send([command])?;
+        match self.link.receive_any()? {
             Array(times) => {
                 for (field, time) in fields.iter_mut().zip(times) {
                     if let Integer(ttl_ms @ (-2 | 0..)) = time {
@@ -198,54 +194,18 @@ impl Redis {
     fn push(&mut self, key: Bytes, value: Bytes, ttl_ms: i64, part: Option<Part>) {
         let ttl_ms = u64::try_from(ttl_ms).ok();
         if ttl_ms > Some(TTL_MS_MAX) {
-            self.notes.count("keys whose time to live is cut to 100 years", 1);
+            self.notes.count(CUT_TIME, 1);
         }
         self.rows.push_back(Row { key, value, ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)), part: part.map(Box::new) });
     }
 
     fn send_for_each(&mut self, keys: &[Bytes], names: [&'static str; 2]) -> Result<(), Failure> {
         let commands = keys.iter().flat_map(|key| names.map(|name| [name.into(), key.clone()]));
-        self.stream.send(commands).map_err(|error| self.lost(&error))
-    }
-
-    fn ask(&mut self, command: Vec<Bytes>) -> Result<OwnedFrame, Failure> {
-        self.stream.send([command]).map_err(|error| self.lost(&error))?;
-        self.receive()
-    }
-
-    /// Returns the next reply. Any error ends the import, except that a key is gone or has another type.
-    fn receive(&mut self) -> Result<OwnedFrame, Failure> {
-        match self.stream.receive().map_err(|error| self.lost(&error))? {
-            OwnedFrame::Error(error)
-                if !["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) =>
-            {
-                let next = match error.split(' ').next() {
-                    Some("NOAUTH" | "WRONGPASS") => {
-                        "drey import redis://USER:PASSWORD@HOST, or the password in REDISCLI_AUTH"
-                    }
-                    Some("NOPERM") => "a user of Redis that may read all keys: ~* +@read +select +info",
-                    Some("LOADING" | "BUSY") => "the same command, when Redis is ready",
-                    Some("MOVED" | "ASK") => "the address of a primary, while no slots of its cluster move",
-                    _ => USAGE,
-                };
-                Err(Failure::new(Exit::Refused, format!("Redis at {} refuses", self.url.address), error, next))
-            }
-            reply => Ok(reply),
-        }
-    }
-
-    fn lost(&self, error: &dyn std::fmt::Display) -> Failure {
-        let (what, next) = (format!("cannot read from Redis at {}", self.url.address), "the same command again");
-        let failure = Failure::new(Exit::Unavailable, what, error.to_string(), next);
-        if self.url.has_tls { failure } else { failure.or("rediss://HOST, if it needs TLS") }
-    }
-
-    fn unexpected(&self) -> Failure {
-        self.lost(&"its reply does not fit the command")
+        self.link.send(commands)
     }
 }
 
-impl Source for Redis {
+impl Source for Scanner {
     fn next_row(&mut self) -> Result<Option<Row>, Failure> {
         loop {
             if let Some(row) = self.rows.pop_front() {
@@ -261,6 +221,12 @@ impl Source for Redis {
                 self.fetch_elements(reading)?;
             } else if let Some(cursor) = self.cursor.take() {
                 self.scan(cursor)?;
+            } else if !self.chosen.is_empty() {
+                let keys = self.chosen.split_off(self.chosen.len().saturating_sub(KEYS_PER_STEP));
+                self.inspect(keys)?;
+            } else if let Some(server) = self.next_servers.pop() {
+                self.link = connect(&server, self.database)?;
+                self.cursor = Some("0".into());
             } else {
                 return Ok(None);
             }
@@ -268,7 +234,10 @@ impl Source for Redis {
     }
 
     fn describe(&self) -> (String, &Notes) {
-        let database = self.url.database.unwrap_or_default();
-        (format!("the keys of Redis at {}, database {database}", self.url.address), &self.notes)
+        (format!("the keys of Redis at {}, database {}", self.link.server.address, self.database), &self.notes)
+    }
+
+    fn take_losses(&mut self) -> Losses {
+        std::mem::take(&mut self.losses)
     }
 }

@@ -1,0 +1,131 @@
+//! `drey compare`: names the keys in which a source and its buckets differ.
+//!
+//! A [`comparison`] reduces each key of both sides to a [`fingerprint`], and pairs these in [`piles`].
+
+mod comparison;
+mod fingerprint;
+mod piles;
+
+use clap::Subcommand;
+use drey_service::json::JsonBytes;
+use drey_service::text::numbers::format_quantity;
+use serde::Serialize;
+
+use super::binary::{self, BinaryFile};
+use super::redis::{self, RedisUrl};
+use super::{Losses, SourceArgs, etcd, file};
+use crate::keys::key_path::implied_bucket;
+use crate::{Context, Exit, Failure};
+pub(super) use comparison::{Comparison, Difference, Times};
+pub(super) use fingerprint::Fingerprint;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CompareCommand {
+    /// Compare drey with a source of `drey import`, and name the keys that differ
+    ///
+    /// It compares all keys, values, types and times to live, and the revisions of etcd. It changes
+    /// nothing, and exits with 3 if there are differences. Keys that are written meanwhile can differ.
+    #[command(allow_missing_positional = true)]
+    Compare(SourceArgs),
+}
+
+/// The result for all buckets so far.
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    pub buckets: Vec<String>,
+    keys: u64,
+    differences: u64,
+    left_out: Losses,
+    pub notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct DifferenceLine<'a> {
+    bucket: &'a str,
+    key: JsonBytes<'a>,
+    difference: &'a str,
+}
+
+impl Report {
+    /// Prints the differences of a bucket.
+    pub(super) fn add(
+        &mut self,
+        context: &mut Context,
+        bucket: &str,
+        mut comparison: Comparison,
+    ) -> Result<(), Failure> {
+        let output = &mut context.output;
+        while let Some(differences) = comparison.next_differences()? {
+            self.differences += differences.len() as u64;
+            for difference in differences {
+                match output.is_json() {
+                    true => output.json(&DifferenceLine {
+                        bucket,
+                        key: JsonBytes(&difference.key),
+                        difference: &difference.how,
+                    })?,
+                    false => output.line(&format!("{bucket}: {difference}"))?,
+                }
+            }
+        }
+        self.notes.extend(comparison.is_unfinished.then(|| format!("an import into `{bucket}` has not switched")));
+        self.keys += comparison.keys();
+        self.left_out.extend(comparison.losses);
+        self.buckets.push(bucket.to_owned());
+        Ok(())
+    }
+
+    fn finish(self, context: &mut Context) -> Result<(), Failure> {
+        let (output, count) = (&mut context.output, self.differences + self.left_out.count());
+        if output.is_json() {
+            output.json(&self)?;
+        } else {
+            self.left_out.lines().try_for_each(|line| output.line(&format!("cannot be in drey: {line}")))?;
+            let result = if count == 0 { "no difference".to_owned() } else { format_quantity(count, "difference") };
+            output.line(&format!(
+                "compared {} with bucket `{}`: {result}",
+                format_quantity(self.keys, "key"),
+                self.buckets.join("`, `")
+            ))?;
+            self.notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?;
+        }
+        if count == 0 {
+            return Ok(());
+        }
+        let next = "the same command while nothing writes to either side, or drey import again";
+        Err(Failure::new(
+            Exit::ConditionFailed,
+            "drey differs from the source",
+            format!("keys that differ: {count}"),
+            next,
+        ))
+    }
+}
+
+impl CompareCommand {
+    pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+        let (CompareCommand::Compare(args), mut report) = (self, Report::default());
+        if let Some(url) = etcd::url(&args) {
+            Box::pin(etcd::compare::with_running(context, &args, url, &mut report)).await?;
+        } else if let Some(url) = RedisUrl::parse(&args, context.client.timeout())? {
+            redis::comparison::compare(context, &args, &url, &mut report).await?;
+        } else {
+            match binary::open(&args)? {
+                Some(BinaryFile::Rdb(file)) => {
+                    redis::comparison::compare_file(context, &args, &file, &mut report).await?
+                }
+                Some(BinaryFile::Etcd(file, _)) => etcd::compare::with_file(context, &args, file, &mut report).await?,
+                None => {
+                    let (bucket, mut comparison) =
+                        (args.bucket.as_deref().unwrap_or(implied_bucket()), Comparison::new(Times::Present));
+                    let input =
+                        file::Input::open(&args, file::Use::Comparison, bucket, context.connection_options.clone())?;
+                    comparison.add_source(&mut input.rows()?, 0)?;
+                    comparison.add_bucket(context, bucket).await?;
+                    report.add(context, bucket, comparison)?;
+                }
+            }
+        }
+        report.finish(context)
+    }
+}

@@ -1,0 +1,110 @@
+//! The keyspace into which an etcd is imported, step by step.
+
+use std::collections::BTreeMap;
+
+use drey_client::proto::import_request::{Key, Step};
+use drey_client::proto::{ImportRequest, ImportResponse};
+use drey_client::{Bucket, Error};
+use drey_etcd_api::KeyValue;
+use drey_service::keyspace::{DEFAULT_NAME, name_for};
+use serde_json::json;
+
+use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX, Losses, SourceArgs, TIMEOUT_MIN};
+use crate::output::printable;
+use crate::{Context, Failure};
+
+pub(super) struct Target {
+    pub bucket: Bucket,
+    /// The id of etcd's cluster, or the hash of a file.
+    pub source: u64,
+}
+
+pub(super) fn key(found: KeyValue) -> Key {
+    let [version, created, puts, lease] =
+        [found.mod_revision, found.create_revision, found.version, found.lease].map(i64::cast_unsigned);
+    Key { key: found.key, value: found.value, version, created, puts, lease, ..Key::default() }
+}
+
+/// Notes a key that no keyspace can hold.
+pub(super) fn check(key: &KeyValue, losses: &mut Losses) {
+    if drey_core::name::Key::new(key.key.clone()).is_err() {
+        losses.add(&key.key, "its name is too long");
+    } else if key.value.len() > drey_core::limits::VALUE_BYTES_MAX {
+        losses.add(&key.key, "its value is too large");
+    }
+}
+
+impl Target {
+    pub(super) fn new(context: &Context, args: &SourceArgs) -> Target {
+        let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
+        Target { bucket: client.bucket(args.bucket.as_deref().unwrap_or(DEFAULT_NAME)), source: 0 }
+    }
+
+    pub(super) async fn step(&self, step: Step, request: ImportRequest) -> Result<ImportResponse, Error> {
+        self.bucket.import(ImportRequest { source: self.source, step: step.into(), ..request }).await
+    }
+
+    /// Sends keys in steps of a bounded size.
+    pub(super) async fn send(&self, step: Step, request: &ImportRequest, mut rest: &[Key]) -> Result<(), Error> {
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take(BATCH_ROWS_MAX).take_while(|key| {
+                bytes += key.key.len() + key.value.len();
+                bytes <= BATCH_BYTES_MAX
+            });
+            // Between the parts of one revision, the keyspace cannot be read.
+            let count = fitting.count().max(1);
+            let (batch, later) =
+                rest.split_at(rest[..count].iter().rposition(|key| key.is_last).map_or(count, |at| at + 1));
+            self.step(step, ImportRequest { keys: batch.to_vec(), ..request.clone() }).await?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// Prints the last lines of an import: where the keys are, and who would not see them.
+    pub(super) async fn print_switch(
+        &self,
+        context: &mut Context,
+        revision: i64,
+        notes: &[String],
+    ) -> Result<(), Failure> {
+        let bucket = self.bucket.name();
+        let elsewhere = identities_elsewhere(context, bucket).await;
+        let scheme = if context.login.credentials.is_some() { "https" } else { "http" };
+        let members = context.client.status().await.map(|status| status.members).unwrap_or_default();
+        let addresses = if members.len() > 1 {
+            members.into_iter().map(|it| it.address).collect()
+        } else {
+            context.servers.clone()
+        };
+        let endpoints =
+            Vec::from_iter(addresses.iter().map(|address| format!("{scheme}://{}", printable(address.as_bytes()))));
+        let output = &mut context.output;
+        if output.is_json() {
+            let line = json!({ "bucket": bucket, "revision": revision, "identities_elsewhere": elsewhere, "endpoints": endpoints, "notes": notes });
+            return Ok(output.json(&line)?);
+        }
+        output.line(&format!("switched at revision {revision}: bucket `{bucket}` takes writes now"))?;
+        notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?;
+        for (identity, keyspace) in &elsewhere {
+            output
+                .line(&format!("  note: `{identity}` uses the keyspace `{keyspace}`, and will not see these keys"))?;
+        }
+        if bucket != DEFAULT_NAME {
+            output
+                .line(&format!("  note: a program finds these keys if its token's first grant is `{bucket}:write`"))?;
+        }
+        Ok(output.line(&format!("  programs find it at the endpoints {}", endpoints.join(",")))?)
+    }
+}
+
+/// Returns the identities with grants whose own keyspace is another one. Only an administrator sees them.
+async fn identities_elsewhere(context: &Context, bucket: &str) -> BTreeMap<String, String> {
+    let tokens = context.client.list_tokens().await.unwrap_or_default();
+    let keyspaces = tokens.iter().filter(|token| !token.grants.is_empty()).map(|token| {
+        let grants: Vec<_> = token.grants.iter().filter_map(|grant| grant.parse().ok()).collect();
+        (printable(token.name.as_bytes()), printable(name_for(&grants).as_bytes()))
+    });
+    keyspaces.filter(|(_, keyspace)| keyspace != bucket).collect()
+}

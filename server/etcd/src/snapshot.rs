@@ -1,0 +1,144 @@
+//! `Maintenance.Snapshot`: streams the caller's keyspace as a file from which etcd can be restored.
+
+use bytes::Bytes;
+use drey_core::name::KeyRange;
+use drey_core::operation::ReadMode;
+use drey_core::operation::keyspace::{Lease, Query};
+use drey_core::system::Permission;
+use drey_core::{Error, Version};
+use drey_etcd_api::{EmptyRequest, SnapshotResponse};
+use drey_etcd_files::SnapshotWriter;
+use drey_service::keyspace::Keyspace;
+use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, Outgoing, large_json};
+use futures_lite::StreamExt;
+use futures_lite::stream::BoxedLocal;
+
+use crate::context::{Responder, StreamContext};
+use crate::errors::{Failure, Served};
+use crate::responses;
+
+/// Most clients of gRPC take messages up to 4 MiB.
+const BLOB_BYTES_MAX: usize = 1 << 20;
+const LEASES_PER_STEP: usize = 4_096;
+/// About the size of a stored lease.
+const LEASE_BYTES: usize = 48;
+
+pub(crate) struct Snapshot {
+    context: StreamContext,
+    request: Option<BoxedLocal<Served<EmptyRequest>>>,
+    /// The second pass, until its end.
+    pass: Option<Pass>,
+    unsent: Bytes,
+    /// etcd sends it in a message of its own.
+    checksum: Option<Bytes>,
+}
+
+/// One walk through the keys of a revision, and then through the leases.
+struct Pass {
+    writer: SnapshotWriter,
+    version: Version,
+    next_keys: Option<Query>,
+    /// In the order of their ids.
+    leases: Vec<Lease>,
+    next_lease: usize,
+    /// The part of the call that has reserved the memory of the leases.
+    lease_memory: Call,
+}
+
+fn all_keys(version: Version) -> Option<Query> {
+    let mut all = Query::new(KeyRange::default());
+    all.read.at = Some(version);
+    Some(all)
+}
+
+impl Pass {
+    /// Makes the first pass, and returns the second one.
+    async fn after_measuring(keyspace: Keyspace<'_>) -> Served<Pass> {
+        keyspace.call.require(Permission::Admin, keyspace.name, "snapshot")?;
+        let lease_memory = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
+        let (header, leases) = Keyspace { call: &lease_memory, ..keyspace }.leases().await?;
+        let version = header.version;
+        let writer = SnapshotWriter::measuring(version.0.cast_signed());
+        let mut pass = Pass { writer, version, next_keys: all_keys(version), leases, next_lease: 0, lease_memory };
+        while pass.step(Keyspace { call: &keyspace.call.new_part(TIMEOUT_DEFAULT_MS), ..keyspace }).await?.1 {}
+        Ok(Pass { writer: pass.writer.second_pass(), next_keys: all_keys(version), next_lease: 0, ..pass })
+    }
+
+    /// Returns the next bytes of the file, and whether more follow.
+    async fn step(&mut self, keyspace: Keyspace<'_>) -> Served<(Bytes, bool)> {
+        let Some(query) = self.next_keys.take() else { return Ok(self.step_of_leases().await) };
+        let (_, page) = keyspace.page(ReadMode::Linearizable, query.clone()).await.map_err(explain)?;
+        self.next_keys = query.after(&page, self.version);
+        for id in page.entries.iter().map(|entry| entry.lease).filter(|id| *id != 0) {
+            if let Err(place) = self.leases.binary_search_by_key(&id, |lease| lease.id) {
+                // It has changed while the leases were listed. Without it, etcd would keep the key for ever.
+                let part = self.lease_memory.new_part(TIMEOUT_DEFAULT_MS);
+                let (_, lease) = Keyspace { call: &part, ..keyspace }.lease(id, None).await?;
+                self.leases.insert(place, Lease::new(id, lease.ttl_ms, 0));
+            }
+        }
+        let size = page.entries.iter().map(|key| key.entry.key.len() + key.entry.value.len()).sum();
+        let write = || {
+            page.entries.into_iter().for_each(|entry| self.writer.add_key(&responses::key_value(entry)));
+            self.writer.take()
+        };
+        Ok((large_json::process(size, write).await, true))
+    }
+
+    async fn step_of_leases(&mut self) -> (Bytes, bool) {
+        let end = self.leases.len().min(self.next_lease + LEASES_PER_STEP);
+        let leases = &self.leases[std::mem::replace(&mut self.next_lease, end)..end];
+        let has_more = end < self.leases.len();
+        let write = || {
+            for lease in leases {
+                let ttl_s = lease.ttl_ms.div_ceil(1_000).max(1).cast_signed();
+                self.writer.add_lease(drey_etcd_files::Lease { id: lease.id.cast_signed(), ttl_s, left_s: 0 });
+            }
+            if !has_more {
+                self.writer.finish();
+            }
+            self.writer.take()
+        };
+        (large_json::process(leases.len() * LEASE_BYTES, write).await, has_more)
+    }
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::Compacted(_) => Failure::new(Code::Aborted, "a compaction has overtaken the snapshot: repeat it"),
+        error => error.into(),
+    }
+}
+
+impl Responder for Snapshot {
+    type Request = EmptyRequest;
+
+    fn new(context: StreamContext, requests: BoxedLocal<Served<EmptyRequest>>) -> Snapshot {
+        Snapshot { context, request: Some(requests), pass: None, unsent: Bytes::new(), checksum: None }
+    }
+
+    async fn next(&mut self) -> Served<Option<Outgoing>> {
+        let keyspace = self.context.keyspace();
+        if let Some(mut requests) = self.request.take() {
+            requests.try_next().await?;
+            self.pass = Some(Box::pin(Pass::after_measuring(keyspace)).await?);
+        }
+        while self.unsent.is_empty() {
+            let Some(mut pass) = self.pass.take() else {
+                let Some(checksum) = self.checksum.take() else { return Ok(None) };
+                self.unsent = checksum;
+                break;
+            };
+            let has_more;
+            (self.unsent, has_more) = Box::pin(pass.step(keyspace)).await?;
+            if has_more {
+                self.pass = Some(pass);
+            } else {
+                self.checksum = Some(pass.writer.checksum());
+            }
+        }
+        let blob = self.unsent.split_to(self.unsent.len().min(BLOB_BYTES_MAX));
+        self.context.part(SnapshotResponse { header: None, blob }).await
+    }
+}
