@@ -116,7 +116,10 @@ async fn read_and_go_on(archive: &Path) {
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status().unwrap();
     assert!(unpacked.success(), "{}", archive.display());
     let expected = fs::read(directory.path().join("expected.json")).unwrap();
-    let expected: Expected = serde_json::from_slice(&expected).unwrap();
+    let mut expected: Expected = serde_json::from_slice(&expected).unwrap();
+    // The scans of earlier versions did not show that a key ends with its lease.
+    let leased = expected.buckets.get_mut("etcd").filter(|_| expected.lease.is_some());
+    leased.into_iter().flat_map(BTreeMap::values_mut).for_each(|(_, _, expires)| *expires = true);
     let mut cluster = Cluster::start_on(&directory.path().join("data"), &expected.name);
     let client = Client::builder([cluster.address(0)]).timeout(TIMEOUT).discover(false);
     let client = match &expected.token {

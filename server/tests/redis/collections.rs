@@ -123,7 +123,7 @@ fn a_backup_and_a_restart_keep_functions_and_the_times_of_fields() {
     );
     commands.split(';').for_each(|line| drop(drey(&cluster, line).done()));
     let mut client = connect(&cluster, 0);
-    for (bucket, called) in [("default", ":5"), ("restored", ":5"), ("imported", "-ERR"), ("copied", "-ERR")] {
+    for (bucket, called) in [("default", ":5"), ("restored", ":5"), ("imported", "-ERR"), ("copied", ":5")] {
         assert_eq!(client.request(&format!("SELECT {bucket}")), "+OK");
         assert!(client.request("FCALL add 1 a 5").starts_with(called), "{bucket}");
         assert_eq!(client.request("HEXPIRE h 1001 GT FIELDS 2 stays long"), ":0 :1", "{bucket}");
