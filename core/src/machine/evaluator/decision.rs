@@ -31,6 +31,13 @@ pub(in crate::machine) struct Path<'a> {
     pub nested: Vec<Path<'a>>,
 }
 
+/// A past version that an operation reads.
+enum VersionRead {
+    ByScan(Version),
+    /// Only the clients of keyspaces have queries.
+    ByQuery(Version),
+}
+
 /// What the comparisons have cost.
 #[derive(Default)]
 pub(in crate::machine) struct Effort {
@@ -55,7 +62,10 @@ impl Grounds<'_> {
         let mut versions_read = Vec::new();
         let path = self.walk(write, &mut versions_read, effort)?;
         // As in etcd, the error of a put comes before that of a read.
-        versions_read.iter().try_for_each(|version| self.past()?.history.check_readable(*version))?;
+        versions_read.iter().try_for_each(|read| match *read {
+            VersionRead::ByScan(version) => self.past()?.history.check_readable(version),
+            VersionRead::ByQuery(version) => self.past()?.history.check_visible(version),
+        })?;
         Ok(path)
     }
 
@@ -66,7 +76,7 @@ impl Grounds<'_> {
     fn walk<'w>(
         &self,
         write: Conditional<'w>,
-        versions_read: &mut Vec<Version>,
+        versions_read: &mut Vec<VersionRead>,
         effort: &mut Effort,
     ) -> Result<Path<'w>, Failure> {
         let mut succeeded = true;
@@ -80,7 +90,8 @@ impl Grounds<'_> {
                 TransactionOp::Transaction(nested) => {
                     path.nested.push(self.walk(Conditional::Transaction(nested), versions_read, effort)?);
                 }
-                TransactionOp::Scan(read) | TransactionOp::Query(Query { read, .. }) => versions_read.extend(read.at),
+                TransactionOp::Scan(read) => versions_read.extend(read.at.map(VersionRead::ByScan)),
+                TransactionOp::Query(Query { read, .. }) => versions_read.extend(read.at.map(VersionRead::ByQuery)),
                 TransactionOp::Set { key, value, lease, .. } => {
                     if (value.is_none() || lease.is_none()) && self.state.get(key.as_bytes())?.is_none() {
                         return Err(Refusal::KeyNotFound.error().into());

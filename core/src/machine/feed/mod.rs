@@ -135,7 +135,7 @@ impl Machine {
         let recent = self.watched_history(read.bucket).filter(has_start);
         // A compaction must not end a watcher that is between two reads.
         let continues = recent.is_some() && read.origin == Some(history.origin);
-        if !continues && let Some(end) = read.obstacle_in(history) {
+        if !continues && let Some(end) = read.obstacle_in::<T>(history) {
             return Ok(Page::empty(read.from, end));
         }
         Ok(recent.map_or(Page::empty(read.from, End::Stored), |recent| read_recent(recent, read, history.version())))
@@ -166,11 +166,13 @@ impl Machine {
 
 impl FeedRead<'_> {
     /// Returns why the watcher cannot get all changes that a history stores.
-    fn obstacle_in(&self, history: &History) -> Option<End> {
+    fn obstacle_in<T: Item>(&self, history: &History) -> Option<End> {
         if self.origin.is_some_and(|origin| origin != history.origin) {
             return Some(End::Forgotten(history.version().next()));
         }
-        let first = history.first_watchable(self.from);
+        // Only the events of keyspaces need a history.
+        let first =
+            history.first_watchable(if T::NEEDS_HISTORY { self.from.max(history.first_visible()) } else { self.from });
         (first > self.from).then_some(End::Forgotten(first))
     }
 }

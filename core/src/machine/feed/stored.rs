@@ -14,7 +14,7 @@ use crate::types::Version;
 
 impl Past<'_> {
     pub(super) fn read_feed<T: Item>(&self, read: FeedRead) -> Result<Page<T>, StoreError> {
-        if let Some(end) = read.obstacle_in(self.history) {
+        if let Some(end) = read.obstacle_in::<T>(self.history) {
             return Ok(Page::empty(read.from, end));
         }
         let mut page = Gatherer::new(read, self.history.version());

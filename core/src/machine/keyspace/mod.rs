@@ -34,7 +34,7 @@ use crate::types::{Term, Version};
 /// The part of a [`History`] that only the writes of keyspaces create.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keyspace {
-    /// The version of the last requested compaction.
+    /// The version of the last requested compaction. The history may still have earlier ones.
     compacted: Version,
     /// The number of leases, and of all that there ever were.
     leases: u64,
@@ -59,6 +59,21 @@ impl History {
         history.first_change = if first == FIRST_VERSION { first } else { first.next() };
         (history.first, history.named_since, history.last.position) = (first, first, Position::end_of(first));
         history
+    }
+
+    /// Returns the first version that the clients of a keyspace can read and watch, as far as their own
+    /// compactions decide that.
+    pub(super) fn first_visible(&self) -> Version {
+        self.keyspace.0.map_or(Version(0), |keyspace| keyspace.compacted)
+    }
+
+    /// Fails if the clients of a keyspace cannot read the state at a version.
+    pub(super) fn check_visible(&self, version: Version) -> Result<(), Error> {
+        self.check_readable(version)?;
+        match self.first_visible() {
+            first if version < first => Err(Error::Compacted(format!("a client has compacted to version {first}"))),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn has_leases(&self) -> bool {

@@ -28,7 +28,7 @@ impl Past<'_> {
         left: &mut Allowance,
     ) -> Result<Found, Failure> {
         let version = query.read.at.unwrap_or(self.history.version());
-        self.history.check_readable(version)?;
+        self.history.check_visible(version)?;
         query.read.range.check()?;
         let (mut found, mut bytes) = (Found { rest: Some(query.read.range.clone()), ..Found::default() }, 0);
         while let Some(range) = found.rest.as_ref().filter(|_| left.cost > 0 && bytes < left.reply_bytes) {

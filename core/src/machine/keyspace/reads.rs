@@ -57,7 +57,10 @@ impl Past<'_> {
         }
         let mut left = Allowance { cost: Knob::QueryCost.or(PAGE.cost), ..PAGE };
         Ok(match read {
-            KeyspaceRead::Describe => Outcome::Described { first: self.history.first, import: self.history.import() },
+            KeyspaceRead::Describe => {
+                let first = self.history.first.max(self.history.first_visible());
+                Outcome::Described { first, import: self.history.import() }
+            }
             KeyspaceRead::Query(query) => Outcome::Found(self.query(query, Some(counts), &mut left)?),
             KeyspaceRead::Transaction(transaction) => {
                 transaction::validate(transaction, true)?;

@@ -1,7 +1,7 @@
 //! The table of the writes of keyspaces.
 
 use crate::error::Error;
-use crate::limits::LEASE_MS_MAX;
+use crate::limits::{HISTORY_MS_MAX, HISTORY_PER_BOUND, LEASE_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::evaluator::Conditional;
 use crate::machine::history::History;
@@ -76,12 +76,27 @@ impl Applier<'_> {
 
     fn compact_once(&mut self, name: &BucketName, to: Version) -> Result<(), Failure> {
         let history = self.past(name)?.history;
-        history.check_readable(to)?;
+        history.check_visible(to)?;
         if history.keyspace.0.is_some_and(|keyspace| keyspace.compacted == to) {
             return Err(Error::Compacted(format!("the history is compacted to version {to} already")).into());
         }
-        self.compact(name, Moment::Version(to))?;
+        if !self.keeps_compacted_changes(name)? {
+            self.compact(name, Moment::Version(to))?;
+        }
         self.keyspace_mut(name).compacted = to;
         Ok(())
+    }
+
+    /// Returns whether a client's compaction only hides changes, because an operator has chosen how long to
+    /// keep them. Near the history's bound it removes them, since writes would soon be refused.
+    fn keeps_compacted_changes(&mut self, name: &BucketName) -> Result<bool, Error> {
+        let history = self.past(name)?.history;
+        if !self.has_bounds() || history.keep_ms == HISTORY_MS_MAX || history.replaying.is_some() {
+            return Ok(false);
+        }
+        // The size must include this entry's changes.
+        self.write_histories();
+        let bytes = self.machine.histories[name].bytes;
+        Ok(self.machine.bucket(name)?.max_bytes.is_none_or(|max_bytes| bytes / (HISTORY_PER_BOUND - 1) < max_bytes))
     }
 }

@@ -122,6 +122,58 @@ fn a_keyspace_that_is_created_again_has_higher_versions() {
     assert!(replica.version() > 2);
 }
 
+/// Returns what a client of the keyspace gets for the version 2, by each of its calls.
+fn errors_at_version_2(replica: &mut Replica) -> [Option<&'static str>; 4] {
+    let mut query = Query::new(KeyRange::default());
+    query.read.at = Some(Version(2));
+    let read = EventsRead { from: Version(2), bytes_max: usize::MAX, ..EventsRead::default() };
+    let Outcome::Events(found) = outcome(replica.read(KeyspaceRead::StoredEvents(read).of(name("h"))).unwrap()) else {
+        panic!()
+    };
+    [
+        replica.query(&query).err().map(|error| error.code()),
+        replica.run_ops(vec![TransactionOp::Query(query)]).err().map(|error| error.code()),
+        matches!(found.end, EventsEnd::Compacted(_)).then_some("compacted"),
+        replica.change(KeyspaceWrite::Compact { to: Version(2) }).err().map(|error| error.code()),
+    ]
+}
+
+#[test]
+fn the_compaction_of_a_client_only_hides_what_an_operator_keeps() {
+    let cases = [
+        (FORMAT_WITH_BOUNDS, Some(DAY_MS), true),
+        (FORMAT_WITH_BOUNDS, None, false),
+        (FORMAT_WITH_KEYSPACES, Some(DAY_MS), false),
+    ];
+    for (format, keep_ms, is_kept) in cases {
+        let mut replica = Replica { format, ..Replica::keyspace() };
+        keep_ms.into_iter().for_each(|keep_ms| _ = replica.write(keep(keep_ms)).unwrap());
+        (0..3).for_each(|number| replica.fill(number..number + 1, 0));
+        replica.change(KeyspaceWrite::Compact { to: Version(4) }).unwrap();
+        replica.wait(0);
+        assert_eq!(errors_at_version_2(&mut replica), [Some("compacted"); 4]);
+        let first = |replica: &Replica| replica.machine().histories()[&name("h")].first;
+        assert_eq!(first(&replica), Version(if is_kept { 1 } else { 4 }));
+        replica.wait(2 * DAY_MS);
+        assert_eq!((first(&replica), replica.worker.audit(GROUP)), (Version(4), Ok(None)));
+    }
+}
+
+#[test]
+fn the_compactions_of_a_client_keep_a_history_within_its_bound() {
+    let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: FORMAT_WITH_BOUNDS };
+    let (default_ttl_ms, max_bytes, keep_ms) = (None, Some(10_000), DAY_MS);
+    let create =
+        ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
+    replica.write(extended(create)).unwrap();
+    for _ in 0..100 {
+        replica.write(set("k", vec![0; 1_000])).unwrap();
+        replica.change(KeyspaceWrite::Compact { to: Version(replica.version()) }).unwrap();
+        replica.wait(0);
+    }
+    assert!(replica.machine().histories()[&name("h")].bytes < 20_000);
+}
+
 #[test]
 fn a_restored_lease_still_ends_its_keys() {
     let mut replica = Replica::keyspace();
