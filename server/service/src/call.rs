@@ -13,6 +13,7 @@ use drey_io::metrics::{Started, label_of};
 use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
+use crate::audit::RangeDelete;
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
@@ -264,6 +265,7 @@ impl<B: Backend> Call<B> {
         let started = Started::of(self.protocol, &operation);
         let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
         let authorized = self.authorize(&operation);
+        let mut range_delete = RangeDelete::of(&operation, &self.caller, &self.backend);
         let uncertain = self.bind(&mut operation);
         let (operation, target) = match operation {
             Operation::Read(group, mode, read) => {
@@ -302,6 +304,9 @@ impl<B: Backend> Call<B> {
                 Some(session) => Box::pin(self.settle(*session, answer)).await,
                 None => answer,
             };
+            if let Some(range_delete) = &mut range_delete {
+                range_delete.ended(&answer);
+            }
             let took = self.backend.metrics().requests.ended(started, answer.as_ref().err());
             if let Some(noted) = noted {
                 noted.ended(took, answer.as_ref().err());

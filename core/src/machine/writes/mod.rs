@@ -51,6 +51,8 @@ use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{Bookmark, CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
 use crate::machine::writes::extent::Extent;
+use crate::name::KeyRange;
+use crate::operation::TransactionOp;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::operation::{BatchOp, WriteId};
@@ -296,6 +298,34 @@ impl Command {
     pub(crate) fn deletes_ranges(&self) -> bool {
         matches!(self.write, Write::DeleteRange { .. })
             || self.write.any_op(|op| matches!(op, BatchOp::DeleteRange { .. }))
+    }
+
+    /// Visits the ranges that the command may delete, except those of a single key.
+    #[doc(hidden)]
+    pub fn visit_deleted_ranges(&self, visit: &mut dyn FnMut(&KeyRange)) {
+        let mut visit = |range: &KeyRange| {
+            if range.only_key().is_none() {
+                visit(range);
+            }
+        };
+        match &self.write {
+            Write::DeleteRange { range, .. } => visit(range),
+            // Unlike `Write::visit_ops`, this copies no operation.
+            Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
+                transaction.visit_ops(&mut |op| {
+                    if let TransactionOp::Remove { range, .. } | TransactionOp::Op(BatchOp::DeleteRange { range, .. }) =
+                        op
+                    {
+                        visit(range);
+                    }
+                });
+            }
+            write => write.visit_ops(&mut |op| {
+                if let BatchOp::DeleteRange { range, .. } = op {
+                    visit(range);
+                }
+            }),
+        }
     }
 
     /// Returns whether the command may take long to apply.

@@ -1,10 +1,13 @@
-//! The audit log: denied calls, and changes of the cluster. Its lines have the target `audit`, so
-//! that they can be selected (`RUST_LOG=audit=info`).
+//! The audit log: denied calls, changes of the cluster, and large deletes. Its lines have the target
+//! `audit`, so that they can be selected (`RUST_LOG=audit=info`).
+
+mod deletes;
 
 use drey_core::Error;
 use drey_io::AccessRules;
 
 use crate::Caller;
+pub(crate) use deletes::RangeDelete;
 
 /// The target of log lines about actions of administrators.
 pub(crate) const ADMINISTERED: &str = "audit::administered";

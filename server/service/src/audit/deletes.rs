@@ -1,0 +1,158 @@
+//! Logs who has dropped or emptied a bucket, or deleted a large range, and the time and the version that undo it.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+
+use drey_core::internal::{Operation, Reply, Write};
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::keyspace::Outcome;
+use drey_core::operation::{Branch, OpResult, TransactionResult};
+use drey_core::printable::printable;
+use drey_core::{Error, Version};
+use drey_io::runtime;
+
+use super::ADMINISTERED;
+use crate::text::moment::format_time;
+use crate::{Backend, Caller};
+
+/// The number of keys from which a delete is large.
+const LARGE_KEYS_MIN: u64 = 1_000;
+
+/// Within this time, a shard writes one line for an identity, a bucket and a kind of delete. The first has the
+/// time to restore to.
+const WINDOW_MS: u64 = 1_000;
+
+/// How much of each end of a range is logged.
+const BOUND_CHARS_MAX: usize = 100;
+
+thread_local! {
+    /// When the window began, and the identity and the action of each of its lines, without a range.
+    static LOGGED: RefCell<(u64, HashSet<(String, String)>)> = RefCell::default();
+}
+
+/// A write that deletes a range. If it is dropped without an outcome, as after its caller has left, it is
+/// logged too: the write may still be applied.
+pub(crate) struct RangeDelete {
+    identity: String,
+    from: String,
+    is_anonymous: bool,
+    bucket: BucketName,
+    /// The first of its ranges, or one that has all keys.
+    range: KeyRange,
+    is_drop: bool,
+    sent_ms: u64,
+    is_settled: bool,
+}
+
+impl RangeDelete {
+    pub(crate) fn of(operation: &Operation, caller: &Caller, backend: &impl Backend) -> Option<Box<RangeDelete>> {
+        let Operation::Write(command) = operation else { return None };
+        let is_drop = matches!(command.write, Write::DropBucket { .. });
+        let mut widest = is_drop.then(KeyRange::default);
+        command.visit_deleted_ranges(&mut |range| {
+            if widest.is_none() || has_all_keys(range) {
+                widest = Some(range.clone());
+            }
+        });
+        let (range, rules) = (widest?, backend.access());
+        Some(Box::new(RangeDelete {
+            identity: caller.name(&rules),
+            from: caller.address().to_string(),
+            is_anonymous: rules.is_open(),
+            bucket: command.bucket.clone(),
+            range,
+            is_drop,
+            sent_ms: runtime::now().wall_ms,
+            is_settled: false,
+        }))
+    }
+
+    pub(crate) fn ended(&mut self, answer: &Result<Reply, Error>) {
+        self.is_settled = match answer {
+            Ok(_) => true,
+            Err(error) => !matches!(error.plain(), Error::OutcomeUnknown | Error::DeadlineExceeded),
+        };
+        match answer.as_ref().ok().and_then(deleted_keys) {
+            None if matches!(answer, Ok(Reply::Dropped { existed: true })) => self.log("all", None),
+            Some((None, version)) => self.log("all", Some(version)),
+            Some((Some(keys), version)) if keys >= LARGE_KEYS_MIN || (keys > 0 && has_all_keys(&self.range)) => {
+                self.log(&keys.to_string(), Some(version));
+            }
+            _ => {}
+        }
+    }
+
+    fn log(&self, keys: &str, version: Option<Version>) {
+        let RangeDelete { identity, from, bucket, range, .. } = self;
+        let mut action = match has_all_keys(range) {
+            true if self.is_drop => format!("drop bucket {bucket}"),
+            true => format!("empty bucket {bucket}"),
+            false => format!("delete {bucket}"),
+        };
+        let is_first = LOGGED.try_with(|logged| {
+            let (began_ms, lines) = &mut *logged.borrow_mut();
+            let now_ms = runtime::now().mono_ms;
+            if now_ms >= *began_ms + WINDOW_MS {
+                (*began_ms, *lines) = (now_ms, HashSet::new());
+            }
+            lines.insert((identity.clone(), action.clone()))
+        });
+        if is_first != Ok(true) {
+            return;
+        }
+        let [start, end] = [&range.start, &range.end]
+            .map(|bound| printable(&bound.as_deref().unwrap_or_default().escape_ascii().to_string(), BOUND_CHARS_MAX));
+        if !has_all_keys(range) {
+            action.push_str(&format!("/[{start}..{end})"));
+        }
+        let restore_to = format_time(self.sent_ms.saturating_sub(1));
+        let version_before = version.map(|version| version.0.saturating_sub(1));
+        // If the node serves everybody, the limits of the log must apply.
+        if self.is_anonymous {
+            tracing::info!(target: "audit", identity, %from, action, %keys, %restore_to, version_before, "audit: deleted");
+        } else {
+            tracing::info!(target: ADMINISTERED, identity, %from, action, %keys, %restore_to, version_before, "audit: deleted");
+        }
+    }
+}
+
+impl Drop for RangeDelete {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            self.log("unknown", None);
+        }
+    }
+}
+
+/// No key is empty, so etcd's clients begin at the byte 0.
+fn has_all_keys(range: &KeyRange) -> bool {
+    range.end.is_none() && range.start.as_deref().is_none_or(|start| matches!(start, [] | [0]))
+}
+
+/// Returns how many keys the ranges of a write had, and its version. An emptying does not count them.
+fn deleted_keys(reply: &Reply) -> Option<(Option<u64>, Version)> {
+    match reply {
+        Reply::DeleteRange { deleted, version, .. } => Some((*deleted, *version)),
+        Reply::Batch { results, version } | Reply::Txn { results, version, .. } => {
+            Some((Some(results.iter().map(of_op).sum()), *version))
+        }
+        Reply::Transaction { branch, version } => Some((Some(of_branch(branch)), *version)),
+        Reply::Keyspace { header, outcome: Outcome::Branch(branch) } => Some((Some(of_branch(branch)), header.version)),
+        _ => None,
+    }
+}
+
+/// A result does not say of which operation it is, but only that of a range has several keys.
+fn of_op(result: &OpResult) -> u64 {
+    if result.affected > 1 { result.affected } else { 0 }
+}
+
+fn of_branch(branch: &Branch) -> u64 {
+    let of_result = |result: &TransactionResult| match result {
+        TransactionResult::Op(result) => of_op(result),
+        TransactionResult::Removed { count, .. } => *count,
+        TransactionResult::Transaction(nested) => of_branch(nested),
+        _ => 0,
+    };
+    branch.results.iter().map(of_result).sum()
+}
