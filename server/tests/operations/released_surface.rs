@@ -49,6 +49,7 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("set", "set copy plum blue"),
     ("history", "history copy plum"),
     ("revert", "revert copy --to now --dry-run"),
+    ("copy", "copy fruits copy"),
     ("compact", "compact copy --to now"),
     ("drop", "drop copy"),
     ("node", "node"),

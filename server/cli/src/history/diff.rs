@@ -56,22 +56,27 @@ pub(crate) struct DiffArgs {
 
 impl Selection {
     fn range(&self) -> Result<KeyRange, Failure> {
-        let Some(word) = self.key.as_ref().or(self.prefix.as_ref()) else { return Ok(KeyRange::default()) };
-        let start = Bytes::from(word.clone().into_vec());
-        // An empty variable in a script must not revert a whole bucket.
-        if start.is_empty() {
-            return Err(Failure::usage(
-                "the key or the prefix is empty",
-                "for the whole bucket, leave it out",
-                &format!("drey scan {}", shell_word(self.bucket.as_bytes(), "BUCKET")),
-            ));
-        }
-        let end = if self.key.is_some() { Some(after(&start)) } else { after_prefix(&start) };
-        Ok(KeyRange { start: Some(start), end, prefix: None })
+        range_of(&self.bucket, self.key.as_ref(), self.prefix.as_ref())
     }
 }
 
-fn after(key: &[u8]) -> Bytes {
+/// Returns the range of a key, of a prefix, or else of the whole bucket.
+pub(super) fn range_of(bucket: &str, key: Option<&OsString>, prefix: Option<&OsString>) -> Result<KeyRange, Failure> {
+    let Some(word) = key.or(prefix) else { return Ok(KeyRange::default()) };
+    let start = Bytes::from(word.clone().into_vec());
+    // An empty variable in a script must not change a whole bucket.
+    if start.is_empty() {
+        return Err(Failure::usage(
+            "the key or the prefix is empty",
+            "for the whole bucket, leave it out",
+            &format!("drey scan {}", shell_word(bucket.as_bytes(), "BUCKET")),
+        ));
+    }
+    let end = if key.is_some() { Some(after(&start)) } else { after_prefix(&start) };
+    Ok(KeyRange { start: Some(start), end, prefix: None })
+}
+
+pub(super) fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 

@@ -1,8 +1,10 @@
 //! Declares the commands about history, and implements `history` and `compact`.
 
+mod copy;
 mod diff;
 mod revert;
 mod versions;
+mod writer;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -45,6 +47,12 @@ pub(crate) enum HistoryCommand {
     /// revert a revert. Keys that somebody else changes meanwhile stay as they are.
     #[command(after_help = EXAMPLES)]
     Revert(revert::RevertArgs),
+    /// Copy a key, a prefix or all keys to another bucket
+    ///
+    /// Keys that exist there stay, unless you give --replace. Each value or collection is copied
+    /// whole, with its time to live.
+    #[command(after_help = copy::EXAMPLES)]
+    Copy(copy::CopyArgs),
     /// Remove the older part of a bucket's history now
     ///
     /// A bucket removes changes by itself when they are old enough.
@@ -57,12 +65,13 @@ impl HistoryCommand {
             HistoryCommand::History(args) => history(context, args).await,
             HistoryCommand::Diff(args) => diff::diff(context, args).await,
             HistoryCommand::Revert(args) => revert::revert(context, args).await,
+            HistoryCommand::Copy(args) => copy::copy(context, args).await,
             HistoryCommand::Compact(args) => compact(context, args).await,
         }
     }
 
     pub(crate) fn makes_many_calls(&self) -> bool {
-        matches!(self, HistoryCommand::Diff(_) | HistoryCommand::Revert(_))
+        matches!(self, HistoryCommand::Diff(_) | HistoryCommand::Revert(_) | HistoryCommand::Copy(_))
     }
 }
 

@@ -1,27 +1,21 @@
 //! `drey revert`: shows the differences to an earlier state, and then writes them.
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
-use drey_client::proto::{Condition, Entry, Moment};
-use drey_client::{Batch, Bucket, Error, ReadMode, Txn};
+use drey_client::ReadMode;
+use drey_client::proto::Moment;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
 use super::diff::{Counts, Difference, Differences, Selection};
+use super::writer::Writer;
 use super::{failed, parse_moment, version_at};
 use crate::output::{confirm, printable, shell_word};
 use crate::{Context, Exit, Failure};
 
 /// How many keys the command shows, except in a dry run.
 const SHOWN_MAX: u64 = 50;
-/// The limits of one write. A last key of any size still fits into a batch.
-const WRITTEN_KEYS_MAX: usize = 1_000;
-const WRITTEN_BYTES_MAX: usize = 900 << 10;
-/// A history copies the replaced values. So many of their bytes count as one that is written.
-const REPLACED_PER_WRITTEN: usize = 32;
 
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
@@ -77,9 +71,8 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     }
     let described =
         context.client.describe_bucket(name).await.map_err(|error| failed(context, "read", name, &error))?;
-    let (bucket, has_default_ttl) = (context.client.bucket(name), described.default_ttl_ms.is_some());
-    let mut writer = Writer { bucket, has_default_ttl, written: Counts::default(), conflicts: None };
-    let written = writer.write_all(context, differences(context)?).await;
+    let mut writer = Writer::new(context.client.bucket(name), described.default_ttl_ms.is_some());
+    let written = write_all(&mut writer, context, name, differences(context)?).await;
     summary = Summary { counts: writer.written, written: true, ..summary };
     written.map_err(|failure| {
         let done = format_quantity(writer.written.total(), "key");
@@ -134,70 +127,18 @@ async fn preview(
     Ok((counts, expired))
 }
 
-/// Writes differences, each only if its key is still as it was shown.
-struct Writer {
-    bucket: Bucket,
-    has_default_ttl: bool,
-    written: Counts,
-    /// The first key that has changed meanwhile, and the number of such keys.
-    conflicts: Option<(Bytes, u64)>,
-}
-
-impl Writer {
-    async fn write_all(&mut self, context: &Context, mut differences: Differences) -> Result<(), Failure> {
-        let size = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.value.len());
-        loop {
-            let (mut part, mut bytes) = (Vec::new(), 0);
-            while part.len() < WRITTEN_KEYS_MAX
-                && bytes < WRITTEN_BYTES_MAX
-                && let Some(one) = differences.next(context).await?
-            {
-                if !has_expired(&one) {
-                    // The key is compared, written, and may lose a time to live.
-                    bytes += 3 * one.key.len() + size(&one.after) + size(&one.before) / REPLACED_PER_WRITTEN;
-                    part.push(one);
-                }
-            }
-            if part.is_empty() {
-                return Ok(());
-            }
-            self.write(&part).await.map_err(|error| {
-                let what = format!("cannot revert bucket `{}`", self.bucket.name());
-                Failure::of_call(what, &error, |code| context.suggest_for(code))
-            })?;
+async fn write_all(
+    writer: &mut Writer,
+    context: &Context,
+    name: &str,
+    mut differences: Differences,
+) -> Result<(), Failure> {
+    let failed =
+        |error| Failure::of_call(format!("cannot revert bucket `{name}`"), &error, |code| context.suggest_for(code));
+    while let Some(one) = differences.next(context).await? {
+        if !has_expired(&one) {
+            writer.push(one).await.map_err(failed)?;
         }
     }
-
-    /// Writes differences at once. If a key has changed, finds it by halving them.
-    async fn write(&mut self, all: &[Difference]) -> Result<(), Error> {
-        let mut parts = vec![all];
-        while let Some(part) = parts.pop() {
-            if self.bucket.txn(self.txn(part)).await?.succeeded {
-                part.iter().for_each(|difference| self.written.add(difference));
-            } else if let [changed] = part {
-                self.conflicts.get_or_insert((changed.key.clone(), 0)).1 += 1;
-            } else {
-                parts.extend(part.rchunks(part.len().div_ceil(2)));
-            }
-        }
-        Ok(())
-    }
-
-    fn txn(&self, differences: &[Difference]) -> Txn {
-        let (mut txn, mut batch) = (Txn::new(), Batch::new());
-        for Difference { key, before, after } in differences {
-            txn = txn.when(key.clone(), Condition::version_is(before.as_ref().map_or(0, |entry| entry.version)));
-            batch = match after.clone() {
-                None => batch.delete(key.clone()),
-                Some(Entry { key, value, ttl_ms: Some(ms), .. }) => {
-                    batch.put_with_ttl(key, value, Duration::from_millis(ms))
-                }
-                Some(Entry { key, value, .. }) if self.has_default_ttl => {
-                    batch.put(key.clone(), value).expire(key, None)
-                }
-                Some(Entry { key, value, .. }) => batch.put(key, value),
-            };
-        }
-        txn.then(batch)
-    }
+    writer.flush().await.map_err(failed)
 }

@@ -149,7 +149,7 @@ impl Parsed {
             Parsed::History(mut common, given, command) => {
                 given.apply(&mut common)?;
                 // A revert whose output was cut off has not written its changes.
-                let only_prints = !matches!(command, HistoryCommand::Revert(_));
+                let only_prints = !matches!(command, HistoryCommand::Revert(_) | HistoryCommand::Copy(_));
                 match crate::context::run_with(&common, command.makes_many_calls(), async |it| command.run(it).await) {
                     Err(failure) if !(failure.is_closed_pipe() && only_prints) => Err(failure),
                     _ => Ok(Err(Exit::Success)),

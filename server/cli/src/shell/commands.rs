@@ -16,7 +16,8 @@ static OWN: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let drey = crate::command();
     let is_of_cluster = |name: &str| {
         crate::ClientCommand::has_subcommand(name)
-            || HistoryCommand::has_subcommand(name)
+            // In the shell, `copy` is that of Redis.
+            || (HistoryCommand::has_subcommand(name) && name != "copy")
             || matches!(name, "bench" | "compare")
     };
     let own = drey.get_subcommands().filter(|own| is_of_cluster(own.get_name())).map(|own| Command {
