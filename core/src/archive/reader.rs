@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
-    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX, SOURCE, Source,
-    UNCOMPRESSED, VERSION, checksum, header,
+    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX,
+    SOURCE, Source, UNCOMPRESSED, VERSION, checksum, header,
 };
 use crate::codec::Codec;
 use crate::codec::{Cursor, DecodeError, known_flags};
@@ -15,6 +15,7 @@ use crate::collection;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::name::BucketName;
 use crate::operation::Entry;
+use crate::system::Identities;
 use crate::types::Version;
 
 /// A part of an archive.
@@ -51,6 +52,9 @@ pub enum Part {
     /// The bucket's functions.
     #[doc(hidden)]
     Functions(Bytes),
+    /// The identities of the cluster.
+    #[doc(hidden)]
+    Identities(Identities),
 }
 
 /// An archive that is being read.
@@ -120,14 +124,14 @@ impl<R: Read> Reader<R> {
         self.position
     }
 
-    /// Reads the next part. `None` means that the archive is complete. Skips histories and functions, and fails at
-    /// a collection, whose key would otherwise be missing.
+    /// Reads the next part. `None` means that the archive is complete. Skips histories, functions and identities,
+    /// and fails at a collection, whose key would otherwise be missing.
     #[allow(clippy::should_implement_trait, reason = "nothing can be read after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, ArchiveError> {
         while let Some(part) = self.next_part()? {
             match part {
                 Part::Record(record) => return Ok(Some(record)),
-                Part::History(_) | Part::Functions(_) => {}
+                Part::History(_) | Part::Functions(_) | Part::Identities(_) => {}
                 Part::Collections { .. } => {
                     return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
                 }
@@ -145,6 +149,9 @@ impl<R: Read> Reader<R> {
             }
             if kind == FUNCTIONS && self.bucket.is_some() {
                 return Ok(Some(Part::Functions(payload)));
+            }
+            if kind == IDENTITIES && self.buckets == 0 {
+                return identities(payload).map(Part::Identities).map(Some).map_err(|error| damaged(at, error));
             }
             if let (COLLECTIONS, Some(count)) = (kind, &mut self.bucket) {
                 let (read_ms, parts) = collections(payload).map_err(|error| damaged(at, error))?;
@@ -266,6 +273,12 @@ fn source(payload: Bytes) -> Result<Source, DecodeError> {
     let written_ms = payload.u64()?;
     let mut text = || text(&mut payload).map(|text| String::from_utf8_lossy(&text).into_owned());
     Ok(Source { written_ms, cluster: text()?, program: text()? })
+}
+
+fn identities(payload: Bytes) -> Result<Identities, DecodeError> {
+    let identities = Identities::take(&mut Cursor::new(payload))?;
+    let are_valid = identities.iter().all(|identity| identity.validate().is_ok());
+    are_valid.then_some(identities).ok_or(DecodeError("an identity is invalid"))
 }
 
 fn bucket(payload: Bytes) -> Result<ArchivedBucket, DecodeError> {

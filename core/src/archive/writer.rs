@@ -4,10 +4,11 @@ use bytes::{BufMut, Bytes};
 
 use super::{
     ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, FUNCTIONS,
-    HAS_MAX_BYTES, HAS_TTL, HISTORY, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
+    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
 use crate::codec::Codec;
 use crate::operation::typed::{Content, Entry};
+use crate::system::Identities;
 
 /// An archive that is being written. Each method returns the next bytes of the archive.
 #[derive(Debug)]
@@ -29,6 +30,14 @@ impl Writer {
         put_text(&source.program, &mut payload);
         let first = writer.block(SOURCE, &payload);
         (writer, [&header[..], &first].concat().into())
+    }
+
+    /// Adds the identities of the cluster, before the first bucket.
+    #[doc(hidden)]
+    pub fn identities(&mut self, identities: &Identities) -> Bytes {
+        let mut payload = Vec::new();
+        identities.encode(&mut payload);
+        self.block(IDENTITIES, &payload)
     }
 
     /// Starts a bucket.

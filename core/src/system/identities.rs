@@ -122,7 +122,8 @@ impl Identity {
     }
 
     /// Whether it remains an administrator until it is revoked.
-    fn is_permanent_administrator(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_permanent_administrator(&self) -> bool {
         self.is_admin && self.token.is_some() && self.expires_ms.is_none()
     }
 

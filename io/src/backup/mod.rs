@@ -3,6 +3,8 @@
 //! A node writes and reads archives while it serves. Files, compression and checksums get a thread
 //! of their own, so that they do not delay the executors.
 
+mod identities;
+mod repeat;
 mod restore;
 mod save;
 mod snapshots;
@@ -16,6 +18,7 @@ use crate::node::handle::NodeHandle;
 use crate::threads;
 use crate::threads::mailbox::{self, Reply};
 
+pub use identities::{RestoredIdentities, WithIdentities};
 pub use restore::{RestoreOptions, Restored, Upload};
 pub use save::Backup;
 pub use snapshots::Snapshot;

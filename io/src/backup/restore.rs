@@ -9,8 +9,6 @@ use std::future::poll_fn;
 use std::io::{Seek, Write};
 use std::pin::Pin;
 use std::task::Poll;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::archive::{
@@ -21,10 +19,13 @@ use drey_core::collection;
 use drey_core::internal::{Command, Operation};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
+use drey_core::system::Identities;
 use drey_core::wire::format::FORMAT_WITH_RENAMES;
 use drey_core::{Error, Version};
 use futures_lite::future::block_on;
 
+use super::identities::{self, RestoredIdentities, WithIdentities};
+use super::repeat::{PATIENCE, START_PATIENCE, is_not_applied, is_temporary, repeat};
 use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
 use crate::calls::{buckets, functions, history};
@@ -35,15 +36,6 @@ use crate::threads::mailbox::Reply;
 
 /// How many batches are written at the same time.
 const BATCHES_MAX: usize = 16;
-
-/// How long to repeat a batch, for instance until there is a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// How long to repeat a call before the first batch. The node or its cluster may only be starting.
-const START_PATIENCE: Duration = Duration::from_secs(10);
-
-/// The pause before a call is repeated.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// How many parts of an archive may wait to be written to the file.
 const PARTS_WAITING_MAX: usize = 4;
@@ -73,7 +65,7 @@ pub struct Restored {
 #[derive(Debug)]
 pub struct Upload {
     parts: flume::Sender<Option<Bytes>>,
-    restored: Reply<Result<Restored, Error>>,
+    restored: Reply<Result<(Restored, RestoredIdentities), Error>>,
 }
 
 impl Upload {
@@ -88,6 +80,11 @@ impl Upload {
     /// # Errors
     /// See [`NodeHandle::restore`].
     pub async fn finish(self) -> Result<Restored, Error> {
+        Ok(self.finish_with_identities().await?.0)
+    }
+
+    #[doc(hidden)]
+    pub async fn finish_with_identities(self) -> Result<(Restored, RestoredIdentities), Error> {
         drop(self.parts.send_async(None).await);
         self.restored.await.map_err(stopped)?
     }
@@ -101,12 +98,15 @@ impl NodeHandle {
     /// All keys get higher versions than the archived cluster can have used. The time since the
     /// backup counts for keys that expire. A history keeps its versions and times.
     ///
+    /// A restore of all buckets into a new cluster also adds the archive's identities.
+    ///
     /// # Errors
     /// [`Error::DataLoss`] for a damaged archive, [`Error::BucketExists`], [`Error::NotFound`] if
     /// the archive lacks a bucket, and the errors of any write. Unless the message says otherwise,
     /// nothing is restored then.
     pub async fn restore(&self, mut archive: File, options: RestoreOptions) -> Result<Restored, Error> {
-        spawn(self, move |node| restore(node, &mut archive, &options))?.await.map_err(stopped)?
+        let restored = spawn(self, move |node| restore(node, &mut archive, &options, WithIdentities::InNewCluster))?;
+        Ok(restored.await.map_err(stopped)??.0)
     }
 
     /// Restores an archive that arrives part by part.
@@ -114,10 +114,15 @@ impl NodeHandle {
     /// # Errors
     /// [`Error::Overloaded`] if too many backups run.
     pub fn receive_archive(&self, options: RestoreOptions) -> Result<Upload, Error> {
+        self.receive_archive_with(options, WithIdentities::InNewCluster)
+    }
+
+    #[doc(hidden)]
+    pub fn receive_archive_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
         let (sender, parts) = flume::bounded(PARTS_WAITING_MAX);
         let restored = spawn(self, move |node| {
             let mut archive = receive(node, &parts)?;
-            restore(node, &mut archive, &options)
+            restore(node, &mut archive, &options, with)
         })?;
         Ok(Upload { parts: sender, restored })
     }
@@ -139,18 +144,35 @@ fn receive(node: &NodeHandle, parts: &flume::Receiver<Option<Bytes>>) -> Result<
     Ok(file)
 }
 
-pub(super) fn restore(node: &NodeHandle, archive: &mut File, options: &RestoreOptions) -> Result<Restored, Error> {
+pub(super) fn restore(
+    node: &NodeHandle,
+    archive: &mut File,
+    options: &RestoreOptions,
+    with: WithIdentities,
+) -> Result<(Restored, RestoredIdentities), Error> {
     let targets = check_archive(archive, &options.buckets)?;
+    let (cluster, archived) = read_identities(archive)?;
     block_on(async {
         check_format(node).await?;
         check_buckets(node, &targets, options.replace).await?;
+        let plan = identities::Plan::new(node, &cluster, archived, with, options.buckets.is_empty()).await?;
         let mut restoration =
             Restoration { node, targets: &targets, unfinished: BTreeMap::new(), finished: Vec::new(), uncertain: None };
         match restoration.run(archive, options.replace).await {
-            Ok(restored) => Ok(restored),
+            Ok(restored) => Ok((restored, plan.apply(node).await?)),
             Err(error) => Err(restoration.undo(error).await),
         }
     })
+}
+
+/// Returns the id of the archived cluster, and its identities.
+fn read_identities(archive: &mut File) -> Result<(String, Identities), Error> {
+    let mut reader = open(archive)?;
+    let identities = match reader.next_part().map_err(unreadable)? {
+        Some(Part::Identities(identities)) => identities,
+        _ => Identities::default(),
+    };
+    Ok((reader.source().cluster.clone(), identities))
 }
 
 /// A bucket that is restored: its new name, and its options.
@@ -413,35 +435,6 @@ async fn load(
 /// Writes a batch. It can be repeated, because it only sets keys.
 async fn write(bucket: Bucket, batch: Batch) -> Result<(), Error> {
     repeat(PATIENCE, is_temporary, || bucket.batch(batch.clone())).await.map(drop)
-}
-
-/// Repeats a call after these errors, until it succeeds or the time is over.
-async fn repeat<T, Call>(
-    patience: Duration,
-    is_repeated: fn(&Error) -> bool,
-    call: impl Fn() -> Call,
-) -> Result<T, Error>
-where
-    Call: Future<Output = Result<T, Error>>,
-{
-    let until = Instant::now() + patience;
-    loop {
-        match call().await {
-            Err(error) if is_repeated(&error) && Instant::now() < until => thread::sleep(PAUSE),
-            outcome => return outcome,
-        }
-    }
-}
-
-/// Returns whether a call had no effect, and may succeed later.
-fn is_not_applied(error: &Error) -> bool {
-    matches!(error.plain(), Error::NoLeader | Error::NotReady(_) | Error::Overloaded(_))
-}
-
-/// Returns whether a call may succeed later. It may have been applied.
-fn is_temporary(error: &Error) -> bool {
-    is_not_applied(error)
-        || matches!(error.plain(), Error::OutcomeUnknown | Error::SessionExpired | Error::DeadlineExceeded)
 }
 
 type PendingWrite = Pin<Box<dyn Future<Output = Result<(), Error>>>>;

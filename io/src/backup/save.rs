@@ -11,7 +11,7 @@ use drey_core::operation::BucketInfo;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
-use crate::calls::functions;
+use crate::calls::{functions, members};
 use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -40,7 +40,7 @@ impl Backup {
 
 impl NodeHandle {
     /// Starts a backup of these buckets, or of all buckets if there are no names, except those that
-    /// are being restored. Repeated names are ignored.
+    /// are being restored. Repeated names are ignored. A backup of all buckets also has the identities.
     ///
     /// The node reads its own copy, which includes every write that was acknowledged before. Each
     /// bucket is consistent.
@@ -88,6 +88,12 @@ async fn write(
     };
     let (mut archive, start) = Writer::start(&source);
     send(start)?;
+    if is_complete {
+        let members = members::members_now(node).await?;
+        if !members.identities().is_empty() {
+            send(archive.identities(members.identities()))?;
+        }
+    }
     for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
         let mut scan = Entries::export(node.clone(), name.clone());
         let first = async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) };

@@ -10,6 +10,7 @@ use futures_lite::future::block_on;
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;
 
+use super::identities::{RestoredIdentities, WithIdentities};
 use super::restore::{RestoreOptions, Restored, restore};
 use super::{Backup, spawn, stopped};
 use crate::files::identity::json_file;
@@ -108,6 +109,16 @@ impl NodeHandle {
     /// # Errors
     /// [`Error::NotFound`] if this node has no such snapshot, and those of [`NodeHandle::restore`].
     pub async fn restore_snapshot(&self, name: &str, options: RestoreOptions) -> Result<Restored, Error> {
+        Ok(self.restore_snapshot_with(name, options, WithIdentities::InNewCluster).await?.0)
+    }
+
+    #[doc(hidden)]
+    pub async fn restore_snapshot_with(
+        &self,
+        name: &str,
+        options: RestoreOptions,
+        with: WithIdentities,
+    ) -> Result<(Restored, RestoredIdentities), Error> {
         let directory = self.snapshot_directory()?.ok_or_else(no_files)?;
         let path = path_of(&directory, name)?;
         let mut archive = match File::open(&path) {
@@ -115,7 +126,7 @@ impl NodeHandle {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(no_snapshot(name)),
             Err(error) => return Err(Error::NotReady(format!("cannot read the snapshot: {error}"))),
         };
-        spawn(self, move |node| restore(node, &mut archive, &options))?.await.map_err(stopped)?
+        spawn(self, move |node| restore(node, &mut archive, &options, with))?.await.map_err(stopped)?
     }
 
     /// Deletes a snapshot of this node.

@@ -7,6 +7,7 @@ use drey_client::proto::{
     ListSnapshotsResponse, RestoreResponse, RestoreSnapshotRequest, SnapshotInfo, SnapshotRequest,
 };
 use drey_core::Error;
+use drey_io::internal::{RestoredIdentities, WithIdentities};
 use drey_io::{RestoreOptions, Restored, Snapshot, runtime};
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
@@ -44,14 +45,17 @@ pub(crate) async fn restore(call: &Call, body: RequestBody) -> Result<RestoreRes
         let Some(BackupChunk { data, options }) = future::or(chunks.next(), late).await.transpose()? else { break };
         let upload = match &upload {
             Some(upload) => upload,
-            None => upload.insert(administration.restore(restore_options(options))?),
+            None => {
+                let (options, with) = restore_options(options);
+                upload.insert(administration.restore_with(options, with)?)
+            }
         };
         if !upload.write(data).await {
             break;
         }
     }
     let upload = upload.ok_or_else(|| Refusal::invalid("the request has no archive"))?;
-    Ok(restored(administration.finish_restore(upload).await?))
+    Ok(restored(administration.finish_restore_with_identities(upload).await?))
 }
 
 /// `Cluster.Snapshot`.
@@ -68,8 +72,8 @@ pub(crate) async fn list(call: &Call, _: ListSnapshotsRequest) -> Result<ListSna
 
 /// `Cluster.RestoreSnapshot`.
 pub(crate) async fn restore_snapshot(call: &Call, request: RestoreSnapshotRequest) -> Result<RestoreResponse, Error> {
-    let options = restore_options(request.options);
-    call.administration().await?.restore_snapshot(&request.id, options).await.map(restored)
+    let (options, with) = restore_options(request.options);
+    call.administration().await?.restore_snapshot_with(&request.id, options, with).await.map(restored)
 }
 
 /// `Cluster.DeleteSnapshot`.
@@ -78,13 +82,13 @@ pub(crate) async fn delete(call: &Call, request: DeleteSnapshotRequest) -> Resul
     Ok(DeleteSnapshotResponse {})
 }
 
-fn restore_options(options: Option<proto::RestoreOptions>) -> RestoreOptions {
-    let proto::RestoreOptions { buckets, replace } = options.unwrap_or_default();
-    RestoreOptions { buckets: buckets.into_iter().collect(), replace }
+fn restore_options(options: Option<proto::RestoreOptions>) -> (RestoreOptions, WithIdentities) {
+    let proto::RestoreOptions { buckets, replace, identities } = options.unwrap_or_default();
+    (RestoreOptions { buckets: buckets.into_iter().collect(), replace }, identities.into())
 }
 
-fn restored(Restored { buckets, keys }: Restored) -> RestoreResponse {
-    RestoreResponse { buckets, keys }
+fn restored((Restored { buckets, keys }, identities): (Restored, RestoredIdentities)) -> RestoreResponse {
+    RestoreResponse { buckets, keys, identities: identities.added, omitted_identities: identities.omitted }
 }
 
 fn info(Snapshot { name, bytes, created_ms }: Snapshot) -> SnapshotInfo {

@@ -1,11 +1,17 @@
 //! Backups and snapshots. They are for administrators only, because an archive has the data of all
 //! buckets.
 
+use std::sync::Arc;
+
 use drey_core::Error;
+use drey_io::internal::{RestoredIdentities, WithIdentities};
 use drey_io::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
 use crate::Backend;
+use crate::identities::LAG_MAX;
 use crate::members::Administration;
+
+type Restoration = Result<(Restored, RestoredIdentities), Error>;
 
 impl<B: Backend> Administration<'_, B> {
     /// Starts a backup of these buckets, or of all buckets if the list is empty.
@@ -19,12 +25,23 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Starts the upload of an archive, which is restored once it is complete.
     pub fn restore(&self, options: RestoreOptions) -> Result<Upload, Error> {
-        self.audit("receive an archive", self.node()?.receive_archive(options))
+        self.restore_with(options, WithIdentities::InNewCluster)
+    }
+
+    #[doc(hidden)]
+    pub fn restore_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
+        let action = if options.replace { "receive an archive that replaces buckets" } else { "receive an archive" };
+        self.audit(action, self.node()?.receive_archive_with(options, with))
     }
 
     /// Restores an archive that was uploaded completely.
     pub async fn finish_restore(&self, upload: Upload) -> Result<Restored, Error> {
-        self.audit("restore an archive", upload.finish().await)
+        Ok(self.finish_restore_with_identities(upload).await?.0)
+    }
+
+    #[doc(hidden)]
+    pub async fn finish_restore_with_identities(&self, upload: Upload) -> Restoration {
+        self.conclude("restore an archive", upload.finish_with_identities().await).await
     }
 
     /// Makes a snapshot that the node keeps.
@@ -39,7 +56,29 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Restores buckets from a snapshot of the node.
     pub async fn restore_snapshot(&self, name: &str, options: RestoreOptions) -> Result<Restored, Error> {
-        self.audit(&format!("restore snapshot {name}"), self.node()?.restore_snapshot(name, options).await)
+        Ok(self.restore_snapshot_with(name, options, WithIdentities::InNewCluster).await?.0)
+    }
+
+    #[doc(hidden)]
+    pub async fn restore_snapshot_with(
+        &self,
+        name: &str,
+        options: RestoreOptions,
+        with: WithIdentities,
+    ) -> Restoration {
+        let restoration = self.node()?.restore_snapshot_with(name, options, with).await;
+        self.conclude(&format!("restore snapshot {name}"), restoration).await
+    }
+
+    /// Writes a restore to the audit log, and waits until the members in reach accept the identities that it has added.
+    async fn conclude(&self, action: &str, restoration: Restoration) -> Restoration {
+        let Ok((_, RestoredIdentities { added, members: Some(members), .. })) = &restoration else {
+            return self.audit(action, restoration);
+        };
+        let (action, members) = (format!("{action}, and add identities: {added}"), Arc::clone(members));
+        let restoration = self.audit(&action, restoration);
+        self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+        restoration
     }
 
     /// Deletes a snapshot of the node.

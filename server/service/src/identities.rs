@@ -17,7 +17,7 @@ use crate::members::Administration;
 use crate::{Backend, wrong_reply};
 
 /// How long the creation of an identity waits for a member that lags.
-const LAG_MAX: Duration = Duration::from_secs(2);
+pub(crate) const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// How often that member is asked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -75,7 +75,7 @@ impl<B: Backend> Administration<'_, B> {
         let own_token = self.call().caller().token().filter(|_| self.identities().next().is_some());
         // The token must reach its caller, because it cannot be read later.
         let patience = LAG_MAX.min(Duration::from_millis(self.call().left_ms() / 2).saturating_sub(began.elapsed()));
-        future::or(self.wait_until_known(&members, own_token.or(token.clone())), runtime::sleep(patience)).await;
+        self.wait_until_known(&members, own_token.or(token.clone()), patience).await;
         Ok(token)
     }
 
@@ -97,7 +97,11 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Waits until each member in reach has applied a change. Even this node may learn of it after
     /// the leader's reply.
-    async fn wait_until_known(&self, members: &Members, token: Option<String>) {
+    pub(crate) async fn wait_until_known(&self, members: &Members, token: Option<String>, patience: Duration) {
+        future::or(self.poll_members(members, token), runtime::sleep(patience)).await;
+    }
+
+    async fn poll_members(&self, members: &Members, token: Option<String>) {
         let backend = self.call().backend();
         let (Ok(node), Ok(status)) = (backend.node(), backend.status().await) else { return };
         let in_reach = members.iter().filter(|it| it.id == status.node || status.reachable.contains(&it.id));

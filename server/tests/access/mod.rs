@@ -1,5 +1,7 @@
 //! Tests who may reach a cluster and its data: secrets, certificates and tokens.
 
+mod audit;
+mod backups;
 mod owners;
 mod passwords;
 mod secret;

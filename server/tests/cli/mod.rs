@@ -2,6 +2,7 @@
 
 mod commands;
 mod contexts;
+mod copies;
 mod endless_input;
 mod files;
 mod history;

@@ -15,6 +15,7 @@ use crate::output::Output;
 pub(crate) struct Contents {
     source: Source,
     buckets: Vec<(String, Count)>,
+    identities: u64,
 }
 
 /// The contents of an archive in JSON.
@@ -24,6 +25,7 @@ struct ContentsView<'a> {
     written_ms: u64,
     version: &'a str,
     buckets: Vec<BucketView<'a>>,
+    identities: u64,
 }
 
 #[derive(Serialize)]
@@ -38,22 +40,26 @@ impl Contents {
     pub(crate) fn read(input: impl Read) -> Result<Contents, ArchiveError> {
         let mut reader = Reader::new(input)?;
         let mut buckets = Vec::new();
-        let mut current = None;
+        let (mut current, mut identities) = (None, 0);
         while let Some(part) = reader.next_part()? {
-            let Part::Record(record) = part else { continue };
-            match record {
-                Record::Bucket(bucket) => current = Some(bucket.name.as_str().to_owned()),
-                Record::Entries { .. } => {}
-                Record::EndOfBucket(count) => buckets.extend(current.take().map(|name| (name, count))),
+            match part {
+                Part::Identities(all) => identities = all.iter().count() as u64,
+                Part::Record(Record::Bucket(bucket)) => current = Some(bucket.name.as_str().to_owned()),
+                Part::Record(Record::EndOfBucket(count)) => buckets.extend(current.take().map(|name| (name, count))),
+                _ => {}
             }
         }
-        Ok(Contents { source: reader.source().clone(), buckets })
+        Ok(Contents { source: reader.source().clone(), buckets, identities })
     }
 
     /// Returns the numbers of buckets and keys, such as `3 buckets with 1,000,000 keys`.
     pub(crate) fn summary(&self) -> String {
         let keys = self.buckets.iter().map(|(_, count)| count.keys).sum();
-        format!("{} with {}", format_quantity(self.buckets.len() as u64, "bucket"), format_quantity(keys, "key"))
+        let (buckets, keys) = (format_quantity(self.buckets.len() as u64, "bucket"), format_quantity(keys, "key"));
+        match self.identities {
+            0 => format!("{buckets} with {keys}"),
+            identities => format!("{buckets} with {keys}, and {}", format_identities(identities)),
+        }
     }
 
     pub(crate) fn print(&self, output: &mut Output) -> Result<(), Failure> {
@@ -63,7 +69,13 @@ impl Contents {
             let buckets: Vec<(String, Count)> = self.buckets.iter().map(view).collect();
             let buckets =
                 buckets.iter().map(|(bucket, count)| BucketView { bucket, keys: count.keys, bytes: count.bytes });
-            let view = ContentsView { cluster, written_ms: *written_ms, version: program, buckets: buckets.collect() };
+            let view = ContentsView {
+                cluster,
+                written_ms: *written_ms,
+                version: program,
+                buckets: buckets.collect(),
+                identities: self.identities,
+            };
             return Ok(output.json(&view)?);
         }
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -76,4 +88,8 @@ impl Contents {
         output.line("")?;
         Ok(output.line(&format!("The archive is complete and undamaged: {}.", self.summary()))?)
     }
+}
+
+pub(super) fn format_identities(count: u64) -> String {
+    format!("{} {}", format_count(count), if count == 1 { "identity" } else { "identities" })
 }

@@ -26,7 +26,7 @@ use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
-use archive::Contents;
+use archive::{Contents, format_identities};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -41,12 +41,16 @@ const PARTS_WAITING_MAX: usize = 4;
 /// The size of the parts in which a file is read and sent.
 const PART_BYTES: usize = 256 << 10;
 
+/// How much of a list of names is printed as text.
+const NAMES_SHOWN_CHARS_MAX: usize = 500;
+
 /// The commands about backups.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Save all buckets, or some, while the cluster serves
     ///
-    /// Each bucket is consistent. The archive is compressed, and has checksums.
+    /// Each bucket is consistent. The archive is compressed, and has checksums. With all buckets, it
+    /// also has the identities.
     Save(SaveArgs),
     /// Verify an archive, and list its buckets
     Verify(VerifyArgs),
@@ -98,6 +102,15 @@ pub(crate) struct Selection {
     /// Replace buckets that exist
     #[arg(long)]
     replace: bool,
+    /// Add the archive's identities, also to a cluster that is in use
+    ///
+    /// A new cluster gets them anyway, unless you name buckets. No identity is changed, and no
+    /// revoked name comes back.
+    #[arg(long)]
+    identities: bool,
+    /// Add no identities, even to a new cluster
+    #[arg(long, conflicts_with = "identities")]
+    no_identities: bool,
 }
 
 impl Selection {
@@ -111,7 +124,8 @@ impl Selection {
             let next = "drey backup restore FILE NAME=NEW_NAME";
             return Err(Failure::usage("cannot restore", "a bucket is named twice", next));
         }
-        Ok(RestoreOptions { buckets, replace: self.replace })
+        let identities = (self.identities || self.no_identities).then_some(self.identities);
+        Ok(RestoreOptions { buckets, replace: self.replace, identities })
     }
 }
 
@@ -144,7 +158,11 @@ async fn save(context: &mut Context, args: SaveArgs) -> Result<(), Failure> {
     let mut backup = backup.map_err(|error| Failure::of_call(what, &error, |code| next(context, code)))?;
 
     let started = Instant::now();
-    let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
+    // Unlike `Failure::local`, this reports a closed pipe: a part of an archive is of no use.
+    let cannot_write = |error: io::Error| {
+        let target = if is_stdout { "the whole archive to stdout".to_owned() } else { path.display().to_string() };
+        Failure::new(Exit::Refused, format!("cannot write {target}"), error.to_string(), "")
+    };
     let mut target = OutputFile::create(&path).map_err(cannot_write)?;
     target.discard_after_signal().map_err(cannot_write)?;
     let (parts, verified) = verify_parts();
@@ -272,20 +290,38 @@ async fn restore(context: &mut Context, args: RestoreArgs) -> Result<(), Failure
 
 pub(crate) fn print_restored(
     context: &mut Context,
-    RestoreResponse { buckets, keys }: RestoreResponse,
+    RestoreResponse { buckets, keys, identities, omitted_identities }: RestoreResponse,
     started: Instant,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Restored {
         buckets: u64,
         keys: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        identities: Option<u64>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        omitted_identities: Vec<String>,
     }
-    if context.output.is_json() {
-        return Ok(context.output.json(&Restored { buckets, keys })?);
+    let output = &mut context.output;
+    if output.is_json() {
+        let identities = (identities > 0).then_some(identities);
+        return Ok(output.json(&Restored { buckets, keys, identities, omitted_identities })?);
     }
     let (buckets, keys) = (format_quantity(buckets, "bucket"), format_quantity(keys, "key"));
     let seconds = started.elapsed().as_secs_f64();
-    Ok(context.output.line(&format!("restored {buckets} with {keys} in {seconds:.1}s"))?)
+    output.line(&format!("restored {buckets} with {keys} in {seconds:.1}s"))?;
+    if identities > 0 {
+        output
+            .line(&format!("added {}: calls need a token, as in the saved cluster", format_identities(identities)))?;
+    }
+    if !omitted_identities.is_empty() {
+        let count = format_identities(omitted_identities.len() as u64);
+        let names = drey_core::printable::printable(&omitted_identities.join(", "), NAMES_SHOWN_CHARS_MAX);
+        output.line(&format!("did not restore {count}: {names}"))?;
+        output
+            .line("a cluster in use gets identities only with --identities, and none whose name it has or has had")?;
+    }
+    Ok(())
 }
 
 /// Returns the error of a failed restore, with a command that helps.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use drey_io::internal::RestoredIdentities;
 use drey_io::{RestoreOptions, Restored, Snapshot};
 use drey_service::Call;
 use schemars::JsonSchema;
@@ -88,6 +89,9 @@ pub(crate) struct RestoreBody {
     /// an empty bucket `default`.
     #[serde(default)]
     replace: bool,
+    /// Adds the snapshot's identities, except those whose names the cluster has or has revoked.
+    #[serde(default)]
+    identities: Option<bool>,
 }
 
 /// The most buckets that a restore names. The shard waits while they are parsed.
@@ -121,17 +125,24 @@ pub(crate) struct RestoredView {
     buckets: u64,
     /// The number of keys.
     keys: u64,
+    /// The number of identities that were added, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    identities: Option<u64>,
+    /// The snapshot's identities that cannot log in as they did, if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    omitted_identities: Vec<String>,
 }
 
 pub(crate) async fn restore(
     call: &Call,
     input: Input<SnapshotPath, (), (), Option<JsonBody<RestoreBody>>>,
 ) -> Result<Json<RestoredView>, Refusal> {
-    let RestoreBody { buckets, replace } = input.body.map(|JsonBody(body)| body).unwrap_or_default();
+    let RestoreBody { buckets, replace, identities } = input.body.map(|JsonBody(body)| body).unwrap_or_default();
     let options = RestoreOptions { buckets: buckets.into_iter().collect(), replace };
-    let restored = call.administration().await?.restore_snapshot(&input.path.id, options).await?;
-    let Restored { buckets, keys } = restored;
-    Ok(Json(RestoredView { buckets, keys }))
+    let restored =
+        call.administration().await?.restore_snapshot_with(&input.path.id, options, identities.into()).await?;
+    let (Restored { buckets, keys }, RestoredIdentities { added, omitted, .. }) = restored;
+    Ok(Json(RestoredView { buckets, keys, identities: (added > 0).then_some(added), omitted_identities: omitted }))
 }
 
 /// A deleted snapshot.

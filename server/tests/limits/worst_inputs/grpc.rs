@@ -345,7 +345,7 @@ fn buckets() -> Vec<Input> {
 fn cluster() -> Vec<Input> {
     let restore_options = || {
         let buckets = (0..300_000).map(|number| (format!("{number:x}"), String::new())).collect();
-        Some(RestoreOptions { buckets, replace: true })
+        Some(RestoreOptions { buckets, replace: true, identities: None })
     };
     let grants = || vec![String::new(); 4 * BATCH_OPS_MAX - 9];
     vec![
