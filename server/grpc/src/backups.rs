@@ -88,7 +88,7 @@ fn restore_options(options: Option<proto::RestoreOptions>) -> (RestoreOptions, W
 }
 
 fn restored((Restored { buckets, keys }, identities): (Restored, RestoredIdentities)) -> RestoreResponse {
-    RestoreResponse { buckets, keys, identities: identities.added, omitted_identities: identities.omitted }
+    RestoreResponse { buckets, keys, identities: identities.added, omitted_identities: identities.omitted.len() as u64 }
 }
 
 fn info(Snapshot { name, bytes, created_ms }: Snapshot) -> SnapshotInfo {

@@ -1,15 +1,17 @@
 //! Backups and snapshots. They are for administrators only, because an archive has the data of all
 //! buckets.
 
-use std::sync::Arc;
-
 use drey_core::Error;
+use drey_core::printable::printable;
 use drey_io::internal::{RestoredIdentities, WithIdentities};
 use drey_io::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
 use crate::Backend;
 use crate::identities::LAG_MAX;
 use crate::members::Administration;
+
+/// How much of a list of names is logged.
+const NAMES_CHARS_MAX: usize = 2_000;
 
 type Restoration = Result<(Restored, RestoredIdentities), Error>;
 
@@ -72,12 +74,20 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Writes a restore to the audit log, and waits until the members in reach accept the identities that it has added.
     async fn conclude(&self, action: &str, restoration: Restoration) -> Restoration {
-        let Ok((_, RestoredIdentities { added, members: Some(members), .. })) = &restoration else {
+        let Ok((_, RestoredIdentities { added, omitted, members })) = &restoration else {
             return self.audit(action, restoration);
         };
-        let (action, members) = (format!("{action}, and add identities: {added}"), Arc::clone(members));
+        let (mut action, members) = (action.to_owned(), members.clone());
+        if *added > 0 {
+            action.push_str(&format!(", and add identities: {added}"));
+        }
+        if !omitted.is_empty() {
+            action.push_str(&format!(", without the identities {}", printable(&omitted.join(", "), NAMES_CHARS_MAX)));
+        }
         let restoration = self.audit(&action, restoration);
-        self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+        if let Some(members) = members {
+            self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+        }
         restoration
     }
 

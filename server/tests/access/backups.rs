@@ -1,5 +1,7 @@
 //! Tests that a backup brings the identities back, and only where that is safe.
 
+use std::time::{Duration, Instant};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -86,10 +88,10 @@ fn a_cluster_in_use_gets_identities_on_request_and_keeps_its_own() {
     let other = Site::start(&home);
     other.create("", "other-root", "root --admin");
     other.json("other-root", "create invoices");
-    assert_eq!(other.json("other-root", "backup restore all.drey")["omitted_identities"], json!(["root", "app"]));
+    assert_eq!(other.json("other-root", "backup restore all.drey")["omitted_identities"], 2);
     assert!(!other.can_read("app"));
     let restored = other.json("other-root", "backup restore all.drey --replace --identities");
-    assert_eq!((&restored["identities"], &restored["omitted_identities"]), (&json!(1), &json!(["root"])));
+    assert_eq!((&restored["identities"], &restored["omitted_identities"]), (&json!(1), &json!(1)));
     assert_eq!(["app", "other-root", "root"].map(|identity| other.can_read(identity)), [true, true, false]);
 }
 
@@ -99,7 +101,12 @@ fn a_revoked_identity_does_not_come_back() {
     let site = Site::saved(&home);
     site.json("root", "token revoke app");
     let restored = site.json("root", "backup restore all.drey --replace --identities");
-    assert_eq!(restored["omitted_identities"], json!(["app"]));
+    assert_eq!(restored["omitted_identities"], 1);
+    let until = Instant::now() + Duration::from_secs(20);
+    while !site.cluster.log(0).contains("without the identities app") {
+        assert!(Instant::now() < until, "{}", site.cluster.log(0));
+        std::thread::sleep(Duration::from_millis(20));
+    }
     assert!(!site.can_read("app"));
 }
 

@@ -41,9 +41,6 @@ const PARTS_WAITING_MAX: usize = 4;
 /// The size of the parts in which a file is read and sent.
 const PART_BYTES: usize = 256 << 10;
 
-/// How much of a list of names is printed as text.
-const NAMES_SHOWN_CHARS_MAX: usize = 500;
-
 /// The commands about backups.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -299,12 +296,13 @@ pub(crate) fn print_restored(
         keys: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
         identities: Option<u64>,
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        omitted_identities: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        omitted_identities: Option<u64>,
     }
     let output = &mut context.output;
     if output.is_json() {
-        let identities = (identities > 0).then_some(identities);
+        let [identities, omitted_identities] =
+            [identities, omitted_identities].map(|count| (count > 0).then_some(count));
         return Ok(output.json(&Restored { buckets, keys, identities, omitted_identities })?);
     }
     let (buckets, keys) = (format_quantity(buckets, "bucket"), format_quantity(keys, "key"));
@@ -314,10 +312,9 @@ pub(crate) fn print_restored(
         output
             .line(&format!("added {}: calls need a token, as in the saved cluster", format_identities(identities)))?;
     }
-    if !omitted_identities.is_empty() {
-        let count = format_identities(omitted_identities.len() as u64);
-        let names = drey_core::printable::printable(&omitted_identities.join(", "), NAMES_SHOWN_CHARS_MAX);
-        output.line(&format!("did not restore {count}: {names}"))?;
+    if omitted_identities > 0 {
+        let omitted = format_identities(omitted_identities);
+        output.line(&format!("did not restore {omitted}: the node's audit log has the names"))?;
         output
             .line("a cluster in use gets identities only with --identities, and none whose name it has or has had")?;
     }

@@ -128,9 +128,9 @@ pub(crate) struct RestoredView {
     /// The number of identities that were added, if there were any.
     #[serde(skip_serializing_if = "Option::is_none")]
     identities: Option<u64>,
-    /// The snapshot's identities that cannot log in as they did, if there are any.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    omitted_identities: Vec<String>,
+    /// The number of the snapshot's identities that cannot log in as they did, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted_identities: Option<u64>,
 }
 
 pub(crate) async fn restore(
@@ -142,7 +142,8 @@ pub(crate) async fn restore(
     let restored =
         call.administration().await?.restore_snapshot_with(&input.path.id, options, identities.into()).await?;
     let (Restored { buckets, keys }, RestoredIdentities { added, omitted, .. }) = restored;
-    Ok(Json(RestoredView { buckets, keys, identities: (added > 0).then_some(added), omitted_identities: omitted }))
+    let [identities, omitted_identities] = [added, omitted.len() as u64].map(|count| (count > 0).then_some(count));
+    Ok(Json(RestoredView { buckets, keys, identities, omitted_identities }))
 }
 
 /// A deleted snapshot.
