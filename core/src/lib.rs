@@ -18,6 +18,7 @@
 //! 4. [`log`] and [`wire`] have the formats of the log and of the messages between nodes.
 //!    [`system`] has the cluster's members.
 //! 5. [`recovery`] repairs what Raft cannot, and [`archive`] is the format of backups.
+//!    `shipping` has continuous backups.
 //! 6. [`executor`] runs scripts and other programs that read, compute and write. Only they change a
 //!    [`collection`].
 //!
@@ -75,6 +76,7 @@ pub mod recovery;
 mod released;
 mod replica;
 mod shard;
+mod shipping;
 mod small_limits;
 pub mod storage_jobs;
 pub mod store;
@@ -117,6 +119,11 @@ pub mod internal {
     pub use crate::storage_jobs::long_jobs::Pause;
     pub use crate::storage_jobs::reader::Started;
     pub use crate::wire::envelope::{Body, Envelope};
+
+    /// Continuous backups.
+    pub mod shipping {
+        pub use crate::shipping::*;
+    }
 
     /// The limits before format 17.
     pub mod small_limits {

@@ -132,6 +132,24 @@ groups:
           action: Enlarge the file system, or delete data. drey_bucket_bytes shows the largest buckets.
           runbook: docs/operations.md#a-disk-is-full
 
+      - alert: DreyBackupLate
+        expr: drey_backup_age_seconds{job="drey"} > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the backup lacks the writes of the last {{ $value | humanizeDuration }}, as {{ $labels.instance }} sees it"
+          action: "`drey backup status` and the metric drey_backup_problem say why."
+          runbook: docs/operations.md#a-backup-is-late
+
+      - alert: DreyBackupFails
+        expr: drey_backup_problem{job="drey"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup has a problem: {{ $labels.why }}"
+          action: Mend the cause. The cluster tries again by itself.
+          runbook: docs/operations.md#a-backup-is-late
+
       - alert: DreyLimitReached
         # The limits of log lines do not affect clients.
         expr: sum by (instance, limit) (rate(drey_limit_refused_total{job="drey", limit!~"log_.*"}[5m])) > 1

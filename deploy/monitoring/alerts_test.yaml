@@ -24,12 +24,16 @@ tests:
       - {series: 'drey_disk_free_bytes{job="drey", instance="a"}', values: 480-1x480}
       - {series: 'drey_disk_reserve_bytes{job="drey", instance="a"}', values: 10x480}
       - {series: 'drey_limit_refused_total{job="drey", instance="a", limit="calls"}', values: 0+100x480}
+      - {series: 'drey_backup_age_seconds{job="drey", instance="a"}', values: 0+60x480}
+      - {series: 'drey_backup_problem{job="drey", instance="a", why="the store is full"}', values: 1x480}
       - {series: 'drey_limit_used{job="drey", instance="a", limit="open_files"}', values: 95x480}
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 475m
         exp_samples:
+          - {labels: '{alertname="DreyBackupFails"}', value: 1}
+          - {labels: '{alertname="DreyBackupLate"}', value: 1}
           - {labels: '{alertname="DreyConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="DreyDiskFillsUp"}', value: 1}
           - {labels: '{alertname="DreyDiskLow"}', value: 1}
@@ -62,6 +66,7 @@ tests:
       - {series: 'drey_disk_free_bytes{job="drey", instance="a"}', values: 1000x480}
       - {series: 'drey_disk_reserve_bytes{job="drey", instance="a"}', values: 10x480}
       - {series: 'drey_limit_refused_total{job="drey", instance="a", limit="log_lines"}', values: 0+100x480}
+      - {series: 'drey_backup_age_seconds{job="drey", instance="a"}', values: 4x480}
       - {series: 'drey_limit_used{job="drey", instance="a", limit="open_files"}', values: 50x480}
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
     promql_expr_test:

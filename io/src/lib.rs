@@ -116,7 +116,7 @@ pub mod transaction {
 /// What only drey's own server needs. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::backup::{RestoredIdentities, WithIdentities};
+    pub use crate::backup::{LedGroup, RestoredIdentities, WithIdentities};
     pub use crate::memory::MemoryPlan;
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::start::accept;

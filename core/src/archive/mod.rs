@@ -19,6 +19,7 @@
 //!   7  functions      the bucket's functions, as its interpreter stores them
 //!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //!   129 identities    the cluster's identities, as `system::identities` describes
+//!   130 protection    nothing: the bucket is protected
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
 //! cluster, program, name:  length u8 | text
@@ -28,7 +29,8 @@
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
 //! The order is: source, perhaps `identities`, then for each bucket `bucket`, any number of `history`
-//! and then of `entries` and `collections`, perhaps `functions`, `end of bucket`, and finally `end`.
+//! and then of `entries` and `collections`, perhaps `functions` and `protection`, `end of bucket`, and
+//! finally `end`.
 //!
 //! The checksum is the XXH3 (64 bits) of the previous block's checksum, the
 //! first eight bytes of the block, and the payload. The first block continues the XXH3 of the
@@ -81,6 +83,7 @@ const OPTIONAL: u8 = 128;
 const HISTORY: u8 = 128;
 /// Earlier versions skip it, and restore the buckets.
 const IDENTITIES: u8 = 129;
+const PROTECTION: u8 = 130;
 
 const HAS_TTL: u8 = 1;
 const HAS_MAX_BYTES: u8 = 1 << 1;

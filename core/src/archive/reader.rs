@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
     FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX,
-    SOURCE, Source, UNCOMPRESSED, VERSION, checksum, header,
+    PROTECTION, SOURCE, Source, UNCOMPRESSED, VERSION, checksum, header,
 };
 use crate::codec::Codec;
 use crate::codec::{Cursor, DecodeError, known_flags};
@@ -55,6 +55,9 @@ pub enum Part {
     /// The identities of the cluster.
     #[doc(hidden)]
     Identities(Identities),
+    /// The bucket is protected.
+    #[doc(hidden)]
+    Protection,
 }
 
 /// An archive that is being read.
@@ -131,7 +134,7 @@ impl<R: Read> Reader<R> {
         while let Some(part) = self.next_part()? {
             match part {
                 Part::Record(record) => return Ok(Some(record)),
-                Part::History(_) | Part::Functions(_) | Part::Identities(_) => {}
+                Part::History(_) | Part::Functions(_) | Part::Identities(_) | Part::Protection => {}
                 Part::Collections { .. } => {
                     return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
                 }
@@ -149,6 +152,9 @@ impl<R: Read> Reader<R> {
             }
             if kind == FUNCTIONS && self.bucket.is_some() {
                 return Ok(Some(Part::Functions(payload)));
+            }
+            if kind == PROTECTION && self.bucket.is_some() {
+                return Ok(Some(Part::Protection));
             }
             if kind == IDENTITIES && self.buckets == 0 {
                 return identities(payload).map(Part::Identities).map(Some).map_err(|error| damaged(at, error));

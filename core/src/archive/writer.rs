@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 
 use super::{
     ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, FUNCTIONS,
-    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LZ4, SOURCE, Source, UNCOMPRESSED, checksum, header,
+    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LZ4, PROTECTION, SOURCE, Source, UNCOMPRESSED, checksum, header,
 };
 use crate::codec::Codec;
 use crate::operation::typed::{Content, Entry};
@@ -95,6 +95,12 @@ impl Writer {
     #[doc(hidden)]
     pub fn functions(&mut self, functions: &[u8]) -> Bytes {
         self.block(FUNCTIONS, functions)
+    }
+
+    /// Marks the bucket as protected, after its entries.
+    #[doc(hidden)]
+    pub fn protection(&mut self) -> Bytes {
+        self.block(PROTECTION, &[])
     }
 
     /// Ends the bucket.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! number  little-endian
-//! bytes   length u32 | bytes
+//! bytes   length u32 | bytes; a text has those of UTF-8
 //! option  present u8: 0 or 1 | [value]
 //! list    count u32 | values
 //! struct  its fields, in the order in which `codec!` lists them
@@ -139,6 +139,21 @@ impl Codec for Bytes {
 
     fn encoded_len(&self) -> usize {
         4 + self.len()
+    }
+}
+
+impl Codec for String {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.len() as u32);
+        out.put_slice(self.as_bytes());
+    }
+
+    fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError> {
+        String::from_utf8(Bytes::take(input, depth)?.into()).map_err(|_| DecodeError("a text that is not UTF-8"))
+    }
+
+    fn encoded_len(&self) -> usize {
+        size_of::<u32>() + self.len()
     }
 }
 

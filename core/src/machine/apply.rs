@@ -106,7 +106,7 @@ impl Applier<'_> {
     fn apply_entries(&mut self, entries: &[Committed]) -> Result<Replies, StoreError> {
         let mut replies = Replies::new();
         for entry in entries {
-            if entry.index <= self.machine.meta.applied {
+            if entry.index <= self.machine.meta.applied || self.machine.has_halted() {
                 continue;
             }
             if self.is_commit_due() {
@@ -218,7 +218,9 @@ impl Applier<'_> {
                 && command.format() > format.max(FORMAT_OLDEST)
                 && !matches!(command.write, Write::CreateBucket { .. })
         };
-        while let Some(command) = commands.next_command() {
+        while !self.machine.has_halted()
+            && let Some(command) = commands.next_command()
+        {
             let answer = match command {
                 // Older programs cannot read such a command either, and answer the same.
                 Ok(command) if is_misplaced(&command) => {

@@ -121,6 +121,9 @@ impl Machine {
         if self.with_functions.contains(name) {
             audit.require(&generation.functions(name), "a bucket with functions");
         }
+        if self.is_protected(name) {
+            audit.require(&generation.protected(name), "a protected bucket");
+        }
         let Some(history) = history else { return Ok(()) };
         let past = Past {
             reader,

@@ -10,6 +10,7 @@
 //! 01 | group | generation | 'd' | data version | key    a value record
 //! 01 | group | generation | 'e' | data version | expiry ms | key         nothing: the expiry index, see `machine::expiry`
 //! 01 | group | generation | 'f' | bucket name           a bucket's functions, see `machine::functions`
+//! 01 | group | generation | 'g' | bucket name           nothing: the bucket is protected, see `machine::protection`
 //! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
@@ -67,6 +68,8 @@ pub const KIND_DATA: u8 = b'd';
 pub const KIND_EXPIRY: u8 = b'e';
 /// The kind of the record with a bucket's functions.
 pub(crate) const KIND_FUNCTIONS: u8 = b'f';
+/// The kind of the mark of a protected bucket.
+pub(crate) const KIND_PROTECTED: u8 = b'g';
 /// The kind of the members' record.
 pub const KIND_MEMBERS: u8 = b'm';
 /// The kind of the mark of a dropped or emptied bucket.
@@ -256,6 +259,11 @@ impl Generation {
     /// Returns the key of a bucket's functions.
     pub(crate) fn functions(&self, name: &BucketName) -> Bytes {
         self.0.byte(KIND_FUNCTIONS).joined(name.as_bytes()).into()
+    }
+
+    /// Returns the key of the mark of a protected bucket.
+    pub(crate) fn protected(&self, name: &BucketName) -> Bytes {
+        self.0.byte(KIND_PROTECTED).joined(name.as_bytes()).into()
     }
 
     /// Returns the prefix of a history's lists of changes.

@@ -20,6 +20,7 @@
 //! - `collections` stores the pages of collections, and removes unused ones.
 //! - `pieces` stages the parts of a large command until the last one has come.
 //! - `history` keeps and reads the past of buckets.
+//! - `protection` refuses to drop or empty a protected bucket.
 //! - `read` and `scan` answer reads.
 //! - `feed` has the changes for watchers.
 //! - `audit` finds records that nothing refers to, for the simulator.
@@ -49,6 +50,7 @@ mod keyspace;
 mod next_expiry;
 mod pending;
 pub(crate) mod pieces;
+mod protection;
 mod purge;
 mod quorum_loss;
 mod read;
@@ -86,6 +88,7 @@ pub(crate) use history::{
 };
 pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::{MemoryBounds, Writable};
+pub(crate) use protection::check_protection_record;
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;

@@ -1,6 +1,6 @@
 //! Reads of a state: single keys, descriptions of buckets, the members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -36,6 +36,7 @@ pub(crate) struct Catalog {
     pub(super) generation: Generation,
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
+    pub(super) protected: Arc<BTreeSet<BucketName>>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
@@ -54,6 +55,7 @@ impl Machine {
             generation: self.generation(),
             buckets: Arc::clone(&self.buckets),
             histories: Arc::clone(&self.histories),
+            protected: Arc::clone(&self.protected),
             key_counts: self.key_counts.clone(),
             walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
             sizes: self.sizes.counted(),

@@ -15,8 +15,8 @@ use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
-    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION,
-    StoreRange,
+    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND,
+    KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -28,6 +28,7 @@ use crate::machine::sessions::{self, Sessions};
 use crate::machine::sizes::Sizes;
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
+use crate::shipping::{Position, wall_time_ms};
 use crate::storage_jobs::AppliedClock;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::system::{Founder, Members};
@@ -71,6 +72,9 @@ pub struct Machine {
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
+    pub(super) protected: Arc<BTreeSet<BucketName>>,
+    /// A restore applies no further command once this bucket has this version. No replica has one.
+    pub(crate) halt: Option<(BucketName, Version)>,
     pub(super) pieces: StagedPieces,
     /// Whether the store has a record of [`links`](super::rounds::links).
     pub(super) has_rounds: bool,
@@ -111,6 +115,8 @@ impl Machine {
             key_counts: KeyCounts::default(),
             former_names: None,
             with_functions: BTreeSet::new(),
+            protected: Arc::default(),
+            halt: None,
             pieces: StagedPieces::default(),
             has_rounds: false,
             dropped: BTreeSet::new(),
@@ -213,6 +219,7 @@ impl Machine {
         self.due = NextExpiries::load(reader, self.generation(), created)?;
         self.load_heaps(reader)?;
         self.load_functions(reader)?;
+        self.load_protected(reader)?;
         self.load_pieces(reader)?;
         self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
         self.load_members(reader)
@@ -252,6 +259,19 @@ impl Machine {
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> LogIndex {
         self.meta.applied
+    }
+
+    /// Returns the last applied entry, as a backup names it.
+    #[doc(hidden)]
+    pub fn position(&self) -> Position {
+        Position { index: self.meta.applied, term: self.meta.term, time_ms: wall_time_ms(self.meta.stamp) }
+    }
+
+    pub(crate) fn has_halted(&self) -> bool {
+        let has_arrived = |(name, version): &(BucketName, Version)| {
+            self.buckets.contains_key(name) && self.version_of(name) >= *version
+        };
+        self.halt.as_ref().is_some_and(has_arrived)
     }
 
     /// Returns whether the store lost the state and knows only its position.
@@ -347,6 +367,7 @@ impl Machine {
         ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
+        ranges.extend(self.protected.first().map(|_| generation.kind_range(KIND_PROTECTED)));
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
         ranges
@@ -398,6 +419,7 @@ impl Machine {
         self.key_counts = KeyCounts::default();
         self.former_names = None;
         self.with_functions.clear();
+        self.protected = Arc::default();
         self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
@@ -431,10 +453,20 @@ impl Machine {
     /// Returns a hash of the state. It is equal on all replicas with the same applied index,
     /// whatever their engines and generations are.
     pub fn state_hash(&self, reader: &dyn Read) -> Result<u64, StoreError> {
+        self.hash_with(self.meta.configuration.clone(), reader)
+    }
+
+    /// Like [`Machine::state_hash`], but without the voters, which a backup lacks.
+    #[doc(hidden)]
+    pub fn hash_for_backups(&self, reader: &dyn Read) -> Result<u64, StoreError> {
+        self.hash_with(Bytes::new(), reader)
+    }
+
+    fn hash_with(&self, configuration: Bytes, reader: &dyn Read) -> Result<u64, StoreError> {
         let mut hash = 0;
         let mut add = |bytes: &[u8]| hash = xxh3_64_with_seed(&xxh3_64(bytes).to_le_bytes(), hash);
         let generation = self.generation();
-        add(&Meta { generation: 0, ..self.meta.clone() }.encode());
+        add(&Meta { generation: 0, configuration, ..self.meta.clone() }.encode());
         if let Some(members) = &self.members {
             add(&members.encode());
         }

@@ -50,6 +50,8 @@ impl Write {
             Write::SkipVersions { .. } => "skip_versions",
             Write::System(_) => "change_members",
             Write::SetFunctions { .. } => "set_functions",
+            Write::Protect { .. } => "protect",
+            Write::SetBackup { .. } => "set_backup",
             Write::SetHistory { .. } => "set_history",
             Write::Compact { .. } | Write::Keyspace(Of::Compact { .. }) => "compact",
             Write::Replay { .. } | Write::Keyspace(Of::Import { .. }) => "replay",
@@ -61,8 +63,9 @@ impl Write {
     pub fn permission(&self) -> Option<Permission> {
         use KeyspaceWrite as Of;
         match self {
-            Write::System(_) => None,
+            Write::System(_) | Write::SetBackup { .. } => None,
             Write::CreateBucket { .. }
+            | Write::Protect { .. }
             | Write::CreateWithHistory { .. }
             | Write::DropBucket { .. }
             | Write::RenameBucket { .. }
@@ -92,8 +95,9 @@ impl Write {
         use KeyspaceWrite as Of;
         let in_bucket_if = |adds: bool| if adds { SpaceNeeded::InBucket } else { SpaceNeeded::Little };
         match self {
-            Write::System(_) => SpaceNeeded::Nothing,
+            Write::System(_) | Write::SetBackup { .. } => SpaceNeeded::Nothing,
             Write::Delete { .. }
+            | Write::Protect { .. }
             | Write::Expire { .. }
             | Write::DeleteRange { .. }
             | Write::DropBucket { .. }
@@ -146,6 +150,8 @@ impl Write {
             | Write::SkipVersions { .. }
             | Write::OpenSession
             | Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::Protect { .. }
             | Write::SetHistory { .. }
             | Write::Compact { .. }
             | Write::Replay { .. }
@@ -203,6 +209,7 @@ impl ReadOp {
             | ReadOp::Histories { bucket, .. }
             | ReadOp::Export { bucket }
             | ReadOp::Functions { bucket }
+            | ReadOp::Protected { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
             ReadOp::Changes(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
@@ -221,7 +228,7 @@ impl ReadOp {
     fn reply_bytes_max(&self) -> usize {
         let least = match self {
             ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Histories { .. } => 0,
-            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd => 0,
+            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd | ReadOp::Protected { .. } => 0,
             ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.len() * MISSING_KEY_BYTES
             }

@@ -163,6 +163,11 @@ pub enum ReadOp {
         /// The bucket.
         bucket: BucketName,
     },
+    /// Lists the protected buckets of a group. Returns [`Reply::Buckets`], without counts.
+    Protected {
+        /// Any bucket of the group. It need not exist.
+        bucket: BucketName,
+    },
     /// A read of a keyspace. Returns [`Reply::Keyspace`].
     Keyspace {
         /// The bucket.

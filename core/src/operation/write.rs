@@ -11,7 +11,7 @@ use crate::collection::Edits;
 use crate::collection::parts::Parts;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
-use crate::system::SystemWrite;
+use crate::system::{BackupSetting, SystemWrite};
 use crate::types::{GroupId, Version};
 
 /// A write with its bucket and its id, as it is in the log.
@@ -29,10 +29,7 @@ pub struct Command {
 impl Command {
     /// Returns the group of the command, if there are `groups` groups.
     pub fn group(&self, groups: u32) -> GroupId {
-        match self.write {
-            Write::System(_) => SYSTEM_GROUP,
-            _ => group_of(&self.bucket, groups),
-        }
+        if self.write.is_of_system_group() { SYSTEM_GROUP } else { group_of(&self.bucket, groups) }
     }
 
     /// Returns a write to the system group.
@@ -250,6 +247,23 @@ pub enum Write {
         /// Only the interpreter of tasks knows their meaning. Empty: the bucket has none afterwards.
         functions: Bytes,
     },
+    /// Protects the bucket from being dropped, replaced or emptied, or lifts that. Returns [`Reply::Put`].
+    Protect {
+        /// Whether it is protected afterwards.
+        is_protected: bool,
+    },
+    /// Says where the cluster backs itself up. It is a write to the system group, and returns [`Reply::Members`].
+    SetBackup {
+        /// It replaces the present one.
+        setting: Box<BackupSetting>,
+    },
+}
+
+impl Write {
+    /// Returns whether it concerns the cluster, and no bucket.
+    pub fn is_of_system_group(&self) -> bool {
+        matches!(self, Write::System(_) | Write::SetBackup { .. })
+    }
 }
 
 /// An operation of a batch. It sees the changes of the operations before it.

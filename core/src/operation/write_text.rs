@@ -29,6 +29,13 @@ impl Display for Command {
             Write::SetFunctions { functions, .. } => {
                 write!(f, "set the functions of {bucket}: {} bytes", functions.len())
             }
+            Write::Protect { is_protected: true } => write!(f, "protect bucket {bucket}"),
+            Write::Protect { is_protected: false } => write!(f, "lift the protection of bucket {bucket}"),
+            Write::SetBackup { setting } if setting.place.is_empty() => write!(f, "end the continuous backup"),
+            Write::SetBackup { setting } => {
+                let (place, keys) = (setting.place.escape_debug(), setting.recipients.join(" "));
+                write!(f, "back up to {place}, keep {} ms, encrypt to [{}]", setting.keep_ms, keys.escape_debug())
+            }
             Write::Replay { part, .. } => write!(f, "restore part {part} of the history of {bucket}"),
             Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
                 write!(f, "transaction in {bucket} with ")?;

@@ -66,6 +66,8 @@ pub enum ExtendedRead {
     },
     #[doc(hidden)]
     Functions,
+    #[doc(hidden)]
+    Protected,
 }
 
 codec! {
@@ -79,6 +81,7 @@ codec! {
         6: Keyspace(read),
         7: Elements { range, position },
         8: Functions,
+        9: Protected,
     }
 }
 
@@ -110,6 +113,7 @@ mirror! {
         | typed::ReadOp::Histories { .. }
         | typed::ReadOp::Export { .. }
         | typed::ReadOp::Functions { .. }
+        | typed::ReadOp::Protected { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
             let (bucket, extended) = ExtendedRead::split(&read).expect("it is an extended read");
@@ -159,6 +163,7 @@ impl ExtendedRead {
             ExtendedRead::Histories { buckets } => typed::ReadOp::Histories { bucket, buckets, bytes_max },
             ExtendedRead::Export => typed::ReadOp::Export { bucket },
             ExtendedRead::Functions => typed::ReadOp::Functions { bucket },
+            ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
             ExtendedRead::Elements { range, position } => typed::ReadOp::Elements { bucket, range, position },
@@ -176,6 +181,7 @@ impl ExtendedRead {
             typed::ReadOp::Histories { buckets, .. } => ExtendedRead::Histories { buckets },
             typed::ReadOp::Export { .. } => ExtendedRead::Export,
             typed::ReadOp::Functions { .. } => ExtendedRead::Functions,
+            typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),
             typed::ReadOp::Elements { range, position, .. } => ExtendedRead::Elements { range, position },

@@ -76,9 +76,17 @@ pub enum ExtendedWrite {
         former: Version,
         functions: Bytes,
     },
+    #[doc(hidden)]
+    Protect {
+        is_protected: bool,
+    },
 }
 
-variants! { ExtendedWrite { CreateBucket, SetHistory, Compact, Replay, Transaction, Keyspace, Edits, Load, SetFunctions } }
+variants! {
+    ExtendedWrite {
+        CreateBucket, SetHistory, Compact, Replay, Transaction, Keyspace, Edits, Load, SetFunctions, Protect
+    }
+}
 
 mirror! { struct Command { bucket, id, write.convert() } }
 mirror! {
@@ -106,7 +114,9 @@ mirror! {
         | typed::Write::Keyspace(_)
         | typed::Write::Edits(_)
         | typed::Write::Load { .. }
-        | typed::Write::SetFunctions { .. }) => {
+        | typed::Write::SetFunctions { .. }
+        | typed::Write::Protect { .. }
+        | typed::Write::SetBackup { .. }) => {
             let (key, value) = (Key::unchecked(Bytes::new()), write.to_tagged());
             Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false }
         }
@@ -127,6 +137,7 @@ impl From<ExtendedWrite> for typed::Write {
             ExtendedWrite::Edits(edits) => typed::Write::Edits(edits),
             ExtendedWrite::Load { parts, is_restore } => typed::Write::Load { parts: parts.into(), is_restore },
             ExtendedWrite::SetFunctions { former, functions } => typed::Write::SetFunctions { former, functions },
+            ExtendedWrite::Protect { is_protected } => typed::Write::Protect { is_protected },
         }
     }
 }
@@ -153,6 +164,7 @@ impl ExtendedWrite {
             typed::Write::Edits(edits) => ExtendedWrite::Edits(edits),
             typed::Write::Load { parts, is_restore } => ExtendedWrite::Load { parts: parts.decode()?, is_restore },
             typed::Write::SetFunctions { former, functions } => ExtendedWrite::SetFunctions { former, functions },
+            typed::Write::Protect { is_protected } => ExtendedWrite::Protect { is_protected },
             write => return Err(Error::invalid(format!("the write `{}` has no released form", write.name()))),
         })
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::error::Error;
+use crate::machine::entry::Stamp;
 use crate::operation::typed::Reply;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
@@ -112,6 +113,11 @@ impl Replica {
     /// The index of the last applied entry.
     pub(crate) fn applied_index(&self) -> LogIndex {
         self.store.applied
+    }
+
+    /// The highest stamp of an applied entry.
+    pub(crate) fn applied_stamp(&self) -> Stamp {
+        self.store.clock.stamp
     }
 
     /// The version of the last applied write. 0 if there was none.

@@ -11,7 +11,7 @@ use crate::machine::pieces::PIECE_HEADER_BYTES;
 use crate::machine::rounds::receipts::Receipts;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::typed::{Command, Reply};
 use crate::raft::ProposeError;
 use crate::replica::clock_sync::EntryHeader;
 use crate::replica::large_writes::{Accepted, Held, LargeWrites};
@@ -77,7 +77,7 @@ fn bytes_in_entry(command: &Command, receipts: &Receipts) -> usize {
 
 /// Returns whether a write may be proposed in pieces.
 pub(super) fn can_be_split(command: &Command, cluster_format: u16) -> bool {
-    cluster_format >= FORMAT_WITH_BOUNDS && !matches!(command.write, Write::System(_))
+    cluster_format >= FORMAT_WITH_BOUNDS && !command.write.is_of_system_group()
 }
 
 impl Proposals {

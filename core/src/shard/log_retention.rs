@@ -10,7 +10,8 @@
 //!
 //! The log keeps the entries that are not committed or not applied, however many they are. Within a
 //! limit, it also keeps those that a member needs after the snapshot that it is receiving.
-//! Beyond that limit, they go to the [spool](crate::copies).
+//! Beyond that limit, they go to the [spool](crate::copies). What is left of the limit keeps the entries
+//! that a [continuous backup](crate::shipping) has not shipped yet.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +39,8 @@ pub(super) struct Retention {
     next_try_ms: u64,
     /// The store has synced everything up to these entries.
     durable: BTreeMap<GroupId, LogIndex>,
+    /// The backup has everything up to these entries.
+    pub(super) shipped: BTreeMap<GroupId, LogIndex>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -108,7 +111,7 @@ impl Retention {
             Step::Persisted => true,
         };
         let oldest = (is_due && replicas.values().all(Replica::has_complete_log)).then(|| log.oldest()).flatten()?;
-        let free = without_entries_for_others(&self.durable, limits.catch_up_bytes_max, replicas);
+        let free = without_entries_for_others(&self.durable, &self.shipped, limits.catch_up_bytes_max, replicas);
         let plans = plan(&oldest, &spans(&free, replicas));
         // If the segment only stays for other members, a persist would not release it.
         let needs_persist = !is_covered(&plan(&oldest, &spans(&self.durable, replicas)))
@@ -138,29 +141,33 @@ fn is_covered(plans: &[Plan]) -> bool {
 }
 
 /// Returns the index up to which each group's log may be dropped: the store has these entries, and
-/// no other member needs them. The entries for other members are limited to `catch_up_bytes_max`.
-/// Groups that need to keep the fewest bytes come first.
+/// neither another member nor the backup needs them. The entries for these are limited to
+/// `catch_up_bytes_max`. Members come first, and then groups that need to keep the fewest bytes.
 fn without_entries_for_others(
     durable: &BTreeMap<GroupId, LogIndex>,
+    shipped: &BTreeMap<GroupId, LogIndex>,
     catch_up_bytes_max: u64,
     replicas: &BTreeMap<GroupId, Replica>,
 ) -> BTreeMap<GroupId, LogIndex> {
-    let mut free = durable.clone();
-    let held = |(&group, &durable): (&GroupId, &LogIndex)| {
-        let replica = replicas.get(&group)?;
-        let from = replica.held_for_others().filter(|from| *from < durable)?;
-        Some((replica.raft.bytes_between(from, durable), group, from))
+    let for_members = |_: &GroupId, replica: &Replica| replica.held_for_others();
+    let for_backup = |group: &GroupId, replica: &Replica| match (*shipped.get(group)?, replica.raft.truncated().0) {
+        (LogIndex(0), truncated) => Some(truncated),
+        (shipped, truncated) => (shipped >= truncated).then_some(shipped),
     };
-    let mut held: Vec<_> = durable.iter().filter_map(held).collect();
-    held.sort_unstable();
+    let mut free = durable.clone();
     let mut left_bytes = catch_up_bytes_max;
-    for (bytes, group, from) in held {
-        match left_bytes.checked_sub(bytes) {
-            Some(left) => {
-                left_bytes = left;
-                free.insert(group, from);
-            }
-            None => break,
+    for needed_after in [&for_members as &dyn Fn(&GroupId, &Replica) -> Option<LogIndex>, &for_backup] {
+        let held = |(group, &free): (&GroupId, &LogIndex)| {
+            let replica = replicas.get(group)?;
+            let from = needed_after(group, replica).filter(|from| *from < free)?;
+            Some((replica.raft.bytes_between(from, free), *group, from))
+        };
+        let mut held: Vec<_> = free.iter().filter_map(held).collect();
+        held.sort_unstable();
+        for (bytes, group, from) in held {
+            let Some(left) = left_bytes.checked_sub(bytes) else { break };
+            left_bytes = left;
+            free.insert(group, from);
         }
     }
     free

@@ -20,6 +20,7 @@
 //! - [`scrub`] chooses the group whose replicas are compared next.
 //! - [`status`] and [`unfinished_work`] describe the shard.
 
+mod backups;
 mod completions;
 mod copies;
 mod disk_space;

@@ -1,5 +1,6 @@
 //! The bytes of a chunk, which is a part of a snapshot. They do not depend on the sender's storage
-//! engine, the number of its generation, or its dropped buckets.
+//! engine, the number of its generation, or its dropped buckets. Continuous backups store chunks, so
+//! every later version must read them.
 //!
 //! ```text
 //! magic "DSNP" | format u8 = 3 | flags u8 (1: the last) | group u32 | applied u64 | term u64 | chunk u64
@@ -13,9 +14,10 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Cursor, DecodeError};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, MEMBER_BYTES_MAX};
-use crate::machine::Meta;
 use crate::machine::entry::Stamp;
-use crate::machine::keys::SUFFIX_BYTES_MAX;
+use crate::machine::keys::{KIND_HISTORY, SUFFIX_BYTES_MAX};
+use crate::machine::{History, Meta};
+use crate::name::BucketName;
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, Term, Version};
 
@@ -108,6 +110,18 @@ impl ChunkHeader {
 pub(crate) fn is_chunk_of(data: Bytes, group: GroupId, meta: &SnapshotMeta, number: u64, last: bool) -> bool {
     ChunkHeader::read(&mut Cursor::new(data))
         .is_ok_and(|head| head == ChunkHeader { group, applied: meta.index, term: meta.term, number, last })
+}
+
+/// Returns the version of a bucket in a snapshot, or a higher one. Histories are the first records.
+pub(crate) fn version_in_first_chunk(data: Bytes, bucket: &BucketName) -> Result<Version, DecodeError> {
+    let mut chunk = Chunk::decode(data)?;
+    while let Some((key, value)) = chunk.record()?.filter(|(key, _)| key[0] == KIND_HISTORY) {
+        let (name, history) = History::decode_named(&key[1..], value)?;
+        if name == *bucket {
+            return Ok(history.version());
+        }
+    }
+    chunk.meta.map(|meta| meta.version).ok_or(DecodeError("this is not the first chunk"))
 }
 
 /// A chunk that is being read.

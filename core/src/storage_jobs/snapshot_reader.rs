@@ -8,9 +8,10 @@ use bytes::Bytes;
 use crate::machine::keys::{Generation, StoreRange};
 use crate::machine::{Machine, Meta};
 use crate::mutation::{Mutation, is_on};
-use crate::storage_jobs::SnapshotMeta;
+use crate::shipping::Base;
 use crate::storage_jobs::chunk::ChunkBuilder;
-use crate::store::{Read, StoreError};
+use crate::storage_jobs::{SnapshotMeta, StorageWorker};
+use crate::store::{Read, Store, StoreError};
 use crate::types::GroupId;
 
 /// A snapshot can be read again from each chunk whose number is a multiple of this. Each such mark
@@ -35,6 +36,16 @@ pub(super) struct SnapshotReader<V> {
 struct Position {
     range: usize,
     key: Option<Vec<u8>>,
+}
+
+impl<S: Store> StorageWorker<S> {
+    /// Opens a view of a group for a continuous backup. There is none during a long job of the group.
+    #[doc(hidden)]
+    pub fn base(&self, group: GroupId) -> Option<Base> {
+        let machine = self.machines.get(&group).filter(|machine| !self.is_broken && !machine.is_lost())?;
+        let mut reader = SnapshotReader::new(machine, self.store.view());
+        Some(Base { position: machine.position(), next_part: Box::new(move |bytes_max| reader.read(bytes_max)) })
+    }
 }
 
 impl<V: Read> SnapshotReader<V> {

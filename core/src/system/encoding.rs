@@ -1,9 +1,9 @@
 //! The byte format of a cluster's members.
 //!
 //! ```text
-//! format u8 = 5 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
+//! format u8 = 6 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
 //! | the cluster's format u16 | identities, as `system::identities` says
-//! | revoked names, as `system::revoked` says
+//! | revoked names, as `system::revoked` says | the setting of backups, as `codec` says
 //! member: id u64 | flags u8 | name length u8 | name | address length u16 | address | [incarnation u64]
 //!         | [count u16 | count x group u32]
 //! ```
@@ -12,24 +12,26 @@
 //! end are of the members that were removed last, oldest first. The flags of members without a vote
 //! are set only when the cluster's format has them.
 //!
-//! There are four older formats:
+//! There are five older formats:
 //! - Format 1 has no incarnations of removed members. It is only read.
 //! - Format 2 has no format of the cluster. It is written until that is raised for the first time,
 //!   since older versions read no other.
 //! - Format 3 has no identities. It is written until there is one.
 //! - Format 4 has no revoked names. It is written until there is one.
+//! - Format 5 has no setting of backups. It is written while there is none.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Cursor, DecodeError, known_flags};
+use crate::codec::{Codec, Cursor, DecodeError, known_flags};
 use crate::limits::{GROUPS_MAX, MEMBERS_MAX, REMOVED_MEMBERS_MAX};
 use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
 
-const FORMAT: u8 = 5;
+const FORMAT: u8 = 6;
+const FORMAT_WITHOUT_BACKUP: u8 = 5;
 const FORMAT_WITHOUT_REVOKED: u8 = 4;
 const FORMAT_WITHOUT_IDENTITIES: u8 = 3;
 const FORMAT_NEVER_RAISED: u8 = 2;
@@ -46,9 +48,10 @@ impl Members {
         let mut out = Vec::new();
         let format = match self.format {
             0 => FORMAT_NEVER_RAISED,
+            _ if self.backup.is_some() => FORMAT,
             _ if self.identities.is_empty() => FORMAT_WITHOUT_IDENTITIES,
             _ if self.revoked.is_empty() => FORMAT_WITHOUT_REVOKED,
-            _ => FORMAT,
+            _ => FORMAT_WITHOUT_BACKUP,
         };
         out.put_u8(format);
         out.put_u64_le(self.changes);
@@ -62,11 +65,14 @@ impl Members {
         if self.format > 0 {
             out.put_u16_le(self.format);
         }
-        if !self.identities.is_empty() {
+        if !self.identities.is_empty() || format == FORMAT {
             self.identities.encode(&mut out);
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_BACKUP {
             self.revoked.encode(&mut out);
+        }
+        if format == FORMAT {
+            self.backup.put(&mut out);
         }
         out.into()
     }
@@ -112,8 +118,11 @@ impl Members {
         if format >= FORMAT_WITHOUT_REVOKED {
             members.identities = Identities::take(input)?;
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_BACKUP {
             members.revoked = RevokedNames::take(input)?;
+        }
+        if format == FORMAT {
+            members.backup = Codec::take(input, 0)?;
         }
         Ok(members)
     }

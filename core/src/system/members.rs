@@ -8,8 +8,8 @@ use std::fmt;
 use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
-use crate::system::Identities;
 use crate::system::revoked::RevokedNames;
+use crate::system::{BackupSetting, Identities};
 use crate::types::{GroupId, Incarnation, NodeId};
 use crate::wire::format::FORMAT_OLDEST;
 use crate::wire::handshake::PeerStatus;
@@ -76,6 +76,7 @@ pub struct Members {
     pub(super) format: u16,
     pub(super) identities: Identities,
     pub(super) revoked: RevokedNames,
+    pub(super) backup: Option<Box<BackupSetting>>,
     /// Whether some members are known only from a peer. Not stored.
     has_unconfirmed: bool,
 }

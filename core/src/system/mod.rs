@@ -6,6 +6,7 @@
 //! ([`reconcile`]). A leaving member remains one until every group has removed it. Only then is it
 //! forgotten, and its id is never used again.
 
+mod backup_setting;
 mod changes;
 mod encoding;
 pub(crate) mod format_upgrade;
@@ -18,6 +19,8 @@ mod revoked;
 pub(crate) mod votes;
 mod write;
 
+#[doc(hidden)]
+pub use backup_setting::BackupSetting;
 pub use identities::{Grant, Identities, Identity, Permission, TokenHash};
 pub use members::{Founder, Member, Members, Vote, check_address, check_name};
 

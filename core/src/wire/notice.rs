@@ -5,6 +5,7 @@
 //! 32  about a task: see `executor::message`
 //! 33  a question: number u64 | any bytes
 //! 34  an answer: the same
+//! 36  the progress of backups: see `shipping::progress`. 35 is a fragment
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -17,6 +18,7 @@ use crate::types::GroupId;
 const TASK: u8 = 32;
 const QUESTION: u8 = 33;
 const ANSWER: u8 = 34;
+const SHIPPED: u8 = 36;
 
 /// A message between nodes that is not for their replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +30,9 @@ pub enum Notice {
     Question(u64, Bytes),
     /// The answer.
     Answer(u64, Bytes),
+    /// How far the sender has shipped the groups that it leads.
+    #[doc(hidden)]
+    Shipped(Bytes),
 }
 
 impl Notice {
@@ -37,7 +42,7 @@ impl Notice {
     }
 
     pub(super) fn has_kind(kind: u8) -> bool {
-        (TASK..=ANSWER).contains(&kind)
+        matches!(kind, TASK..=ANSWER | SHIPPED)
     }
 
     pub(super) fn group_and_kind(&self) -> (GroupId, u8) {
@@ -45,12 +50,14 @@ impl Notice {
             Notice::Task(message) => (message.group(), TASK),
             Notice::Question(..) => (SYSTEM_GROUP, QUESTION),
             Notice::Answer(..) => (SYSTEM_GROUP, ANSWER),
+            Notice::Shipped(_) => (SYSTEM_GROUP, SHIPPED),
         }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Notice::Task(message) => message.encode(out),
+            Notice::Shipped(bytes) => out.put_slice(bytes),
             Notice::Question(number, bytes) | Notice::Answer(number, bytes) => {
                 out.put_u64_le(*number);
                 out.put_slice(bytes);
@@ -61,6 +68,9 @@ impl Notice {
     pub(super) fn decode(group: GroupId, kind: u8, bytes: Bytes) -> Result<Notice, DecodeError> {
         if kind == TASK {
             return Message::decode(group, bytes).map(Notice::Task);
+        }
+        if kind == SHIPPED {
+            return Ok(Notice::Shipped(bytes));
         }
         let mut input = Cursor::new(bytes);
         let notice = if kind == QUESTION { Notice::Question } else { Notice::Answer };

@@ -125,6 +125,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Histories { .. }
         | ReadOp::Export { .. }
         | ReadOp::Functions { .. }
+        | ReadOp::Protected { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {
             let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");

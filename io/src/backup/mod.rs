@@ -7,6 +7,7 @@ mod identities;
 mod repeat;
 mod restore;
 mod save;
+mod shipping;
 mod snapshots;
 
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use crate::threads::mailbox::{self, Reply};
 pub use identities::{RestoredIdentities, WithIdentities};
 pub use restore::{RestoreOptions, Restored, Upload};
 pub use save::Backup;
+pub use shipping::LedGroup;
+pub(crate) use shipping::Shipped;
 pub use snapshots::Snapshot;
 pub(crate) use snapshots::remove_unfinished;
 

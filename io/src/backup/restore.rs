@@ -28,7 +28,7 @@ use super::identities::{self, RestoredIdentities, WithIdentities};
 use super::repeat::{PATIENCE, START_PATIENCE, is_not_applied, is_temporary, repeat};
 use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
-use crate::calls::{buckets, functions, history};
+use crate::calls::{buckets, functions, history, protection};
 use crate::embedded::{Batch, Bucket, BucketOptions};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -181,6 +181,8 @@ struct Target {
     options: BucketOptions,
     /// The highest version that the archived bucket can have reached since.
     last_version: Version,
+    /// A copy under another name is not.
+    is_protected: bool,
 }
 
 /// The buckets to restore, by their names in the archive.
@@ -189,7 +191,7 @@ type Targets = BTreeMap<BucketName, Target>;
 /// Reads and verifies the whole archive. Returns the buckets to restore.
 fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targets, Error> {
     let mut found = Targets::new();
-    let mut current = None;
+    let (mut current, mut is_protected) = (None, false);
     let mut reader = open(archive)?;
     let elapsed_ms = runtime::now().wall_ms.saturating_sub(reader.source().written_ms);
     while let Some(part) = reader.next_part().map_err(unreadable)? {
@@ -206,13 +208,15 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
                     bucket.version = parts.iter().map(|part| part.version).fold(bucket.version, Version::max);
                 }
             }
+            Part::Protection => is_protected = true,
             Part::Record(Record::EndOfBucket(count)) => {
                 let Some(bucket) = current.take() else { continue };
                 // A bucket can slightly exceed its maximum size.
                 let max_bytes = bucket.max_bytes.map(|max_bytes| max_bytes.max(count.bytes));
                 let options = BucketOptions { default_ttl_ms: bucket.default_ttl_ms, max_bytes, if_not_exists: false };
                 let last_version = last_possible_version(bucket.version, elapsed_ms);
-                found.insert(bucket.name.clone(), Target { name: bucket.name, options, last_version });
+                let is_protected = std::mem::take(&mut is_protected);
+                found.insert(bucket.name.clone(), Target { name: bucket.name, options, last_version, is_protected });
             }
             _ => {}
         }
@@ -234,7 +238,8 @@ fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targ
             return Err(Error::NotFound(format!("the archive has no bucket {from:?}: its buckets are {found}")));
         };
         let is_taken = targets.values().any(|other| other.name == to);
-        if is_taken || targets.insert(from, Target { name: to, ..*archived }).is_some() {
+        let is_protected = archived.is_protected && from == to;
+        if is_taken || targets.insert(from, Target { name: to, is_protected, ..*archived }).is_some() {
             return Err(Error::invalid("a bucket is named twice"));
         }
     }
@@ -269,7 +274,8 @@ async fn check_buckets(node: &NodeHandle, targets: &Targets, replace: bool) -> R
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    let names = || targets.values().map(|target| &target.name);
+    repeat(START_PATIENCE, is_temporary, || protection::require_none(node, names())).await
 }
 
 fn open(archive: &mut File) -> Result<Reader<&mut File>, Error> {
@@ -309,6 +315,9 @@ impl<'a> Restoration<'a> {
         let keys = self.write(archive).await?;
         for (archived, target) in self.targets {
             self.finish(archived, &target.name, replace).await?;
+        }
+        for target in self.targets.values().filter(|target| target.is_protected) {
+            repeat(PATIENCE, is_temporary, || protection::set(self.node, target.name.clone(), true)).await?;
         }
         Ok(Restored { buckets: self.targets.len() as u64, keys })
     }

@@ -11,7 +11,7 @@ use drey_core::operation::BucketInfo;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
-use crate::calls::{functions, members};
+use crate::calls::{functions, members, protection};
 use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -94,6 +94,7 @@ async fn write(
             send(archive.identities(members.identities()))?;
         }
     }
+    let protected = protection::among(node, buckets.iter().map(|bucket| &bucket.name)).await?;
     for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
         let mut scan = Entries::export(node.clone(), name.clone());
         let first = async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) };
@@ -102,7 +103,7 @@ async fn write(
             Err(error) if is_complete && matches!(Error::plain(&error), Error::BucketNotFound(_)) => continue,
             first => first?,
         };
-        let version = scan.version();
+        let (version, is_protected) = (scan.version(), protected.contains(&name));
         send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
         while let Some(entries) = page {
             let started = Instant::now();
@@ -111,6 +112,9 @@ async fn write(
             page = scan.next_page().await.map_err(|error| explain(error, waited))?;
         }
         functions.into_iter().try_for_each(|entry| send(archive.functions(&entry.value)))?;
+        if is_protected {
+            send(archive.protection())?;
+        }
         send(archive.end_bucket())?;
     }
     send(archive.end())

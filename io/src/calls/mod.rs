@@ -10,6 +10,8 @@ pub mod buckets;
 pub mod functions;
 pub mod history;
 pub mod members;
+#[doc(hidden)]
+pub mod protection;
 pub mod watch;
 
 pub use crate::released::unexpected;

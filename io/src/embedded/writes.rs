@@ -96,7 +96,7 @@ impl NodeHandle {
 /// Returns whether a write can have an id. Changes of the members can be repeated without one, and
 /// so can the opening of a session.
 fn may_have_id(command: &Command) -> bool {
-    command.id.is_none() && !matches!(command.write, Write::System(_) | Write::OpenSession)
+    command.id.is_none() && !command.write.is_of_system_group() && !matches!(command.write, Write::OpenSession)
 }
 
 fn left_ms(until: Instant) -> u64 {

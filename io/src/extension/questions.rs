@@ -23,6 +23,8 @@ type Unsent = (Bytes, ReplySender<Vec<Bytes>>);
 /// Work for the next turn.
 pub(crate) enum Request {
     Ask(Bytes, ReplySender<Vec<Bytes>>),
+    /// Nobody answers it.
+    TellShipped(Bytes),
     Received(NodeId, Notice),
 }
 
@@ -66,6 +68,15 @@ impl Questions {
                     && question.awaited.remove(&peer)
                 {
                     question.answers.push(answer);
+                }
+            }
+            Request::TellShipped(progress) => {
+                let notice = Notice::Shipped(progress);
+                links.values().for_each(|link| _ = link.send_notice(&notice, shared));
+            }
+            Request::Received(peer, Notice::Shipped(progress)) => {
+                if let (Some(answer), Some(link)) = (shared.shipped.hear(progress), links.get(&peer)) {
+                    link.send_notice(&Notice::Shipped(answer), shared);
                 }
             }
             Request::Received(..) => {}

@@ -89,6 +89,7 @@ pub(super) fn prepare(
     for (shard, mailbox) in (0..shared.shards).map(ShardId).zip(mailboxes) {
         let core_config = core_config(config, shared, shard);
         let log_config = core_config.log_config();
+        let worker = &shared.shipped.workers[shard.0 as usize];
         let around = Surroundings {
             mailbox: node.mailboxes[shard.0 as usize].clone(),
             pool: Arc::clone(&pool),
@@ -101,6 +102,7 @@ pub(super) fn prepare(
             AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), around)
                 .map_err(|error| memory_only(error, &shared.identity))?,
         };
+        worker.get_or_init(|| storage.worker());
         shard.set_absent_founders(shared.absent_founders());
         storage_threads.push(thread);
         shards.push(ReadyShard {

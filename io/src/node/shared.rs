@@ -15,7 +15,7 @@ use super::readiness::ShardReadiness;
 use super::roster::Roster;
 use super::sessions::Sessions;
 use crate::auth::trust::Trust;
-use crate::backup::Archives;
+use crate::backup::{Archives, Shipped};
 use crate::extension::Extension;
 use crate::extension::pool::TaskPool;
 use crate::files::identity::{self, Identity};
@@ -95,6 +95,7 @@ pub(crate) struct Shared {
     pub sessions: Arc<Sessions>,
     /// Each archive that is being read or written holds a clone, which counts it.
     pub archives: Archives,
+    pub shipped: Shipped,
     pub key_counts: KeyCounts,
     pub extension: OnceLock<&'static dyn Extension>,
     pub task_pool: Arc<TaskPool>,

@@ -20,7 +20,7 @@ use super::sessions::Sessions;
 use super::shared::Shared;
 use super::{Node, Running, founding, shards};
 use crate::auth::from_config;
-use crate::backup::Archives;
+use crate::backup::{Archives, Shipped};
 use crate::config::Config;
 use crate::error::StartError;
 use crate::files::identity::{self, Identity};
@@ -136,6 +136,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         extension: OnceLock::new(),
         task_pool: Arc::default(),
         archives: Archives::default(),
+        shipped: Shipped::new(identity.groups, shards),
         key_counts: KeyCounts::default(),
         is_new,
         identity,

@@ -43,6 +43,7 @@ pub struct ShardHandle {
     /// The results of other threads that the next turn takes.
     pub(crate) stored: RefCell<Vec<Stored>>,
     pub(crate) questions: RefCell<Vec<questions::Request>>,
+    pub(crate) visits: RefCell<Vec<super::mail::Visit>>,
     /// The links that peers opened, each with the flag that ends it.
     pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
     pub(crate) metrics: Arc<ExecutorMetrics>,
@@ -64,6 +65,7 @@ impl ShardHandle {
             stopping: Cell::new(false),
             stored: RefCell::default(),
             questions: RefCell::default(),
+            visits: RefCell::default(),
             incoming_links: RefCell::default(),
             waiting: RefCell::default(),
             next_request: Cell::new(0),

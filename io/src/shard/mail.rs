@@ -7,7 +7,7 @@ use drey_core::executor::{FinishedRound, Task};
 use drey_core::internal::{Envelope, Operation, Reply, SpoolDone};
 use drey_core::system::Members;
 use drey_core::wire::Notice;
-use drey_core::{DiskSpace, Error, NodeId};
+use drey_core::{DiskSpace, Error, NodeId, Shard};
 
 use super::storage_jobs::Stored;
 use crate::extension::questions;
@@ -18,6 +18,8 @@ use crate::threads::mailbox::ReplySender;
 /// The capacity of an executor's mailbox. When it is full, requests are refused; completed jobs and
 /// messages of peers wait.
 pub(crate) const MAIL_MAX: usize = 16_384;
+
+pub(crate) type Visit = Box<dyn FnOnce(&mut Shard) + Send>;
 
 /// A message to an executor.
 pub(crate) enum Mail {
@@ -35,6 +37,8 @@ pub(crate) enum Mail {
     Round(Box<FinishedRound>),
     /// A question to the other members.
     Ask(questions::Request),
+    /// A function that the shard runs after its next turn.
+    Visit(Visit),
     /// The current members, from the shard of the system group.
     Members(Arc<Members>),
     /// A result of the storage thread or of the pool.

@@ -50,6 +50,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
         turn(&mut shard, now, &mut inbox, &mut out, &mut effects);
         effects.flush();
         effects.storage.copies.follow(&mut shard, &handle, now.mono_ms);
+        handle.visits.take().into_iter().for_each(|visit| visit(&mut shard));
         if let Some(ending) = handle.node.shared.ending.get() {
             handle.node.begin_stop();
             ticker.cancel();
@@ -112,6 +113,10 @@ pub(crate) async fn take_mail(
             }
             Mail::Ask(request) => {
                 handle.questions.borrow_mut().push(request);
+                handle.arrived.notify();
+            }
+            Mail::Visit(visit) => {
+                handle.visits.borrow_mut().push(visit);
                 handle.arrived.notify();
             }
             Mail::Members(members) => handle.push(Input::Members(members)),

@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::shipping::Base;
 use drey_core::internal::{Input, StorageDone, StorageJob};
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, Preparation};
@@ -34,6 +35,9 @@ pub(crate) trait InlineWorker: Send + Sync {
 
     /// Returns whether writes have had to wait for the disk lately.
     fn wants_prefetch(&self, now_ms: u64) -> bool;
+
+    /// Opens a view of a group for a continuous backup. This waits for the thread, so no shard calls it.
+    fn base(&self, group: GroupId) -> Option<Base>;
 }
 
 /// A request to the storage thread.
@@ -101,6 +105,10 @@ impl StorageJobs {
             has_asked_for_view: false,
             ordered,
         }
+    }
+
+    pub(crate) fn worker(&self) -> Weak<dyn InlineWorker> {
+        Arc::downgrade(&self.ordered.worker)
     }
 
     /// Adds a job of this turn.
@@ -241,6 +249,10 @@ mod tests {
 
         fn wants_prefetch(&self, _: u64) -> bool {
             false
+        }
+
+        fn base(&self, _: GroupId) -> Option<Base> {
+            None
         }
     }
 

@@ -10,6 +10,8 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use drey_core::GroupId;
+use drey_core::internal::shipping::Base;
 use drey_core::internal::{Pause, StorageDone, StorageJob};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
@@ -275,5 +277,10 @@ impl<S: Store<View: Sync>> InlineWorker for Storage<S> {
 
     fn wants_prefetch(&self, now_ms: u64) -> bool {
         now_ms < self.prefetch_until_ms.load(Ordering::Relaxed)
+    }
+
+    fn base(&self, group: GroupId) -> Option<Base> {
+        let Base { position, mut next_part } = without_panic(|| self.worker().base(group)).ok()??;
+        Some(Base { position, next_part: Box::new(move |bytes_max| without_panic(|| next_part(bytes_max))?) })
     }
 }

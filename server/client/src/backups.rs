@@ -1,4 +1,4 @@
-//! Backups, and the snapshots that nodes keep.
+//! Backups, the snapshots that nodes keep, and the protection of buckets.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +11,12 @@ use tonic::{Response, Status, Streaming};
 
 use crate::logic::Kind;
 use crate::proto::{
-    BackupChunk, BackupRequest, DeleteSnapshotRequest, ListSnapshotsRequest, RestoreOptions, RestoreResponse,
-    RestoreSnapshotRequest, SnapshotInfo, SnapshotRequest,
+    BackupChunk, BackupRequest, CheckBackupPlaceRequest, DeleteSnapshotRequest, ListSnapshotsRequest, ProtectRequest,
+    RestoreOptions, RestoreResponse, RestoreSnapshotRequest, SetBackupRequest, SetBackupResponse, SnapshotInfo,
+    SnapshotRequest,
 };
 use crate::transport::{self, Stubs};
-use crate::{Client, Code, Error};
+use crate::{Bucket, Client, Code, Error};
 
 /// The time limit of a snapshot or a restore. It is long because the duration depends on the size
 /// of the data.
@@ -23,6 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The time limit for the next part of a backup.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time that a node gets to try the place of a continuous backup.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An archive that a node is sending. Made by [`Client::backup`].
 #[derive(Debug)]
@@ -131,6 +135,22 @@ impl Client {
         self.call(Kind::Write, None, request, delete).await.map(drop)
     }
 
+    /// Has the cluster back itself up continuously, or ends that.
+    ///
+    /// # Errors
+    /// [`Code::Refused`] if a member cannot use the place, [`Code::PermissionDenied`], and the errors of every
+    /// write (see [`Client`]).
+    pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
+        let set = |mut stubs: Stubs, request| async move { stubs.cluster.set_backup(request).await };
+        self.with_timeout(self.timeout().max(2 * CHECK_TIMEOUT)).call(Kind::Write, None, request, set).await
+    }
+
+    #[doc(hidden)]
+    pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
+        let check = |mut stubs: Stubs, request| async move { stubs.cluster.check_backup_place(request).await };
+        self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, request, check).await.map(drop)
+    }
+
     /// Makes a call whose duration depends on the size of the data. After an error, it is repeated
     /// only within the client's usual time limit, and as long as `attempt` returns a request.
     async fn long_call<Answer, Attempt>(&self, attempt: impl Fn(Stubs) -> Option<Attempt>) -> Result<Answer, Error>
@@ -156,6 +176,18 @@ impl Client {
             true => lock(&last).take().unwrap_or(error),
             false => error,
         })
+    }
+}
+
+impl Bucket {
+    /// Refuses to drop, replace or empty the bucket from now on, or lifts that. Returns whether this has changed it.
+    ///
+    /// # Errors
+    /// [`Code::Refused`] while a member runs a version without protection; otherwise as [`Bucket::put`].
+    pub async fn protect(&self, is_protected: bool) -> Result<bool, Error> {
+        let request = ProtectRequest { bucket: self.name().to_owned(), lift: !is_protected };
+        let protect = |mut stubs: Stubs, request| async move { stubs.buckets.protect(request).await };
+        Ok(self.client().call(Kind::Write, Some(self.name()), request, protect).await?.changed)
     }
 }
 

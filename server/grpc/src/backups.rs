@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use drey_client::proto::{
-    self, BackupChunk, BackupRequest, DeleteSnapshotRequest, DeleteSnapshotResponse, ListSnapshotsRequest,
-    ListSnapshotsResponse, RestoreResponse, RestoreSnapshotRequest, SnapshotInfo, SnapshotRequest,
+    self, BackupChunk, BackupRequest, CheckBackupPlaceRequest, CheckBackupPlaceResponse, DeleteSnapshotRequest,
+    DeleteSnapshotResponse, ListSnapshotsRequest, ListSnapshotsResponse, RestoreResponse, RestoreSnapshotRequest,
+    SetBackupRequest, SetBackupResponse, SnapshotInfo, SnapshotRequest,
 };
 use drey_core::Error;
 use drey_io::internal::{RestoredIdentities, WithIdentities};
@@ -80,6 +81,19 @@ pub(crate) async fn restore_snapshot(call: &Call, request: RestoreSnapshotReques
 pub(crate) async fn delete(call: &Call, request: DeleteSnapshotRequest) -> Result<DeleteSnapshotResponse, Error> {
     call.administration().await?.delete_snapshot(&request.id).await?;
     Ok(DeleteSnapshotResponse {})
+}
+
+/// `Cluster.SetBackup`.
+pub(crate) async fn set(call: &Call, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
+    call.administration().await?.set_backup(request).await
+}
+
+/// `Cluster.CheckBackupPlace`.
+pub(crate) async fn check_place(
+    call: &Call,
+    request: CheckBackupPlaceRequest,
+) -> Result<CheckBackupPlaceResponse, Error> {
+    call.administration().await?.check_backup_place(request).await.map(|()| CheckBackupPlaceResponse {})
 }
 
 fn restore_options(options: Option<proto::RestoreOptions>) -> (RestoreOptions, WithIdentities) {

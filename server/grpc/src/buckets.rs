@@ -2,13 +2,13 @@
 
 use drey_client::proto::{
     Bucket, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest, DropBucketResponse,
-    ListBucketsRequest, ListBucketsResponse,
+    ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse,
 };
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, HistoryInfo};
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
-use drey_service::internal::counts::{self, KeyCount};
+use drey_service::internal::counts::{self, Described, KeyCount};
+use drey_service::internal::protection;
 use drey_service::{Call, history, json};
 
 use crate::convert;
@@ -20,7 +20,10 @@ pub(crate) async fn create(call: &Call, request: CreateBucketRequest) -> Result<
     let (info, created) =
         buckets::create_with_history(call, name.into(), convert::write_id(id), options, history_ms).await?;
     let history = history::after_creation(call, &info, created, history_ms).await;
-    Ok(CreateBucketResponse { bucket: Some(bucket(counts::of_bucket(call, &info).await, (info, history))), created })
+    // The bucket exists by now, so a failed read must not fail the call.
+    let is_protected = !created && counts::protected(call, [&info.name]).await.is_ok_and(|found| !found.is_empty());
+    let bucket = bucket(counts::of_bucket(call, &info).await, (info, history), is_protected);
+    Ok(CreateBucketResponse { bucket: Some(bucket), created })
 }
 
 /// `Buckets.Drop`.
@@ -34,16 +37,27 @@ pub(crate) async fn drop(call: &Call, request: DropBucketRequest) -> Result<Drop
 pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Result<Bucket, Error> {
     let name = BucketName::new(request.name)?;
     let info = buckets::describe(call, name.clone()).await?;
-    Ok(bucket(counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)))
+    let is_protected = !counts::protected(call, [&name]).await?.is_empty();
+    Ok(bucket(counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?), is_protected))
 }
 
 /// `Buckets.List`.
 pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<ListBucketsResponse, Error> {
-    let found = counts::list(call, &request.prefix).await?.into_iter();
-    Ok(ListBucketsResponse { buckets: found.map(|(count, described)| bucket(count, described)).collect() })
+    let found = counts::list(call, &request.prefix).await?;
+    let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
+    let describe = |(count, described): (KeyCount, Described)| {
+        let is_protected = protected.contains(&described.0.name);
+        bucket(count, described, is_protected)
+    };
+    Ok(ListBucketsResponse { buckets: found.into_iter().map(describe).collect() })
 }
 
-fn bucket(count: KeyCount, (info, history): (BucketInfo, Option<HistoryInfo>)) -> Bucket {
+/// `Buckets.Protect`.
+pub(crate) async fn protect(call: &Call, request: ProtectRequest) -> Result<ProtectResponse, Error> {
+    Ok(ProtectResponse { changed: protection::set(call, BucketName::new(request.bucket)?, !request.lift).await? })
+}
+
+fn bucket(count: KeyCount, (info, history): Described, is_protected: bool) -> Bucket {
     Bucket {
         name: info.name.as_str().to_owned(),
         group: info.group.0,
@@ -55,5 +69,6 @@ fn bucket(count: KeyCount, (info, history): (BucketInfo, Option<HistoryInfo>)) -
         created_ms: info.created_ms,
         created_version: info.created_version.0,
         history: history.map(json::history::message),
+        is_protected,
     }
 }

@@ -75,6 +75,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Buckets/Describe" => call.unary(buckets::describe).await,
         "/drey.v1.Buckets/SetHistory" => call.unary(history::set).await,
         "/drey.v1.Buckets/Compact" => call.unary(history::compact).await,
+        "/drey.v1.Buckets/Protect" => call.unary(buckets::protect).await,
         "/drey.v1.Buckets/Import" => call.unary(import::import).await,
 
         "/drey.v1.Cluster/Status" => call.unary(status::of_member).await,
@@ -95,6 +96,8 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Cluster/ListSnapshots" => call.unary(backups::list).await,
         "/drey.v1.Cluster/RestoreSnapshot" => call.for_administrators()?.unary(backups::restore_snapshot).await,
         "/drey.v1.Cluster/DeleteSnapshot" => call.unary(backups::delete).await,
+        "/drey.v1.Cluster/SetBackup" => call.for_administrators()?.unary(backups::set).await,
+        "/drey.v1.Cluster/CheckBackupPlace" => call.unary(backups::check_place).await,
 
         "/grpc.health.v1.Health/Check" => call.unary(health::check).await,
         "/grpc.health.v1.Health/Watch" => call.stream(health::watch).await,

@@ -17,7 +17,7 @@
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
 //! - [`passwords`] turns a password into its token, and limits guesses;
 //! - [`time_slice`] and [`large_json`] let long work take turns with other clients;
-//! - [`members`], [`identities`] and [`backups`] are the calls of administrators;
+//! - [`members`], [`identities`], [`backups`] and [`continuous_backup`] are the calls of administrators;
 //! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
 //!   its current log lines and calls;
 //! - [`logging`] writes the node's log;
@@ -33,6 +33,7 @@ mod call;
 mod caller;
 pub mod collections;
 mod connection;
+mod continuous_backup;
 pub mod identities;
 pub mod json;
 mod keys;
@@ -69,7 +70,7 @@ pub use time_slice::TimeSlice;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use drey_io::calls::wrong_reply;
+    pub use drey_io::calls::{protection, wrong_reply};
 
     pub use crate::budgets::etcd_limits::EtcdLimits;
     pub use crate::budgets::reserve::USUAL_BYTES_MAX;

@@ -163,6 +163,9 @@ fn run_node(
     let node = start_node(config, args)?;
     let _listeners =
         redis::start(&node, args).map_err(|why| NodeFailure::other(why, (Exit::Refused, String::new())))?;
+    let _shipping = drey_backup::Shipping::start(node.handle()).map_err(|error| {
+        NodeFailure::other(format!("cannot start the thread of backups: {error}"), (Exit::Refused, String::new()))
+    })?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
     if let Some(token) = admin_token {

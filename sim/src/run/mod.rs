@@ -1,6 +1,7 @@
 //! Runs a plan from the first tick to the last check, once or twice. Two runs of the same plan must
 //! not differ.
 
+mod backups;
 pub mod report;
 
 use drey_core::operation::Operation;
@@ -211,6 +212,7 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     world.clients.borrow_mut().add_final_ttl_reads();
     world.clients.borrow_mut().add_final_workload_reads();
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
+    backups::finish(world)?;
     if let Some(drill) = plan.drill {
         drill.run(world, plan)?;
         await_convergence(world, plan)?;

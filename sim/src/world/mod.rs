@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use drey_core::{DiskSpace, GroupId, NodeId};
 
+use crate::backups::Backups;
 use crate::checkers::Violation;
 use crate::clients::Clients;
 use crate::clients::operator::{MEMBERS_WANTED_MIN, Operator};
@@ -60,6 +61,7 @@ pub struct World {
     targeted_faults: TargetedFaults,
     round_faults: round_faults::RoundFaults,
     operator: Operator,
+    pub(crate) backups: Option<Backups>,
     /// For each path from one host to another: the number of faults that cut it now.
     cuts: BTreeMap<(usize, usize), u32>,
     /// Whether faults happen.
@@ -90,6 +92,7 @@ impl World {
             clients,
             power: (1..=plan.hosts()).map(|host| if host <= plan.nodes { Power::On } else { Power::Spare }).collect(),
             operator: Operator::new(&plan),
+            backups: Backups::draw(&plan),
             fault_schedule: FaultSchedule::new(plan.clone()),
             targeted_faults: TargetedFaults::new(&plan),
             round_faults: round_faults::RoundFaults::new(&plan),
@@ -153,9 +156,11 @@ impl World {
             self.correct_wall_clocks();
         }
         self.handle_crashes(now_ms);
-        match self.shared.borrow().violation() {
-            Some(violation) => Err(violation.clone()),
-            None => Ok(()),
+        let shared = self.shared.borrow();
+        match (shared.violation(), &mut self.backups) {
+            (Some(violation), _) => Err(violation.clone()),
+            (None, Some(backups)) => backups.step(&self.nodes, &shared),
+            (None, None) => Ok(()),
         }
     }
 

@@ -58,7 +58,11 @@ impl Applier<'_> {
         let is_allowed = || {
             matches!(
                 write,
-                Write::Keyspace(KeyspaceWrite::Import { .. }) | Write::DropBucket { .. } | Write::OpenSession
+                Write::Keyspace(KeyspaceWrite::Import { .. })
+                    | Write::DropBucket { .. }
+                    | Write::OpenSession
+                    | Write::Protect { .. }
+                    | Write::SetBackup { .. }
             )
         };
         match self.machine.histories.get(bucket).and_then(History::import).is_none() || is_allowed() {

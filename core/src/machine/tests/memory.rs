@@ -258,6 +258,7 @@ fn worst_entries() -> Vec<Vec<Command>> {
         vec![
             create("new"),
             extended("new", ExtendedWrite::SetFunctions { former: Version(0), functions: vec![1; VALUE_BYTES].into() }),
+            extended("new", ExtendedWrite::Protect { is_protected: true }),
             create_with_history("past", None, TTL_MS),
             of_keyspace("etcd", KeyspaceWrite::Create { created_ms: 1 }),
             of_keyspace("etcd", KeyspaceWrite::Grant { id: 0, ttl_ms: TTL_MS }),
@@ -329,6 +330,7 @@ fn the_worst_entries_have_every_kind_of_write() {
             Edits(_),
             Load { .. },
             SetFunctions { .. },
+            Protect { .. },
         );
     }
     {

@@ -24,6 +24,8 @@ tagged! {
         EDITS: Edits(edits),
         LOAD: Load { parts, is_restore },
         8: SetFunctions { former, functions },
+        9: Protect { is_protected },
+        10: SetBackup { setting },
     }
 }
 

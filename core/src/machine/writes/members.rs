@@ -15,7 +15,7 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::operation::typed::Reply;
 use crate::placement::all_groups;
-use crate::system::{Members, SystemWrite};
+use crate::system::{BackupSetting, Members, SystemWrite};
 use crate::types::NodeId;
 
 pub(super) fn encode(write: &SystemWrite, out: &mut CommandWriter) {
@@ -24,8 +24,7 @@ pub(super) fn encode(write: &SystemWrite, out: &mut CommandWriter) {
 
 impl Applier<'_> {
     pub(super) fn change_members(&mut self, write: &SystemWrite) -> Outcome {
-        let known = self.machine.members.as_ref().ok_or_else(|| Error::invalid("this is not the system group"))?;
-        let mut members = Members::clone(known);
+        let mut members = self.copy_members()?;
         let id = match write {
             SystemWrite::Join { name, address, incarnation, never_votes } => {
                 let id = members.join(name, address, *incarnation)?;
@@ -63,7 +62,21 @@ impl Applier<'_> {
                 NodeId(0)
             }
         };
-        if members.changes() != known.changes() {
+        self.store_members(id, members)
+    }
+
+    pub(super) fn set_backup(&mut self, setting: &BackupSetting) -> Outcome {
+        let mut members = self.copy_members()?;
+        members.set_backup(setting);
+        self.store_members(NodeId(0), members)
+    }
+
+    fn copy_members(&self) -> Result<Members, Error> {
+        self.machine.members.as_deref().cloned().ok_or_else(|| Error::invalid("this is not the system group"))
+    }
+
+    fn store_members(&mut self, id: NodeId, members: Members) -> Outcome {
+        if self.machine.members.as_ref().is_some_and(|known| known.changes() != members.changes()) {
             self.machine.meta.version = self.next_version();
             self.writes.insert(self.machine.generation().members(), Some(members.encode()));
             self.machine.members = Some(Arc::new(members));

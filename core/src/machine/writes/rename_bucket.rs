@@ -66,6 +66,9 @@ impl Applier<'_> {
         if self.machine.histories.get(name).is_some_and(|history| history.replaying.is_some()) {
             return Err(Error::invalid("the history cannot be restored: it has no end").into());
         }
+        if self.machine.is_protected(to) {
+            return Err(Error::protected(to).into());
+        }
         let is_default = *to == BucketName::DEFAULT;
         let has_only_keys = !self.machine.histories.contains_key(to) && !self.machine.with_functions.contains(to);
         if let Some(replaced) = replaced

@@ -181,7 +181,7 @@ impl Shard {
             self.execution.executors.get(&name).is_some_and(|executor| executor.fence_until_ms.is_some())
         };
         match &command.write {
-            Write::System(_) | Write::OpenSession | Write::SkipVersions { .. } => false,
+            Write::System(_) | Write::SetBackup { .. } | Write::OpenSession | Write::SkipVersions { .. } => false,
             Write::RenameBucket { to, .. } => has_fence(to) || has_fence(&command.bucket),
             _ => has_fence(&command.bucket),
         }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use drey_backup::Span;
 use drey_core::archive::{ArchiveError, Count, Part, Reader, Record, Source};
 use drey_service::text::duration;
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
@@ -26,6 +27,15 @@ struct ContentsView<'a> {
     version: &'a str,
     buckets: Vec<BucketView<'a>>,
     identities: u64,
+    /// The periods to which a continuous backup can be restored, each as its first and last time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restorable_ms: Option<Vec<[u64; 2]>>,
+}
+
+/// The times that a continuous backup reaches.
+pub(crate) struct Reach {
+    pub spans: Vec<Span>,
+    pub text: String,
 }
 
 #[derive(Serialize)]
@@ -62,7 +72,7 @@ impl Contents {
         }
     }
 
-    pub(crate) fn print(&self, output: &mut Output) -> Result<(), Failure> {
+    pub(crate) fn print(&self, output: &mut Output, reach: Option<&Reach>) -> Result<(), Failure> {
         let Source { written_ms, cluster, program } = &self.source;
         if output.is_json() {
             let view = |(bucket, count): &'_ (String, Count)| (bucket.clone(), *count);
@@ -75,6 +85,7 @@ impl Contents {
                 version: program,
                 buckets: buckets.collect(),
                 identities: self.identities,
+                restorable_ms: reach.map(|reach| reach.spans.iter().map(|it| [it.from_ms, it.until_ms]).collect()),
             };
             return Ok(output.json(&view)?);
         }
@@ -86,7 +97,9 @@ impl Contents {
             |(name, count): &(String, Count)| vec![name.clone(), format_count(count.keys), format_bytes(count.bytes)];
         output.table(&["BUCKET", "KEYS", "SIZE"], &[1, 2], self.buckets.iter().map(row).collect())?;
         output.line("")?;
-        Ok(output.line(&format!("The archive is complete and undamaged: {}.", self.summary()))?)
+        reach.iter().try_for_each(|reach| output.line(&format!("Read {}.", reach.text)))?;
+        let kind = if reach.is_some() { "backup" } else { "archive" };
+        Ok(output.line(&format!("The {kind} is complete and undamaged: {}.", self.summary()))?)
     }
 }
 

@@ -6,6 +6,7 @@ mod export_format;
 mod export_rdb;
 pub(crate) mod folders;
 pub(crate) mod import;
+pub(crate) mod protect;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -132,6 +133,8 @@ struct BucketLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<History>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    is_protected: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
 }
 
@@ -148,6 +151,7 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             default_ttl_ms: bucket.default_ttl_ms,
             max_bytes: bucket.max_bytes,
             history: bucket.history.map(History::from),
+            is_protected: bucket.is_protected.then_some(true),
             created: None,
         }
     }
@@ -234,10 +238,15 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
             bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
             bucket.group.to_string(),
             bucket.history.map_or("-".to_owned(), |history| moment::format_keep(history.keep_ms)),
+            if bucket.is_protected { "yes" } else { "-" }.to_owned(),
         ]
     };
-    let header = ["BUCKET", "KEYS", "SIZE", "MAX SIZE", "TTL", "GROUP", "HISTORY"];
-    let shown = header.len() - usize::from(buckets.iter().all(|bucket| bucket.history.is_none()));
+    let header = ["BUCKET", "KEYS", "SIZE", "MAX SIZE", "TTL", "GROUP", "HISTORY", "PROTECTED"];
+    let unused = match buckets.iter().any(|bucket| bucket.is_protected) {
+        true => 0,
+        false => 1 + usize::from(buckets.iter().all(|bucket| bucket.history.is_none())),
+    };
+    let shown = header.len() - unused;
     let rows = buckets.iter().map(|bucket| row(bucket)[..shown].to_vec()).collect();
     context.output.table(&header[..shown], &[1, 2, 3, 4, 5, 6], rows)?;
     Ok(())
@@ -248,7 +257,7 @@ fn failed(context: &Context, what: &str, bucket: &str, error: &Error) -> Failure
     let bucket = shell_word(bucket.as_bytes(), "BUCKET");
     Failure::of_call(what, error, |code| match code {
         Code::BucketExists => context.suggest(&format!("ls {bucket}")),
-        Code::BucketNotFound => context.suggest("ls"),
+        Code::BucketNotFound | Code::Refused => context.suggest("ls"),
         Code::InvalidArgument => "drey create --help".to_owned(),
         code if code.outcome_is_unknown() => context.suggest("ls"),
         code => context.suggest_for(code),

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::verdict::Verdict;
+use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
 /// How long `drey cluster` waits for the other leaders to report their copies.
@@ -80,6 +81,10 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(view))?;
+    context.output.line(&match &cluster.backup {
+        Some(backup) => printable(format!("the backup in {} {}", backup.place, backup.describe()).as_bytes()),
+        None => "no continuous backup: see `drey backup to --help`".to_owned(),
+    })?;
     context.output.line("")?;
     let row = |member: &MemberView<'_>| {
         vec![

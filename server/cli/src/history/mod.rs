@@ -19,6 +19,7 @@ use drey_service::text::moment::{self, format_keep, format_time};
 use drey_service::text::numbers::format_bytes;
 use serde::Serialize;
 
+use crate::buckets::protect;
 use crate::keys::key_path::KeyPath;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
@@ -57,6 +58,11 @@ pub(crate) enum HistoryCommand {
     ///
     /// A bucket removes changes by itself when they are old enough.
     Compact(CompactArgs),
+    /// Refuse to drop, replace or empty a bucket
+    ///
+    /// This holds in all protocols, also for FLUSHALL, until you lift it with --off. Keys and ranges that leave
+    /// others can still be deleted. `drey ls` shows which buckets are protected.
+    Protect(protect::ProtectArgs),
 }
 
 impl HistoryCommand {
@@ -67,6 +73,7 @@ impl HistoryCommand {
             HistoryCommand::Revert(args) => revert::revert(context, args).await,
             HistoryCommand::Copy(args) => copy::copy(context, args).await,
             HistoryCommand::Compact(args) => compact(context, args).await,
+            HistoryCommand::Protect(args) => protect::protect(context, args).await,
         }
     }
 

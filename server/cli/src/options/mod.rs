@@ -117,7 +117,7 @@ pub enum ClientCommand {
     /// About buckets.
     #[command(flatten)]
     Buckets(BucketCommand),
-    /// Save all buckets to a file, and restore them
+    /// Back up continuously or to a file, and restore
     #[command(subcommand, after_help = backup::EXAMPLES)]
     Backup(backup::BackupCommand),
     /// Make a snapshot that the node keeps

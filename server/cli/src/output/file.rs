@@ -78,15 +78,7 @@ impl OutputFile {
 
     /// Removes the draft if a signal ends this process.
     pub(crate) fn discard_after_signal(&self) -> io::Result<()> {
-        let Some(path) = self.draft.as_ref().map(|draft| draft.path.clone()) else { return Ok(()) };
-        let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
-        thread::Builder::new().name("drey-signals".to_owned()).spawn(move || {
-            if let Some(signal) = signals.forever().next() {
-                drop(fs::remove_file(path));
-                drop(signal_hook::low_level::emulate_default_handler(signal));
-            }
-        })?;
-        Ok(())
+        self.draft.as_ref().map_or(Ok(()), |draft| remove_after_signal(&draft.path))
     }
 
     /// Replaces the earlier file, whose permissions the new one gets.
@@ -106,6 +98,22 @@ impl Drop for OutputFile {
             drop(fs::remove_file(path));
         }
     }
+}
+
+/// Removes a file or a directory of this command if a signal ends the process.
+pub(crate) fn remove_after_signal(path: &Path) -> io::Result<()> {
+    /// Other threads can still create files in the directory.
+    const TRIES_MAX: usize = 10;
+    let path = path.to_owned();
+    let mut signals = Signals::new(drey_process::unless_ignored([SIGHUP, SIGINT, SIGTERM]))?;
+    thread::Builder::new().name("drey-signals".to_owned()).spawn(move || {
+        if let Some(signal) = signals.forever().next() {
+            let remove = || if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            (0..TRIES_MAX).find(|_| remove().is_ok());
+            drop(signal_hook::low_level::emulate_default_handler(signal));
+        }
+    })?;
+    Ok(())
 }
 
 /// Creates a file. Fails while another process writes to it. A file that a killed process has left

@@ -8,6 +8,7 @@ use drey_core::operation::BucketInfo;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::counts::{self, Described, KeyCount};
+use drey_service::internal::protection;
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
 use drey_service::{Call, history};
@@ -31,6 +32,10 @@ calls! {
     DescribeBucket: GET "/v1/buckets/{bucket}" => describe;
     /// Drops a bucket with all its keys.
     DropBucket: DELETE "/v1/buckets/{bucket}" => drop;
+    /// Refuses to drop, replace or empty a bucket from now on.
+    ProtectBucket: PUT "/v1/buckets/{bucket}/protection" => protect;
+    /// Lifts the protection of a bucket.
+    UnprotectBucket: DELETE "/v1/buckets/{bucket}/protection" => unprotect;
 }
 
 /// The name of a bucket, in a path.
@@ -102,6 +107,9 @@ pub(crate) struct Bucket {
     created_version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<History>,
+    /// It cannot be dropped, replaced or emptied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_protected: Option<bool>,
 }
 
 impl From<(KeyCount, Described)> for Bucket {
@@ -117,6 +125,7 @@ impl From<(KeyCount, Described)> for Bucket {
             created_ms: info.created_ms,
             created_version: info.created_version.0,
             history: history.map(History::from),
+            is_protected: None,
         }
     }
 }
@@ -138,7 +147,12 @@ pub(crate) struct Buckets {
 pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<WithData<Json<Buckets>>, Refusal> {
     let found = counts::list(call, &input.query.prefix).await?;
     let data_bytes = found.len() * size_of::<BucketInfo>();
-    Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(Bucket::from).collect() })))
+    let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
+    let describe = |found: (KeyCount, Described)| Bucket {
+        is_protected: protected.contains(&found.1.0.name).then_some(true),
+        ..found.into()
+    };
+    Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(describe).collect() })))
 }
 
 /// The options of a new bucket.
@@ -196,7 +210,24 @@ pub(crate) async fn create(
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
     let name = input.path.bucket.0;
     let info = buckets::describe(call, name.clone()).await?;
-    Ok(Json((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)).into()))
+    let is_protected = counts::protected(call, [&name]).await?.contains(&name).then_some(true);
+    let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)));
+    Ok(Json(Bucket { is_protected, ..bucket }))
+}
+
+/// The result of a change of a bucket's protection.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Protection {
+    /// Whether it was different before.
+    changed: bool,
+}
+
+pub(crate) async fn protect(call: &Call, input: Input<BucketPath>) -> Result<Json<Protection>, Refusal> {
+    Ok(Json(Protection { changed: protection::set(call, input.path.bucket.0, true).await? }))
+}
+
+pub(crate) async fn unprotect(call: &Call, input: Input<BucketPath>) -> Result<Json<Protection>, Refusal> {
+    Ok(Json(Protection { changed: protection::set(call, input.path.bucket.0, false).await? }))
 }
 
 /// The condition of a drop.

@@ -11,6 +11,7 @@ use drey_core::Error;
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
 use drey_service::Call;
+use drey_service::json::backup::BackupView;
 use drey_service::json::live::{ActivityView, EventView, events};
 use drey_service::json::status::{ClusterView, NodeView, cluster_view, node_view};
 use drey_service::{live, status};
@@ -52,6 +53,9 @@ pub(crate) struct OverviewQuery {
 pub(crate) struct OverviewView<'a> {
     /// The cluster, as seen by the node that received the request.
     cluster: ClusterView<'a>,
+    /// Missing if the cluster does not back itself up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupView<'a>>,
     /// The nodes that answered.
     nodes: Vec<NodeOverview<'a>>,
 }
@@ -97,7 +101,8 @@ pub(crate) async fn overview(
         activity: one.activity.clone().into(),
         log: one.log.iter().flat_map(events).filter(|event| event.is_since(since_ms)).collect(),
     });
-    Ok(Rendered(json(&OverviewView { cluster: cluster_view(&status), nodes: nodes.collect() }), PhantomData))
+    let backup = status.backup.as_ref().map(BackupView::from);
+    Ok(Rendered(json(&OverviewView { cluster: cluster_view(&status), backup, nodes: nodes.collect() }), PhantomData))
 }
 
 /// Requests the data of a member. Returns `None` if the member does not answer in time.

@@ -22,6 +22,12 @@ const LARGE_KEYS_MIN: u64 = 1_000;
 /// time to restore to.
 const WINDOW_MS: u64 = 1_000;
 
+/// The time of a write comes from several readings of clocks in whole milliseconds, so it can be this much earlier
+/// than the moment at which it was sent.
+const ROUNDING_MS: u64 = 3;
+/// In a cluster, it follows the median of the nodes' clocks, and this node's may be ahead.
+const CLOCK_SKEW_MS: u64 = 100;
+
 /// How much of each end of a range is logged.
 const BOUND_CHARS_MAX: usize = 100;
 
@@ -40,7 +46,8 @@ pub(crate) struct RangeDelete {
     /// The first of its ranges, or one that has all keys.
     range: KeyRange,
     is_drop: bool,
-    sent_ms: u64,
+    /// A time that is before the write, by the clock of its group, too.
+    before_ms: u64,
     is_settled: bool,
 }
 
@@ -55,6 +62,7 @@ impl RangeDelete {
             }
         });
         let (range, rules) = (widest?, backend.access());
+        let is_alone = backend.node().is_ok_and(|node| drey_io::internal::members(node).iter().nth(1).is_none());
         Some(Box::new(RangeDelete {
             identity: caller.name(&rules),
             from: caller.address().to_string(),
@@ -62,7 +70,7 @@ impl RangeDelete {
             bucket: command.bucket.clone(),
             range,
             is_drop,
-            sent_ms: runtime::now().wall_ms,
+            before_ms: runtime::now().wall_ms.saturating_sub(if is_alone { ROUNDING_MS } else { CLOCK_SKEW_MS }),
             is_settled: false,
         }))
     }
@@ -105,7 +113,7 @@ impl RangeDelete {
         if !has_all_keys(range) {
             action.push_str(&format!("/[{start}..{end})"));
         }
-        let restore_to = format_time(self.sent_ms.saturating_sub(1));
+        let restore_to = format_time(self.before_ms);
         let version_before = version.map(|version| version.0.saturating_sub(1));
         // If the node serves everybody, the limits of the log must apply.
         if self.is_anonymous {

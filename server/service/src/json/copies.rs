@@ -4,10 +4,11 @@ use drey_client::proto::{CopyStatus, StatusResponse};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::backup::BackupView;
 use crate::text::duration;
 use crate::text::numbers::format_bytes;
 
-/// The status of a node or of a cluster, with the copies that are under way.
+/// The status of a node or of a cluster, with the copies that are under way, and the backup.
 #[derive(JsonSchema, Serialize)]
 #[schemars(inline)]
 #[non_exhaustive]
@@ -15,6 +16,9 @@ pub struct WithCopies<'a, T> {
     #[serde(flatten)]
     pub view: T,
     pub copies: Vec<CopyView<'a>>,
+    /// Missing if the cluster does not back itself up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupView<'a>>,
 }
 
 /// A copy of a group for a member that is new or far behind.
@@ -48,7 +52,8 @@ impl<'a, T> WithCopies<'a, T> {
             backlog_bytes: copy.backlog_bytes,
             elapsed_ms: copy.elapsed_ms,
         };
-        WithCopies { view, copies: status.copies.iter().map(copy).collect() }
+        let backup = status.backup.as_ref().map(BackupView::from);
+        WithCopies { view, copies: status.copies.iter().map(copy).collect(), backup }
     }
 }
 

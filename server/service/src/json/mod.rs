@@ -7,6 +7,8 @@
 
 #![allow(missing_docs, reason = "the comments of these types are published in the API's description")]
 
+#[doc(hidden)]
+pub mod backup;
 pub mod batches;
 pub mod collections;
 pub mod copies;

@@ -1,13 +1,14 @@
 //! The numbers of keys in buckets. The description of a bucket counts only its first keys, so a large one needs
 //! a scan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
 use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, HistoryInfo};
+use drey_io::calls::protection;
 pub use drey_io::internal::KeyCount;
 use drey_io::internal::recent_count;
 use futures_lite::StreamExt;
@@ -34,6 +35,17 @@ pub async fn list(call: &Call, prefix: &str) -> Result<Vec<(KeyCount, Described)
     let mut counts: BTreeMap<_, _> = names.zip(of_list(call, &listed, false).await).collect();
     let described = history::describe_all(call, listed).await?.into_iter();
     Ok(described.map(|described| (counts.remove(&described.0.name).unwrap_or_default(), described)).collect())
+}
+
+/// Returns those of these buckets that are protected. The caller must have checked that it may see them.
+pub async fn protected<'a>(
+    call: &Call,
+    buckets: impl IntoIterator<Item = &'a BucketName>,
+) -> Result<BTreeSet<BucketName>, Error> {
+    match call.backend().node() {
+        Ok(node) => protection::among(node, buckets).await,
+        Err(_) => Ok(BTreeSet::new()),
+    }
 }
 
 /// Returns the count of a bucket that was described alone. Those of large buckets may be some minutes old.

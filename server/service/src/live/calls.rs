@@ -95,7 +95,7 @@ fn subject(operation: &Operation) -> (Option<&BucketName>, Option<&Bytes>) {
                     let compared = compare.first().map(|(key, _)| key.as_bytes());
                     compared.or_else(|| first_key(success)).or_else(|| first_key(failure))
                 }
-                Write::System(_) => return (None, None),
+                Write::System(_) | Write::SetBackup { .. } => return (None, None),
                 _ => None,
             };
             (Some(&command.bucket), key)

@@ -44,6 +44,7 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         buckets,
         histories,
         measured: backend.measured(),
+        backup: backend.node().ok().and_then(drey_backup::Status::of),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
 }
@@ -57,6 +58,7 @@ struct Snapshot {
     /// The sizes of their histories.
     histories: Vec<(BucketName, u64)>,
     measured: Measured,
+    backup: Option<drey_backup::Status>,
 }
 
 impl Collector for Snapshot {
@@ -70,6 +72,7 @@ impl Collector for Snapshot {
         self.limits(&mut out)?;
         self.data(&mut out)?;
         self.transfers(&mut out)?;
+        self.backup(&mut out)?;
         self.process(&mut out)
     }
 }
@@ -218,6 +221,23 @@ impl Snapshot {
         out.gauges("drey_scrub_age", help, Some(&Unit::Seconds), ages)?;
         let help = "How often a scrub found replicas that differ.";
         out.counter("drey_scrub_differences", help, None, *differences as f64)
+    }
+
+    fn backup(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let help = "Whether the cluster backs itself up: 1 or 0.";
+        out.gauge("drey_backup_enabled", help, None, u64::from(self.backup.is_some()))?;
+        let help = "The continuous backup has all writes that are older than this. 0 if there is none.";
+        let age_ms = self.backup.as_ref().map_or(0, |backup| backup.age_ms);
+        out.gauge("drey_backup_age", help, Some(&Unit::Seconds), age_ms as f64 / 1e3)?;
+        // The library does not escape the value of a label.
+        let problem = self.backup.as_ref().and_then(|backup| backup.problem.as_ref());
+        let problem = problem.map(|why| (label("why", why.replace(['"', '\\', '\n'], "'")), 1));
+        out.gauges(
+            "drey_backup_problem",
+            "What fails in the continuous backup, or why it is late. The value is 1.",
+            None,
+            problem,
+        )
     }
 
     /// The names and texts are those of Prometheus' own clients.

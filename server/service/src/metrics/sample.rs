@@ -2,7 +2,7 @@
 
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ScrubStatus};
-use drey_core::system::{Member, Vote};
+use drey_core::system::{BackupSetting, Member, Vote};
 use drey_core::{GroupId, LogIndex, NodeId, ShardId, Term, Version};
 use drey_io::metrics::{Durations, Measured, RequestCount};
 use drey_io::{NodeStatus, Readiness};
@@ -19,9 +19,22 @@ pub fn sample() -> String {
         buckets: vec![bucket()],
         histories: vec![(bucket().name, 0)],
         measured: measured(),
+        backup: Some(backup()),
     };
     registry.register_collector(Box::new(snapshot));
     Format::Plain.write(&registry).unwrap_or_default()
+}
+
+fn backup() -> drey_backup::Status {
+    drey_backup::Status {
+        setting: BackupSetting { place: String::new(), keep_ms: 0, recipients: Vec::new(), since_ms: 0 },
+        earliest_ms: None,
+        latest_ms: None,
+        gaps: Vec::new(),
+        age_ms: 0,
+        is_late: false,
+        problem: Some(String::new()),
+    }
 }
 
 fn status() -> NodeStatus {

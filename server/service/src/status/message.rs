@@ -20,7 +20,8 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
                 Ok(node) => {
                     let unique_id = Some(node.cluster_id().unwrap_or_default());
                     let copies = node.copies().iter().map(|status| copy(status, node.node_id())).collect();
-                    StatusResponse { cluster: node.founding_id(), unique_id, copies, ..status }
+                    let backup = drey_backup::Status::of(node).map(backup);
+                    StatusResponse { cluster: node.founding_id(), unique_id, copies, backup, ..status }
                 }
                 Err(_) => status,
             })
@@ -47,6 +48,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         cluster: node.cluster,
         unique_id: None,
         copies: Vec::new(),
+        backup: None,
         name: node.name,
         engine: node.engine,
         runtime: node.runtime,
@@ -119,5 +121,20 @@ fn copy(copy: &CopyStatus, own: NodeId) -> proto::CopyStatus {
         snapshot_bytes: copy.snapshot_bytes,
         backlog_bytes: (copy.from == own).then_some(copy.backlog_bytes),
         elapsed_ms: copy.elapsed_ms,
+    }
+}
+
+fn backup(status: drey_backup::Status) -> proto::BackupStatus {
+    let gap = |gap: &drey_backup::Span| proto::BackupGap { from_ms: gap.from_ms, until_ms: gap.until_ms };
+    proto::BackupStatus {
+        place: status.setting.place,
+        keep_ms: status.setting.keep_ms,
+        encrypt_to: status.setting.recipients,
+        earliest_ms: status.earliest_ms,
+        latest_ms: status.latest_ms,
+        gaps: status.gaps.iter().map(gap).collect(),
+        age_ms: status.age_ms,
+        is_late: status.is_late,
+        problem: status.problem.unwrap_or_default(),
     }
 }

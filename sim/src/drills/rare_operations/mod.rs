@@ -7,6 +7,7 @@ mod fields;
 mod functions;
 mod histories;
 mod keyspaces;
+mod protection;
 
 use super::cached_replies;
 use super::client::{DrillClient, Stop};
@@ -17,5 +18,6 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     collections::collections(client)?;
     cached_replies::owners(client)?;
     functions::functions(client)?;
-    fields::fields(client)
+    fields::fields(client)?;
+    protection::protection(client)
 }

@@ -8,16 +8,19 @@ mod jobs;
 mod messages;
 mod pending;
 mod reads;
+mod shipping;
 mod spool;
 mod status;
 mod tasks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
 
 use drey_core::config::{Config, LiveSettings};
+use drey_core::internal::shipping::Progress;
 use drey_core::log::SegmentId;
-use drey_core::placement::shard_of;
+use drey_core::placement::{all_groups, shard_of};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
@@ -44,6 +47,7 @@ use reads::{KeepingReads, Reads};
 use status::StatusRequest;
 
 pub use pending::{Completion, Pending};
+pub(crate) use shipping::LedReplica;
 
 /// The most rounds of turns within one tick. A disk without latency must not stop time.
 const ROUNDS_MAX: usize = 6;
@@ -118,6 +122,8 @@ pub struct Process {
     outputs: Vec<Output>,
     /// The last hash of each group's state, and the store's number of batches at that time.
     hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
+    /// By group.
+    backup_progress: Vec<Mutex<Progress>>,
 }
 
 impl Process {
@@ -153,6 +159,7 @@ impl Process {
         Process {
             host,
             node: config.node,
+            backup_progress: all_groups(config.groups).map(|group| Mutex::new(Progress::new(group, 0))).collect(),
             config,
             storage,
             hand_over_every_ms: plan.hand_over_every_ms,

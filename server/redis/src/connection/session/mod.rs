@@ -395,6 +395,10 @@ impl Session {
                 for bucket in numbered.clone().chain([self.bucket.clone()]) {
                     call.require(Permission::Write, &bucket, "flushall")?;
                 }
+                let buckets: Vec<_> = numbered.clone().chain([self.bucket.clone()]).collect();
+                if let Some(protected) = drey_service::internal::counts::protected(call, &buckets).await?.first() {
+                    return Err(drey_core::Error::protected(protected).into());
+                }
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;
                 }

@@ -1,7 +1,7 @@
 // The health of the cluster in one sentence, with an explanation.
 
 import { h, icon } from "../parts/dom.js";
-import { count, list } from "../parts/format.js";
+import { count, duration, list } from "../parts/format.js";
 
 /** Returns the state of a member, as seen from the node that served the page. */
 export function stateOf({ member, node }) {
@@ -17,7 +17,7 @@ export function stateOf({ member, node }) {
 const be = (names) => (names.length === 1 ? "is" : "are");
 
 /** Returns the level, the sentence and its explanation for the most serious problem. */
-function assess(nodes, groups) {
+function assess(nodes, groups, backup) {
   const named = (test) => nodes.filter(test).map(({ member }) => member.name);
   const gone = named((node) => stateOf(node).name === "gone");
   const silent = named((node) => stateOf(node).name === "suspect");
@@ -40,6 +40,7 @@ function assess(nodes, groups) {
     const sentence = `${list(full)} ${full.length === 1 ? "has" : "have"} almost no free disk space`;
     return ["warn", sentence, "Free some space, or use a larger disk."];
   }
+  if (backup?.is_late) return ["warn", "The backup is late", "All buckets can be read and written."];
   const leaders = `All ${count(groups.length)} groups have a leader.`;
   if (nodes.length === 1) {
     return ["good", `${nodes[0].member.name} is alive, and alone`, `${leaders} Other nodes can join at any time.`];
@@ -47,9 +48,18 @@ function assess(nodes, groups) {
   return ["good", nodes.length === 2 ? "Both nodes are alive" : `All ${count(nodes.length)} nodes are alive`, leaders];
 }
 
-export function summary(nodes, groups) {
-  const [level, sentence, meaning] = assess(nodes, groups);
+function describeBackup(backup) {
+  if (!backup) return "The cluster does not back itself up.";
+  const age = duration(Math.max(1, Math.ceil(backup.age_ms / 1000)) * 1000);
+  const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no complete copy that the nodes know of";
+  return `The backup in ${backup.place} ${state}.${backup.problem ? ` Cause: ${backup.problem}.` : ""}`;
+}
+
+export function summary(nodes, groups, backup) {
+  const [level, sentence, meaning] = assess(nodes, groups, backup);
   // With `elementtiming`, browsers report when the sentence is painted. The acceptance test reads this.
   const text = h("span", { elementtiming: "summary" }, sentence);
-  return [h("h1", { class: level }, icon(level), text), h("p", {}, meaning)];
+  // The age changes each second, which a screen reader must not announce.
+  const backupLine = h("p", { "aria-live": "off" }, describeBackup(backup));
+  return [h("h1", { class: level }, icon(level), text), h("p", {}, meaning), backupLine];
 }

@@ -63,7 +63,7 @@ export function open(main, signal) {
   const show = () => {
     const { cluster, nodes: answers } = latest;
     const all = cluster.members.map((member) => ({ member, ...answers.find((one) => one.name === member.name) }));
-    render(sentence, summary(all, cluster.groups));
+    render(sentence, summary(all, cluster.groups, latest.backup));
     charts.show(history.slots());
     render(nodes, nodeTable(all, cluster.seen_by));
     render(groups, counted(cluster.groups.length, "group"));

@@ -1,0 +1,198 @@
+//! Applies the objects of a [plan](super::Plan) to an empty store, and reads the result as an archive.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use super::names::{Content, ObjectName, SegmentName};
+use super::{GroupFolder, ObjectError, Position, segment, wall_time_ms};
+use crate::archive::{ArchivedBucket, Writer};
+use crate::machine::entry::stamp_of;
+use crate::machine::{Bucket, Machine};
+use crate::name::BucketName;
+use crate::operation::typed::{ReadOp, Reply};
+use crate::storage_jobs::job::{StorageDone, StorageJob};
+use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageWorker, version_in_first_chunk};
+use crate::store::{Store, StoreError};
+use crate::types::{GroupId, LogIndex, NodeId, Ticket, Version};
+
+/// Where a replay stops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// After the last object.
+    End,
+    /// Before the first entry with a later wall time.
+    TimeMs(u64),
+    /// After this entry.
+    Index(LogIndex),
+    /// After the write that gives a bucket this version, even within an entry.
+    Version(BucketName, Version),
+}
+
+/// Why a replay has failed.
+#[derive(Debug, Error)]
+pub enum ReplayError {
+    /// An object cannot be used.
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+    /// The scratch store has failed, or cannot apply an entry.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// A group's state on its way through the past.
+pub struct Replay<S: Store> {
+    worker: StorageWorker<S>,
+    group: GroupId,
+    until: Until,
+    has_base: bool,
+}
+
+/// Returns whether a base has no later version of a bucket, given its first part.
+pub fn is_base_before(first_part: Bytes, bucket: &BucketName, version: Version) -> bool {
+    version_in_first_chunk(first_part, bucket).is_ok_and(|found| found <= version)
+}
+
+impl<S: Store> Replay<S> {
+    /// Begins with an empty store.
+    pub fn new(store: S, folder: GroupFolder, until: Until) -> Result<Replay<S>, StoreError> {
+        let mut machine = Machine::load(&store, folder.group, folder.groups)?;
+        if let Until::Version(bucket, version) = &until {
+            machine.halt = Some((bucket.clone(), *version));
+        }
+        let worker = StorageWorker::new(store, [machine], 0).with_changes_bytes_max(0);
+        Ok(Replay { worker, group: folder.group, until, has_base: false })
+    }
+
+    /// Returns the state so far.
+    pub fn machine(&self) -> &Machine {
+        self.worker.group(self.group).expect("the worker has its one group")
+    }
+
+    /// Returns the store.
+    pub fn store(&self) -> &S {
+        self.worker.store()
+    }
+
+    /// Returns the position of the state.
+    pub fn position(&self) -> Position {
+        self.machine().position()
+    }
+
+    /// Applies the next object. Breaks if no further one is needed.
+    pub fn add(&mut self, name: &str, content: Bytes) -> Result<ControlFlow<()>, ReplayError> {
+        let damaged = |why: String| ObjectError::Damaged { name: name.to_owned(), why };
+        let has_arrived = match ObjectName::parse(name).map(|name| name.content) {
+            Some(Content::BasePart { base, part, is_last }) if !self.has_base => {
+                self.stage(base.position, part, content, is_last)?.map_err(damaged)?;
+                self.has_base && self.has_arrived()
+            }
+            Some(Content::Segment(segment)) if self.has_base => {
+                let entries = segment::decode(segment, content).map_err(|error| damaged(error.to_string()))?;
+                if !continues(segment, &entries, self.position()) {
+                    return Err(damaged("it does not continue the objects before it".to_owned()).into());
+                }
+                self.apply(entries)?
+            }
+            _ => return Err(damaged("it is out of place".to_owned()).into()),
+        };
+        Ok(if has_arrived { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    /// The inner error says why the part is refused.
+    fn stage(
+        &mut self,
+        at: Position,
+        chunk: u64,
+        data: Bytes,
+        is_last: bool,
+    ) -> Result<Result<(), String>, StoreError> {
+        let (group, meta) = (self.group, SnapshotMeta { index: at.index, term: at.term, configuration: Bytes::new() });
+        let origin = Origin { from: NodeId(0), transfer: 0, meta: meta.clone() };
+        if let StorageDone::SnapshotStaged { refused: Some(why), .. } =
+            self.perform(StorageJob::SnapshotStage { group, origin, chunk, data })?
+        {
+            return Ok(Err(why));
+        }
+        if is_last {
+            self.perform(StorageJob::SnapshotInstall { group, meta })?;
+            self.has_base = true;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Returns whether the replay has arrived.
+    fn apply(&mut self, mut entries: Vec<Committed>) -> Result<bool, StoreError> {
+        let applied = self.machine().applied();
+        entries.retain(|entry| entry.index > applied);
+        let end = entries.iter().position(|entry| match self.until {
+            Until::TimeMs(time_ms) => stamp_of(&entry.commands).is_some_and(|stamp| wall_time_ms(stamp) > time_ms),
+            Until::Index(index) => entry.index > index,
+            Until::End | Until::Version(..) => false,
+        });
+        entries.truncate(end.unwrap_or(entries.len()));
+        self.perform(StorageJob::Apply { group: self.group, entries })?;
+        Ok(end.is_some() || self.has_arrived())
+    }
+
+    fn has_arrived(&self) -> bool {
+        self.machine().has_halted() || self.until == Until::Index(self.machine().applied())
+    }
+
+    fn perform(&mut self, job: StorageJob) -> Result<StorageDone, StoreError> {
+        match self.worker.perform(job) {
+            StorageDone::Failed(error) => Err(error),
+            done => Ok(done),
+        }
+    }
+
+    /// Adds a bucket of the state to an archive, and passes on its bytes. Breaks if `write` does.
+    pub fn export(
+        &mut self,
+        name: &BucketName,
+        archive: &mut Writer,
+        write: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        let machine = self.machine();
+        let Bucket { created_ms, default_ttl_ms, max_bytes, .. } = machine.buckets()[name];
+        let (version, is_protected) = (machine.version_of(name), machine.is_protected(name));
+        // The times to live are those at the last entry.
+        let read_ms = self.position().time_ms;
+        let bucket = ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes };
+        let mut flow = write(archive.bucket(&bucket));
+        let mut next = Some(ReadOp::Export { bucket: name.clone() });
+        while let Some(read) = next.take().filter(|_| flow.is_continue()) {
+            if let Reply::Page(page) = self.read(read)? {
+                flow = write(archive.page(read_ms, &page.entries));
+                next = page.next.map(|view| ReadOp::ScanNext { view });
+            }
+        }
+        if flow.is_break() {
+            return Ok(flow);
+        }
+        let mut end = Vec::new();
+        if let Reply::Entry(Some(functions)) = self.read(ReadOp::Functions { bucket: name.clone() })? {
+            end.push(archive.functions(&functions.value));
+        }
+        end.extend(is_protected.then(|| archive.protection()));
+        end.push(archive.end_bucket());
+        Ok(end.into_iter().try_for_each(write))
+    }
+
+    fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
+        let (reads, clock_ms) = (vec![(Ticket(0), read)], self.machine().clock_ms());
+        match self.perform(StorageJob::Read { group: self.group, reads, now_ms: 0, clock_ms })? {
+            StorageDone::Read { mut results, .. } if results.len() == 1 => {
+                results.remove(0).1.map_err(|error| StoreError::Failed(error.to_string()))
+            }
+            _ => unreachable!("a read of a view has one result"),
+        }
+    }
+}
+
+/// Returns whether a segment has the entry at a position, or begins right after it.
+fn continues(segment: SegmentName, entries: &[Committed], at: Position) -> bool {
+    let known = entries.iter().map(|entry| (entry.index, entry.term));
+    known.chain([(segment.after.index, segment.after.term)]).any(|entry| entry == (at.index, at.term))
+}

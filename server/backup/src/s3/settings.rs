@@ -1,0 +1,156 @@
+//! Finds the credentials, the region and the server where Amazon's tools do: in the variables `AWS_*`, and then
+//! in the files `~/.aws/credentials` and `~/.aws/config`. object_store knows the variables, and the roles of
+//! pods, containers and machines.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+
+/// The variables that object_store gets, without `AWS_`.
+pub(super) const VARIABLES: [&str; 17] = [
+    "access_key_id",
+    "secret_access_key",
+    "session_token",
+    "region",
+    "web_identity_token_file",
+    "role_arn",
+    "role_session_name",
+    "endpoint_url_sts",
+    "container_credentials_relative_uri",
+    "container_credentials_full_uri",
+    "container_authorization_token_file",
+    "server_side_encryption",
+    "sse_kms_key_id",
+    "checksum_algorithm",
+    "disable_bulk_delete",
+    "virtual_hosted_style_request",
+    "request_payer",
+];
+/// With one of these, object_store does not ask the machine's metadata address for credentials.
+const SOURCES: [&[&str]; 4] = [
+    &["access_key_id"],
+    &["web_identity_token_file", "role_arn"],
+    &["container_credentials_relative_uri"],
+    &["container_credentials_full_uri", "container_authorization_token_file"],
+];
+/// What a profile can have that needs other programs or requests.
+const UNSUPPORTED: [&str; 4] = ["credential_process", "role_arn", "sso_session", "sso_start_url"];
+
+/// The time limit of a request, which is enough for the largest one at 1 Mbit/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Values = BTreeMap<String, String>;
+
+/// It has secrets, so it has no `Debug`.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Settings {
+    pub values: Values,
+    pub endpoint: Option<String>,
+    ca_bundle: Option<String>,
+}
+
+impl Settings {
+    pub(super) fn read(variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, String> {
+        let aws = |name: &str| variable(&format!("AWS_{}", name.to_uppercase())).filter(|value| !value.is_empty());
+        let name = aws("profile").unwrap_or_else(|| "default".to_owned());
+        let in_home = |file| variable("HOME").map(|home| format!("{home}/.aws/{file}"));
+        let section = if name == "default" { name.clone() } else { format!("profile {name}") };
+        let mut profile = read_section(aws("config_file"), in_home("config"), &section)?;
+        profile.extend(read_section(aws("shared_credentials_file"), in_home("credentials"), &name)?);
+
+        let mut values: Values = VARIABLES.iter().filter_map(|name| Some(((*name).to_owned(), aws(name)?))).collect();
+        if !values.contains_key("access_key_id") {
+            for name in ["access_key_id", "secret_access_key", "session_token"] {
+                values.remove(name);
+                values.extend(profile.get(&format!("aws_{name}")).map(|value| (name.to_owned(), value.clone())));
+            }
+        }
+        let region = aws("region").or_else(|| aws("default_region")).or_else(|| profile.remove("region"));
+        values.extend(region.map(|region| ("region".to_owned(), region)));
+        // A header cannot have other characters, and object_store panics at them.
+        if let Some((name, _)) = values.iter().find(|(_, value)| value.chars().any(char::is_control)) {
+            return Err(format!("AWS_{} has a line break or another control character", name.to_uppercase()));
+        }
+        if values.contains_key("access_key_id") && !values.contains_key("secret_access_key") {
+            return Err("there is an AWS_ACCESS_KEY_ID, but no AWS_SECRET_ACCESS_KEY".to_owned());
+        }
+        if !SOURCES.iter().any(|names| names.iter().all(|name| values.contains_key(*name))) {
+            if let Some(setting) = UNSUPPORTED.iter().find(|setting| profile.contains_key(**setting)) {
+                return Err(format!(
+                    "drey cannot use {setting} of the profile {name}: `aws configure export-credentials --format env` \
+                     prints variables that it can"
+                ));
+            }
+            let is_disabled = aws("ec2_metadata_disabled").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+            if is_disabled || aws("profile").is_some() {
+                return Err(super::errors::NO_CREDENTIALS.to_owned());
+            }
+        }
+        let endpoint =
+            aws("endpoint_url_s3").or_else(|| aws("endpoint_url")).or_else(|| profile.remove("endpoint_url"));
+        let is_plain = |url: reqwest::Url| {
+            matches!(url.scheme(), "http" | "https") && !url.authority().contains('@') && url.query().is_none()
+        };
+        if endpoint.as_ref().is_some_and(|url| url.contains(char::is_whitespace) || !url.parse().is_ok_and(is_plain)) {
+            return Err("AWS_ENDPOINT_URL must look like https://HOST or http://HOST:PORT".to_owned());
+        }
+        Ok(Settings { values, endpoint, ca_bundle: aws("ca_bundle").or_else(|| profile.remove("ca_bundle")) })
+    }
+
+    pub(super) fn connect(&self, bucket: &str) -> Result<AmazonS3, String> {
+        // This fails if there is a provider already.
+        #[allow(deprecated, reason = "all of drey uses ring, which needs no CMake")]
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let is_http = self.endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
+        let mut options = ClientOptions::new()
+            .with_allow_http(is_http)
+            .with_no_system_certificates(is_http && self.values.contains_key("access_key_id"))
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_timeout(REQUEST_TIMEOUT);
+        if let Some(path) = &self.ca_bundle {
+            let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE {path}: {error}"))?;
+            let roots = Certificate::from_pem_bundle(&pem).map_err(|_| format!("{path} has no certificates"))?;
+            options =
+                roots.into_iter().fold(options.with_no_system_certificates(true), ClientOptions::with_root_certificate);
+        }
+        // Callers try again anyway, and should say soon why they wait.
+        let backoff = BackoffConfig { max_backoff: Duration::from_secs(1), ..BackoffConfig::default() };
+        let retry = RetryConfig { backoff, max_retries: 5, retry_timeout: Duration::from_secs(10) };
+        let mut builder =
+            AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(options).with_retry(retry);
+        if let Some(endpoint) = &self.endpoint {
+            builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
+        }
+        for (name, value) in &self.values {
+            let key = format!("aws_{name}").parse().map_err(|_| format!("the client of S3 has no setting {name}"))?;
+            builder = builder.with_config(key, value);
+        }
+        builder.build().map_err(|error| format!("cannot make a client of S3: {error}"))
+    }
+}
+
+/// Reads a section of a file that a variable has named, or else of the usual one, if that is there.
+fn read_section(named: Option<String>, usual: Option<String>, section: &str) -> Result<Values, String> {
+    let is_named = named.is_some();
+    let Some(path) = named.or(usual) else { return Ok(Values::new()) };
+    let text = match std::fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if !is_named || error.kind() == ErrorKind::NotFound => return Ok(Values::new()),
+        Err(error) => return Err(format!("cannot read {path}: {error}")),
+    };
+    let (mut values, mut is_inside) = (Values::new(), false);
+    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']))
+    {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+            is_inside = name.split_whitespace().eq(section.split_whitespace());
+        } else if let Some((name, value)) = line.split_once('=').filter(|_| is_inside) {
+            values.insert(name.trim().to_lowercase(), value.trim().to_owned());
+        }
+    }
+    values.retain(|_, value| !value.is_empty());
+    Ok(values)
+}

@@ -1,0 +1,127 @@
+//! The setting of the continuous backup. It only changes after the members have tried the place.
+
+use drey_backup::{ObjectError, Place, Probe, PublicKeys};
+use drey_client::proto::{CheckBackupPlaceRequest, SetBackupRequest, SetBackupResponse};
+use drey_core::Error;
+use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
+use drey_core::name::BucketName;
+use drey_core::operation::ReadMode;
+use drey_core::placement::SYSTEM_GROUP;
+use drey_core::system::BackupSetting;
+use drey_core::wire::format::FORMAT_WITH_BOUNDS;
+use drey_io::calls::buckets::join_all;
+use drey_io::runtime;
+use tokio::sync::Semaphore;
+
+use crate::identities::LAG_MAX;
+use crate::large_json::on_own_thread;
+use crate::members::Administration;
+use crate::{Backend, wrong_reply};
+
+const KEEP_DEFAULT_MS: u64 = 7 * 24 * 3_600_000;
+
+/// Each try has a thread, which waits for as long as the store hangs.
+static TRIES: Semaphore = Semaphore::const_new(8);
+
+#[doc(hidden)]
+impl<B: Backend> Administration<'_, B> {
+    pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
+        let SetBackupRequest { place, keep_ms, encrypt_to, unencrypted } = request;
+        if unencrypted && !encrypt_to.is_empty() {
+            return Err(Error::invalid("an unencrypted backup has no keys"));
+        }
+        let place = (!place.is_empty()).then(|| parse_place(&place)).transpose()?;
+        // An option that is left out must neither end the encryption nor shorten the backup.
+        let members =
+            match self.call().ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members)).await? {
+                Reply::Members { members, .. } => members,
+                other => return Err(wrong_reply(&other)),
+            };
+        let before = members.last_backup();
+        let recipients = match before {
+            Some(before) if encrypt_to.is_empty() && !unencrypted => before.recipients.clone(),
+            _ => PublicKeys::parse(&encrypt_to).map_err(Error::invalid)?.to_texts(),
+        };
+        let setting = BackupSetting {
+            place: place.as_ref().map(Place::to_string).unwrap_or_default(),
+            keep_ms: keep_ms.or(before.map(|before| before.keep_ms)).unwrap_or(KEEP_DEFAULT_MS),
+            recipients,
+            since_ms: runtime::now().wall_ms,
+        };
+        setting.validate()?;
+        let unchecked = match place {
+            Some(place) => self.try_place(place).await,
+            None => Ok(Vec::new()),
+        };
+        let unchecked = unchecked.or_else(|error| self.audit(&format!("back up to {}", setting.place), Err(error)))?;
+        let response =
+            SetBackupResponse { unchecked, keep_ms: setting.keep_ms, encrypt_to: setting.recipients.clone() };
+        self.store_setting(setting).await.map(|()| response)
+    }
+
+    pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
+        let (node, place) = (self.call().backend().node()?.clone(), parse_place(&request.place)?);
+        try_store(move || Probe::check(&node, &place, request.probe)).await
+    }
+
+    /// Returns the names of the members that could not try it.
+    async fn try_place(&self, place: Place) -> Result<Vec<String>, Error> {
+        let (node, status) = (self.call().backend().node()?.clone(), crate::status::status(self.call()).await?);
+        if status.format < FORMAT_WITH_BOUNDS {
+            let why =
+                "a member has an older version, or was never reached: try again when all are upgraded and running";
+            return Err(Error::NotReady(why.to_owned()));
+        }
+        let (reachable, unchecked): (Vec<_>, Vec<_>) = status.members.iter().partition(|it| status.is_reachable(it.id));
+        let unchecked: Vec<String> = unchecked.into_iter().map(|member| member.name.clone()).collect();
+        if matches!(place, Place::Directory(_)) && !unchecked.is_empty() {
+            let names = unchecked.join(", ");
+            return Err(Error::Refused(format!("all members must see the directory, but cannot be asked: {names}")));
+        }
+        let text = place.to_string();
+        let probe = try_store(move || Probe::write(&node, &place)).await?;
+        let check = async |name: &str| {
+            let request = CheckBackupPlaceRequest { place: text.clone(), probe: probe.number };
+            match self.call().other_member(name)? {
+                Some(other) => other.ask(|client| async move { client.check_backup_place(request).await }).await,
+                None => self.check_backup_place(request).await,
+            }
+        };
+        let checked = join_all(reachable.iter().map(|member| Box::pin(check(&member.name)))).await;
+        on_own_thread(move || drop(probe)).await;
+        // Whatever a member has answered, nothing was changed.
+        let refused = |error: Error| Error::Refused(error.to_string());
+        checked.into_iter().collect::<Result<(), Error>>().map(|()| unchecked).map_err(refused)
+    }
+
+    async fn store_setting(&self, setting: BackupSetting) -> Result<(), Error> {
+        let write = Write::SetBackup { setting: Box::new(setting) };
+        let command = Command { bucket: BucketName::DEFAULT, id: None, write };
+        let action = command.to_string();
+        match self.audit(&action, self.call().ask(Operation::Write(command)).await)? {
+            Reply::Members { members, .. } => {
+                self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+                Ok(())
+            }
+            other => Err(wrong_reply(&other)),
+        }
+    }
+}
+
+fn parse_place(text: &str) -> Result<Place, Error> {
+    match Place::parse(text).map_err(Error::invalid)? {
+        Place::Directory(_) if !Place::is_url(text) && !text.starts_with('/') => {
+            Err(Error::invalid("the path of the directory must be absolute"))
+        }
+        place => Ok(place),
+    }
+}
+
+async fn try_store<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ObjectError> + Send + 'static,
+) -> Result<T, Error> {
+    let busy = |_| Error::Refused("earlier tries of a place for backups still hang".to_owned());
+    let permit = TRIES.try_acquire().map_err(busy)?;
+    let tried = on_own_thread(move || (work(), permit)).await;
+    tried.0.map_err(|error| Error::Refused(error.to_string()))
+}

@@ -1,0 +1,145 @@
+//! The invariants of continuous backups.
+
+use drey_core::GroupId;
+use drey_core::internal::shipping::{Inventory, Objects, Plan, Position, Replay, SavedProgress, Until};
+use drey_core::placement::all_groups;
+use drey_core::store::MemoryStore;
+
+use super::store::Plain;
+use super::{Backups, FOREIGN, Nodes};
+use crate::checkers::{Violation, ensure};
+
+/// How far steady wall clocks differ.
+const CLOCK_SKEW_MS_MAX: u64 = 100;
+
+const SAME_STATE: &str = "a restore to an index has the group's state at that index";
+const NO_HOLE: &str = "a restore skips no object in silence";
+const RETAINED: &str = "retention removes nothing that is needed or foreign";
+
+impl Backups {
+    pub(super) fn check(&mut self, group: GroupId) -> Result<(), Violation> {
+        let foreign = format!("{}/{FOREIGN}", self.folder(group));
+        let mut checked = ensure(self.store.present.get(&foreign).is_ok(), RETAINED, || format!("{foreign} is gone"));
+        checked = checked.and_then(|()| self.check_states(group));
+        // The other two are about times, and a clock that is set back makes a time mean several entries.
+        if self.has_steady_clocks {
+            checked = checked.and_then(|()| self.check_holes(group)).and_then(|()| self.check_retention(group));
+        }
+        checked.map_err(|broken| Violation { group: Some(group), ..broken })
+    }
+
+    /// Returns a group whose latest restore has never yet been the state of its leader.
+    pub(crate) fn behind(&mut self, nodes: &Nodes) -> Result<Option<String>, Violation> {
+        let mut behind = None;
+        for group in all_groups(self.groups).filter(|group| !self.complete.contains(group)).collect::<Vec<_>>() {
+            let of_leader = nodes.iter().find_map(|node| {
+                let node = node.borrow();
+                let process = node.process.as_ref().filter(|_| node.member().is_some())?;
+                process.voters_if_leader(group).map(|_| process.state_for_backups(group))
+            });
+            let plan = self.inventory(&self.store.present, group).plan_latest();
+            let restored = plan.as_ref().ok().map(|plan| self.restore(&self.store.present, group, plan, Until::End));
+            match (of_leader, restored.transpose()?) {
+                (Some((position, hash)), Some(restored)) if restored.0 == position && !self.store.has_late_puts() => {
+                    ensure(restored.1 == hash, SAME_STATE, || format!("group {group} at {position:?}"))?;
+                    self.complete.insert(group);
+                    self.check(group)?;
+                }
+                (of_leader, restored) => {
+                    let (of_leader, restored) = (of_leader.map(|it| it.0.index), restored.map(|it| it.0.index));
+                    behind = Some(format!("group {group} has {of_leader:?}, its backup {restored:?}: {plan:?}"));
+                }
+            }
+        }
+        Ok(behind)
+    }
+
+    fn inventory(&self, objects: &Plain, group: GroupId) -> Inventory {
+        let saved = SavedProgress::read_or_default(objects).expect("it has no faults");
+        let reaches = saved.of(group).map(|progress| progress.reaches.clone()).unwrap_or_default();
+        Inventory::list(objects, self.folder(group), reaches).expect("it has no faults")
+    }
+
+    /// Returns the position and the hash of a restored state.
+    fn restore(
+        &self,
+        objects: &Plain,
+        group: GroupId,
+        plan: &Plan,
+        until: Until,
+    ) -> Result<(Position, u64), Violation> {
+        let failed = |error: &dyn std::fmt::Display| Violation::new(SAME_STATE, format!("group {group}: {error}"));
+        let mut replay = Replay::new(MemoryStore::new(), self.folder(group), until).map_err(|error| failed(&error))?;
+        for name in &plan.objects {
+            let content = objects.get(name).map_err(|error| failed(&error))?;
+            if replay.add(name, content).map_err(|error| failed(&error))?.is_break() {
+                break;
+            }
+        }
+        Ok((replay.position(), replay.machine().hash_for_backups(replay.store()).map_err(|error| failed(&error))?))
+    }
+
+    /// Restores from any base to an index that a leader has had.
+    fn check_states(&mut self, group: GroupId) -> Result<(), Violation> {
+        let plans: Vec<Plan> = self.inventory(&self.store.present, group).plans().collect();
+        if plans.is_empty() {
+            return Ok(());
+        }
+        let plan = self.rng.pick(&plans);
+        let (base, _) = self.restore(&self.store.present, group, plan, Until::TimeMs(0))?;
+        let (end, _) = self.restore(&self.store.present, group, plan, Until::End)?;
+        let known: Vec<Position> =
+            self.states.range((group, base.min(end))..=(group, end)).map(|((_, at), _)| *at).collect();
+        for _ in 0..known.len().min(3) {
+            let index = self.rng.pick(&known).index;
+            let (position, hash) = self.restore(&self.store.present, group, plan, Until::Index(index))?;
+            // After a disk was rolled back, an index can have had another entry.
+            let expected = self.states.get(&(group, position));
+            ensure(position.index == index && expected.is_none_or(|expected| *expected == hash), SAME_STATE, || {
+                format!("group {group} up to {index}: {position:?} from {:?}", plan.objects)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Takes an object away that the restore to some time reads. Then that fails, or is still right.
+    fn check_holes(&mut self, group: GroupId) -> Result<(), Violation> {
+        let inventory = self.inventory(&self.store.present, group);
+        let spans = inventory.spans();
+        if spans.is_empty() {
+            return Ok(());
+        }
+        let span = *self.rng.pick(&spans);
+        let time_ms = self.rng.between(span.from_ms, span.until_ms);
+        let plan = inventory.plan_at(time_ms);
+        let plan = plan.map_err(|why| Violation::new(NO_HOLE, format!("{time_ms} is in {span:?}, but: {why:?}")))?;
+        let (expected, _) = self.restore(&self.store.present, group, &plan, Until::TimeMs(time_ms))?;
+        let (holed, taken) = (self.store.present.clone(), self.rng.pick(&plan.objects));
+        holed.0.borrow_mut().remove(taken);
+        let Ok(other) = self.inventory(&holed, group).plan_at(time_ms) else { return Ok(()) };
+        let (found, _) = self.restore(&holed, group, &other, Until::TimeMs(time_ms))?;
+        // It may lack an entry that was proposed before that time, but applied later.
+        let skipped =
+            self.applied_ms.range((group, found.min(expected))..=(group, expected)).find(|((_, at), applied_ms)| {
+                at.time_ms > found.time_ms
+                    && at.time_ms <= expected.time_ms
+                    && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
+            });
+        ensure(skipped.is_none(), NO_HOLE, || format!("at {time_ms}: {skipped:?} is lost without {taken}"))
+    }
+
+    fn check_retention(&mut self, group: GroupId) -> Result<(), Violation> {
+        let (present, ever) = (self.inventory(&self.store.present, group), self.inventory(&self.store.ever, group));
+        let earliest_ms = self.surveyed_ms.saturating_sub(self.setting.keep_ms);
+        for span in ever.spans().into_iter().filter(|span| span.until_ms >= earliest_ms) {
+            let from_ms = span.from_ms.max(earliest_ms);
+            for time_ms in [from_ms, self.rng.between(from_ms, span.until_ms), span.until_ms] {
+                let plan = present.plan_at(time_ms);
+                ensure(plan.is_ok(), RETAINED, || {
+                    format!("group {group} at {time_ms}: {plan:?}, not {:?}", ever.plan_at(time_ms))
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
