@@ -159,7 +159,7 @@ def flush(site, key):
     site.must("backup", "restore", URL, "--key-file", key, "--at", time_text(flushed - 1), "default", "--replace")
     check(
         waiting and site.ask("LRANGE", "bull:jobs:wait", 0, -1) == waiting,
-        f"a flushed queue is back as it was a second before, with {len(waiting)} jobs, after {time.time() - flushed:.1f} s",
+        f"a flushed queue is back as of a second before, with {len(waiting)} jobs, after {time.time() - flushed:.1f} s",
     )
 
 

@@ -6,7 +6,7 @@ use drey_core::placement::all_groups;
 use drey_core::store::MemoryStore;
 
 use super::store::Plain;
-use super::{Backups, FOREIGN, Nodes};
+use super::{Backups, Nodes};
 use crate::checkers::{Violation, ensure};
 
 /// How far steady wall clocks differ.
@@ -18,7 +18,7 @@ const RETAINED: &str = "retention removes nothing that is needed or foreign";
 
 impl Backups {
     pub(super) fn check(&mut self, group: GroupId) -> Result<(), Violation> {
-        let foreign = format!("{}/{FOREIGN}", self.folder(group));
+        let foreign = self.foreign_name(group);
         let mut checked = ensure(self.store.present.get(&foreign).is_ok(), RETAINED, || format!("{foreign} is gone"));
         checked = checked.and_then(|()| self.check_states(group));
         // The other two are about times, and a clock that is set back makes a time mean several entries.

@@ -22,8 +22,6 @@ use crate::world::shared::Shared;
 use store::Faulty;
 
 const STEP_EVERY_MS: u64 = 100;
-/// An object that drey has not written. Its name is close to one of drey's.
-const FOREIGN: &str = "0000000000001/log-1.1.1-2.1.1";
 
 pub(crate) struct Backups {
     rng: Rng,
@@ -75,13 +73,18 @@ impl Backups {
             complete: BTreeSet::new(),
             rng,
         };
-        let foreign = all_groups(plan.groups).map(|group| format!("{}/{FOREIGN}", backups.folder(group)));
+        let foreign = all_groups(plan.groups).map(|group| backups.foreign_name(group));
         backups.store.present.0.borrow_mut().extend(foreign.map(|name| (name, "foreign".into())));
         Some(backups)
     }
 
     fn folder(&self, group: GroupId) -> GroupFolder {
         GroupFolder { group, groups: self.groups }
+    }
+
+    /// Names an object that drey has not written. It only lacks the leading zeros of a segment.
+    fn foreign_name(&self, group: GroupId) -> String {
+        format!("{}/0000000000001/log-1.1.1-2.1.1", self.folder(group))
     }
 
     /// Lets the store work from now on.

@@ -1,5 +1,5 @@
-//! The table of writes: the bytes of their commands, their limits and their effects. `replies` has the bytes
-//! of their replies. Each write has a file here for its own part.
+//! The table of writes: the bytes of their commands, their limits, their effects, and the bytes of
+//! their replies. Each write has a file here for its own part.
 //!
 //! A command in the log and between nodes:
 //! ```text
@@ -7,6 +7,11 @@
 //! ```
 //! Numbers are little-endian. A part in brackets is there when its flag is set. An unknown flag is
 //! refused, so that an old node never applies half of a new command.
+//!
+//! The reply to a write is one of those that `machine::reply` describes:
+//! ```text
+//! format u8 = 1 | kind u8 | by kind
+//! ```
 //!
 //! The writes since format 13 share one kind, and a new write joins them: see `extended`.
 
@@ -30,7 +35,6 @@ mod portions;
 mod put;
 mod rename_bucket;
 mod replay;
-mod replies;
 mod session;
 mod skip_versions;
 pub(super) mod transaction;
@@ -38,7 +42,7 @@ mod txn;
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 
 use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
@@ -56,7 +60,6 @@ use crate::system::SystemWrite;
 pub(super) use batch_op::RunningBatch;
 pub(crate) use batch_op::size as op_bytes;
 pub(crate) use portions::Portions;
-pub(super) use replies::{decode_reply, encode_reply};
 
 const FORMAT: u8 = 1;
 const KIND_AT: usize = 1;
@@ -75,6 +78,23 @@ const RENAME_BUCKET: u8 = 9;
 const SKIP_VERSIONS: u8 = 10;
 const EXTENDED: u8 = 11;
 const SYSTEM: u8 = 16;
+
+// `machine::reply` uses the numbers from 8 to 12, and 255.
+const REPLY_PUT: u8 = 0;
+const REPLY_DELETE: u8 = 1;
+const REPLY_BATCH: u8 = 2;
+const REPLY_CREATED: u8 = 3;
+const REPLY_DROPPED: u8 = 4;
+const REPLY_SESSION_OPENED: u8 = 5;
+const REPLY_TXN: u8 = 6;
+const REPLY_EXPIRE: u8 = 7;
+const REPLY_DELETE_RANGE: u8 = 13;
+/// The condition of an expire did not hold.
+const REPLY_NOT_EXPIRED: u8 = 14;
+const REPLY_MEMBERS: u8 = 16;
+/// A batch or a transaction with keys in its results.
+const REPLY_BATCH_WITH_KEYS: u8 = 17;
+const REPLY_TXN_WITH_KEYS: u8 = 18;
 
 impl Command {
     /// Appends the command's bytes.
@@ -425,5 +445,86 @@ impl Applier<'_> {
             Write::Protect { is_protected } => self.protect(name, *is_protected),
             Write::SetBackup { setting } => self.set_backup(setting),
         }
+    }
+}
+
+/// Appends the kind and the fields of a reply to a write.
+///
+/// # Panics
+/// On the reply to anything else.
+pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
+    match reply {
+        Reply::Put { applied, version, previous } => {
+            out.put_u8(REPLY_PUT);
+            put::encode_reply(*applied, *version, previous.as_ref(), out);
+        }
+        Reply::Delete { applied, existed, version, previous } => {
+            out.put_u8(REPLY_DELETE);
+            delete::encode_reply(*applied, *existed, *version, previous.as_ref(), out);
+        }
+        Reply::Expire { applied, existed, version } => {
+            out.put_u8(if *applied { REPLY_EXPIRE } else { REPLY_NOT_EXPIRED });
+            expire::encode_reply(*existed, *version, out);
+        }
+        Reply::DeleteRange { deleted, keys, more, version } => {
+            out.put_u8(REPLY_DELETE_RANGE);
+            delete_range::encode_reply(*deleted, keys, *more, *version, out);
+        }
+        Reply::Batch { version, results } => {
+            out.put_u8(if batch::have_keys(results) { REPLY_BATCH_WITH_KEYS } else { REPLY_BATCH });
+            batch::encode_reply(*version, results, out);
+        }
+        Reply::Txn { succeeded, version, results } => {
+            out.put_u8(if batch::have_keys(results) { REPLY_TXN_WITH_KEYS } else { REPLY_TXN });
+            txn::encode_reply(*succeeded, *version, results, out);
+        }
+        Reply::Created { bucket, created } => {
+            out.put_u8(REPLY_CREATED);
+            bucket::encode_created(bucket, *created, out);
+        }
+        Reply::Dropped { existed } => out.put_slice(&[REPLY_DROPPED, u8::from(*existed)]),
+        Reply::SessionOpened { session } => {
+            out.put_u8(REPLY_SESSION_OPENED);
+            out.put_u64_le(*session);
+        }
+        Reply::Members { id, members } => {
+            out.put_u8(REPLY_MEMBERS);
+            members::encode_reply(*id, members, out);
+        }
+        Reply::Entry(_)
+        | Reply::Entries(_)
+        | Reply::Page(_)
+        | Reply::Buckets(_)
+        | Reply::Done
+        | Reply::EntriesAt { .. }
+        | Reply::KeyHistory(_)
+        | Reply::Histories(_)
+        | Reply::Transaction { .. }
+        | Reply::Keyspace { .. }
+        | Reply::Task(_) => unreachable!("`machine::reply` encodes these"),
+        Reply::Status(_)
+        | Reply::TooLarge { .. }
+        | Reply::Changes(_)
+        | Reply::ChangesForgotten { .. }
+        | Reply::ChangesAwaited { .. }
+        | Reply::HistoryAwaited { .. }
+        | Reply::ChangesOnDisk(_) => panic!("the reply stays on its node"),
+    }
+}
+
+/// Reads the fields of a reply to a write.
+pub(super) fn decode_reply(kind: u8, input: &mut Cursor) -> Result<Reply, DecodeError> {
+    match kind {
+        REPLY_PUT => put::decode_reply(input),
+        REPLY_DELETE => delete::decode_reply(input),
+        REPLY_EXPIRE | REPLY_NOT_EXPIRED => expire::decode_reply(kind == REPLY_EXPIRE, input),
+        REPLY_DELETE_RANGE => delete_range::decode_reply(input),
+        REPLY_BATCH | REPLY_BATCH_WITH_KEYS => batch::decode_reply(kind == REPLY_BATCH_WITH_KEYS, input),
+        REPLY_TXN | REPLY_TXN_WITH_KEYS => txn::decode_reply(kind == REPLY_TXN_WITH_KEYS, input),
+        REPLY_CREATED => bucket::decode_created(input),
+        REPLY_DROPPED => Ok(Reply::Dropped { existed: input.bool()? }),
+        REPLY_SESSION_OPENED => Ok(Reply::SessionOpened { session: input.u64()? }),
+        REPLY_MEMBERS => members::decode_reply(input),
+        _ => Err(DecodeError("unknown kind of answer")),
     }
 }
