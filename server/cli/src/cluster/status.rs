@@ -81,10 +81,9 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(view))?;
-    context.output.line(&match &cluster.backup {
-        Some(backup) => printable(format!("the backup in {} {}", backup.place, backup.describe()).as_bytes()),
-        None => "no continuous backup: see `drey backup to --help`".to_owned(),
-    })?;
+    if let Some(backup) = &cluster.backup {
+        context.output.line(&printable(format!("the backup in {} {}", backup.place, backup.describe()).as_bytes()))?;
+    }
     context.output.line("")?;
     let row = |member: &MemberView<'_>| {
         vec![

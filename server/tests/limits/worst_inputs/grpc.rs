@@ -320,6 +320,8 @@ fn buckets() -> Vec<Input> {
         call("Buckets/List", "large buckets", |_| ListBucketsRequest::default()),
         call("Buckets/List", "an endless prefix", |_| ListBucketsRequest { prefix: endless() }),
         call("Buckets/Describe", "a large bucket", |target| DescribeBucketRequest { name: target.bucket.clone() }),
+        call("Buckets/Protect", "an endless name", |_| ProtectRequest { bucket: endless(), lift: false })
+            .refused("name"),
         call("Buckets/SetHistory", "an endless time", |target| SetHistoryRequest {
             bucket: target.bucket.clone(),
             keep_ms: Some(u64::MAX),
@@ -403,6 +405,16 @@ fn cluster() -> Vec<Input> {
             options: restore_options(),
         })
         .refused("none"),
+        call("Cluster/SetBackup", "an endless place", |_| SetBackupRequest {
+            place: format!("/{}", "a".repeat(REQUEST_BYTES)),
+            ..Default::default()
+        })
+        .refused("place"),
+        call("Cluster/CheckBackupPlace", "an endless place", |_| CheckBackupPlaceRequest {
+            place: endless(),
+            probe: 0,
+        })
+        .refused("place"),
         call("Cluster/DeleteSnapshot", "an endless name", |_| DeleteSnapshotRequest { id: endless() }).refused("name"),
     ]
 }

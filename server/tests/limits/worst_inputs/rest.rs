@@ -226,6 +226,8 @@ fn buckets() -> Vec<Input> {
             .input("the last version")
             .refused("version"),
         to("DELETE /v1/buckets/{bucket}/history").input("a large bucket"),
+        to("PUT /v1/buckets/{bucket}/protection").with_history().input("a bucket with history"),
+        to("DELETE /v1/buckets/{bucket}/protection").with_history().input("a bucket with history"),
     ]
 }
 
