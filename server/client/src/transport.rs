@@ -6,7 +6,7 @@ use crate::pipeline::Pipeline;
 use crate::proto::{self, buckets_client::BucketsClient, cluster_client::ClusterClient, kv_client::KvClient};
 use crate::released::CLOSED_BEFORE_SENDING;
 use crate::same_cluster::{Check, ExpectedCluster, Probe};
-use crate::tls::{self, Connector};
+use crate::tls::{self, Connector, LastRefusal, Refusal};
 use crate::{Code, ERROR_METADATA_KEY, Error};
 use std::error::Error as _;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Status, TimeoutExpired};
 
 /// The time limit for opening a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval of keep-alive pings on a connection with calls in progress, and the time limit for
 /// their replies.
@@ -40,13 +40,15 @@ pub(crate) struct Stubs {
     pub(crate) pipeline: Pipeline,
     /// No call may use the connection before this check has passed.
     pub(crate) check: Option<Arc<Check>>,
+    pub(crate) refusal: LastRefusal,
 }
 
 impl Stubs {
     /// Creates stubs without a connection. The first call connects through `connector`, and so does
     /// the first call after the connection broke.
     pub(crate) fn lazy(address: &str, connector: &Connector) -> Result<Stubs, Error> {
-        Ok(Stubs::of(connector.connect_lazy(&endpoint(address)?, None), None))
+        let refusal = LastRefusal::default();
+        Ok(Stubs::of(connector.connect_lazy(&endpoint(address)?, None, refusal.clone()), None, refusal))
     }
 
     /// Creates stubs for a single connection, and begins to check which cluster it reaches.
@@ -57,19 +59,21 @@ impl Stubs {
         token: Option<AsciiMetadataValue>,
     ) -> Result<Stubs, Error> {
         let check = Arc::<Check>::default();
-        let channel = connector.connect_lazy(&endpoint(address)?, Some(Arc::clone(&check)));
-        let stubs = Stubs::of(channel.clone(), Some(Arc::clone(&check)));
+        let refusal = LastRefusal::default();
+        let channel = connector.connect_lazy(&endpoint(address)?, Some(Arc::clone(&check)), refusal.clone());
+        let stubs = Stubs::of(channel.clone(), Some(Arc::clone(&check)), refusal);
         check.begin(Probe { address: address.to_owned(), channel, stubs: stubs.clone(), expected, token });
         Ok(stubs)
     }
 
-    fn of(channel: Channel, check: Option<Arc<Check>>) -> Stubs {
+    fn of(channel: Channel, check: Option<Arc<Check>>, refusal: LastRefusal) -> Stubs {
         Stubs {
             kv: KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             buckets: BucketsClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             cluster: ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
             pipeline: Pipeline::default(),
             check,
+            refusal,
         }
     }
 }
@@ -81,7 +85,7 @@ impl Stubs {
 pub fn channel(address: &str, credentials: Option<crate::Credentials>) -> Result<Channel, Error> {
     // etcd closes a connection that pings it every five seconds.
     let endpoint = endpoint(address)?.http2_keep_alive_interval(2 * KEEP_ALIVE_INTERVAL);
-    Ok(Connector { credentials, insecure: false }.connect_lazy(&endpoint, None))
+    Ok(Connector { credentials, insecure: false }.connect_lazy(&endpoint, None, LastRefusal::default()))
 }
 
 /// Parses the address of a node: `host:port`, optionally with `http://` in front.
@@ -112,12 +116,10 @@ pub(crate) fn classify(status: &Status, address: &str) -> (Outcome, Error) {
     while let Some(error) = cause {
         if let Some(why) = refused_by_tls(error) {
             // A server refuses a certificate before it reads any request.
-            let message = format!("cannot connect to {address}: {why}");
-            return (Outcome::NotSent, Error::new(Code::Unreachable, message).at(address));
+            return (Outcome::NotSent, error_of(&Refusal::Certificate(why), address));
         }
         if is_refused_without_tls(error) {
-            let message = format!("{address} serves clients only under TLS");
-            return (Outcome::NotSent, Error::new(Code::Unreachable, message).at(address));
+            return (Outcome::NotSent, error_of(&Refusal::NeedsTls, address));
         }
         if error.downcast_ref().is_some_and(hyper::Error::is_canceled) {
             // The request was waiting for a connection that closed.
@@ -135,6 +137,15 @@ pub(crate) fn classify(status: &Status, address: &str) -> (Outcome, Error) {
     }
     let message = format!("lost the connection to {address} before it replied: {}", root_cause(first));
     (Outcome::Lost, Error::new(Code::Unavailable, message).at(address))
+}
+
+/// Returns the error of an attempt whose connection a node has refused.
+pub(crate) fn error_of(refusal: &Refusal, address: &str) -> Error {
+    let message = match refusal {
+        Refusal::Certificate(why) => format!("cannot connect to {address}: {why}"),
+        Refusal::NeedsTls => format!("{address} serves clients only under TLS"),
+    };
+    Error::new(Code::Unreachable, message).at(address)
 }
 
 /// Returns why a node refused the client's certificate, if it did.

@@ -77,10 +77,10 @@ async fn put(client: &Client) -> Result<u64, drey_client::Error> {
     client.with_timeout(Duration::from_secs(3)).bucket("default").put("k", "v").await
 }
 
-/// Returns the error of a put that gives up before its deadline, which could interrupt an attempt. It
-/// tries several times, because a refused connection can close before the reason arrives.
+/// Returns the error of a put with a single attempt. Its reason must not depend on whether the refusal
+/// arrives before or after the request is sent.
 async fn refusal(cluster: &Cluster, files: Option<CertificateFiles>) -> drey_client::Error {
-    let policy = RetryPolicy { unreachable_rounds_max: Some(8), ..RetryPolicy::default() };
+    let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
     let builder = Client::builder(cluster.addresses()).timeout(TIMEOUT).retry_policy(policy);
     let builder = if let Some(files) = files { builder.tls(files).unwrap() } else { builder };
     builder.connect().unwrap().bucket("default").put("k", "v").await.unwrap_err()

@@ -100,6 +100,7 @@ impl Client {
             let (address, (stubs, lease)) = self.shared.connection(endpoint)?;
             self.discover();
             let passed_check = stubs.check.clone().filter(|check| check.has_passed());
+            let refusal = stubs.refusal.clone();
             let (outcome, answer) = match self.shared.wait_for_check(endpoint, &address, &stubs, timeout).await {
                 Ok(left) => self.judge(endpoint, &address, tokio::time::timeout(left, attempt(stubs, left)).await),
                 Err(error) => (Outcome::NotSent, Err(error)),
@@ -109,9 +110,10 @@ impl Client {
                 continue;
             }
             let answer = answer.map_err(|error| match outcome {
-                // The error of an earlier attempt may say why the connection closed.
+                // The node, or the error of an earlier attempt, may say why the connection closed.
                 Outcome::NotSent if Cause::of(&error) == Some(Cause::ClosedBeforeSending) => {
-                    last.take().unwrap_or(error)
+                    let refused = refusal.get().map(|refusal| transport::error_of(&refusal, &address));
+                    refused.or(last.take()).unwrap_or(error)
                 }
                 // The last attempt of a call may have no time left for a check that failed before.
                 Outcome::NotSent if Cause::of(&error) == Some(Cause::Silent) => {
