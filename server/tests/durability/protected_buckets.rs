@@ -37,3 +37,23 @@ fn a_protected_bucket_keeps_its_keys_until_the_protection_is_lifted() {
     assert_eq!(redis.request("FLUSHALL"), "+OK");
     drey("drop db1").done();
 }
+
+#[test]
+fn a_revert_does_not_empty_a_protected_bucket() {
+    let (home, cluster) = (Home::new(), Cluster::start_single());
+    let drey = |line: &str| home.drey(&format!("--server {} --timeout 20s {line}", cluster.address(0)));
+    let version = |line: &str| drey(line).done().json()["version"].clone();
+    drey("create shop --history 1h").done();
+    drey("protect shop").done();
+    drey("set shop a 1").done();
+    let empty = version("delete shop a");
+    let with_one = version("set shop a 1");
+    drey("set shop b 1").done();
+    drey("set shop c 1").done();
+
+    let refused = drey(&format!("revert shop --to {empty} --yes"));
+    assert!(refused.code == Some(5) && refused.err.contains("drey protect --off shop"), "{refused:?}");
+    assert_eq!(drey("scan shop").done().text().lines().count(), 3);
+    drey(&format!("revert shop --to {with_one} --yes")).done();
+    assert_eq!(drey("scan shop").done().text().lines().count(), 1);
+}

@@ -167,6 +167,11 @@ impl Counts {
         }
     }
 
+    /// Returns the number of deleted keys, if there is no other difference.
+    pub(super) fn only_deleted(self) -> Option<u64> {
+        (self.deleted == self.total()).then_some(self.deleted)
+    }
+
     pub(super) fn total(self) -> u64 {
         self.added + self.changed + self.deleted
     }

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use drey_client::ReadMode;
+use drey_client::{Bucket, Error, ReadMode, Scan};
 use drey_client::proto::Moment;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
@@ -64,13 +64,17 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
         );
     }
     context.output.finish()?;
+    let unreadable = |error| failed(context, "read", name, &error);
+    let described = context.client.describe_bucket(name).await.map_err(unreadable)?;
+    if described.is_protected && would_empty(context.client.bucket(name), from_version, counts).await.map_err(unreadable)? {
+        let why = format!("bucket `{name}` is protected, and this would delete all its keys");
+        return Err(Failure::new(Exit::Refused, "nothing was reverted", why, context.suggest(&format!("protect --off {word}"))));
+    }
     let question = format!("Revert to version {to_version} ({counts})?");
     if !(args.yes || (io::stdin().is_terminal() && confirm(&question))) {
         let next = format!("the same command with --to {to_version} --yes");
         return Err(Failure::new(Exit::Refused, "nothing was reverted", "the changes were not confirmed", next));
     }
-    let described =
-        context.client.describe_bucket(name).await.map_err(|error| failed(context, "read", name, &error))?;
     let mut writer = Writer::new(context.client.bucket(name), described.default_ttl_ms.is_some());
     let written = write_all(&mut writer, context, name, differences(context)?).await;
     summary = Summary { counts: writer.written, written: true, ..summary };
@@ -87,6 +91,18 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
         format!("somebody has changed {} meanwhile, such as `{}`", format_quantity(count, "key"), printable(&key));
     let next = context.suggest(&format!("diff {word} --since {to_version}"));
     Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", why, next))
+}
+
+/// Returns whether the changes delete all keys of a version, and more than one, as a range may not. The nodes
+/// cannot tell: they get a delete for each key.
+async fn would_empty(bucket: Bucket, version: u64, counts: Counts) -> Result<bool, Error> {
+    let Some(deleted) = counts.only_deleted().filter(|deleted| *deleted > 1) else { return Ok(false) };
+    let mut chunks = bucket.scan(Scan::all().at_version(version).keys_only(true).limit(deleted + 1)).await?;
+    let mut present = 0;
+    while let Some(chunk) = chunks.next_chunk().await? {
+        present += chunk.entries.len() as u64;
+    }
+    Ok(present <= deleted)
 }
 
 impl Summary<'_> {
