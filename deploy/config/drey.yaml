@@ -168,6 +168,9 @@
 # Time limit of a Redis script that a client sends to this node; from 100ms to 1m
 #max-script-time: "5s"
 
+# Further port, which serves only the metrics and the probes, without TLS or a token
+#metrics-port: 7000
+
 # Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
 #redis-advertise: "10.0.0.1:9000"
 

@@ -118,9 +118,12 @@ pub mod transaction {
 pub mod internal {
     pub use crate::backup::{LedGroup, RestoredIdentities, WithIdentities};
     pub use crate::memory::MemoryPlan;
+    pub use crate::metrics::log_writes::LogProgress;
+    pub use crate::metrics::peer_traffic::PeerTraffic;
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
+    pub use crate::released::remedy_in;
 
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {
@@ -130,6 +133,26 @@ pub mod internal {
     /// Returns which groups a node can serve now.
     pub fn readiness(node: &crate::NodeHandle) -> crate::Readiness {
         node.shared.readiness.now(node.groups())
+    }
+
+    /// Returns the writes to the log of each shard of a node.
+    pub fn log_progress(node: &crate::NodeHandle) -> Vec<LogProgress> {
+        node.shared.metrics.iter().map(|shard| shard.log_writes.progress()).collect()
+    }
+
+    /// Returns whether a node has less free disk space than its reserve.
+    pub fn is_below_disk_reserve(node: &crate::NodeHandle) -> bool {
+        node.shared.is_below_disk_reserve.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// Returns the traffic between a node and the other members.
+    pub fn peer_traffic(node: &crate::NodeHandle) -> PeerTraffic {
+        PeerTraffic::of(node.shared.metrics.iter().map(|shard| &shard.peer_traffic))
+    }
+
+    /// Returns when a node's certificate expires.
+    pub fn certificate_end(node: &crate::NodeHandle) -> Option<std::time::SystemTime> {
+        node.shared.trust.certificate_end()
     }
 
     /// Returns the maximum number of a node's client connections.

@@ -103,3 +103,11 @@ pub fn name_of(operation: &Operation) -> &'static str {
 pub fn unexpected(reply: &Reply) -> Error {
     wrong_reply(&reply.clone().into())
 }
+
+/// Returns what the operator can do if the text of an error names an error of the system that is no damage. The
+/// released errors of a store have only a text. fjall writes its causes in Rust's form for debugging.
+pub fn remedy_in(text: &str) -> Option<&'static str> {
+    let (_, rest) = text.split_once("(os error ").or_else(|| text.split_once("Os { code: "))?;
+    let number = rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok()?;
+    crate::files::io_errors::remedy(&std::io::Error::from_raw_os_error(number))
+}

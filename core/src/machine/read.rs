@@ -91,6 +91,17 @@ impl Catalog {
         Ok(Ok(Reply::Buckets(buckets)))
     }
 
+    /// Lists the buckets with a maximum size or a history, without reading the store.
+    pub(crate) fn growing_buckets(&self) -> Reply {
+        let is_growing = |name, bucket: &Bucket| bucket.max_bytes.is_some() || self.histories.get(name).is_some();
+        let growing = self.buckets.iter().filter(|(name, bucket)| is_growing(*name, bucket));
+        let describe = |(name, bucket): (&BucketName, &Bucket)| BucketInfo {
+            bytes_estimate: self.bounded_size(name).unwrap_or_default(),
+            ..bucket.describe(name, self.group)
+        };
+        Reply::Buckets(growing.map(describe).collect())
+    }
+
     pub(crate) fn describe_bucket(&self, reader: &dyn Read, name: &BucketName) -> Answer {
         match self.bucket(name) {
             Ok(bucket) => Ok(Ok(Reply::Buckets(vec![self.describe_and_count(reader, name, bucket, 1)?]))),

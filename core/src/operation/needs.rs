@@ -210,6 +210,7 @@ impl ReadOp {
             | ReadOp::Export { bucket }
             | ReadOp::Functions { bucket }
             | ReadOp::Protected { bucket }
+            | ReadOp::Growing { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
             ReadOp::Changes(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
@@ -228,7 +229,8 @@ impl ReadOp {
     fn reply_bytes_max(&self) -> usize {
         let least = match self {
             ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Histories { .. } => 0,
-            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd | ReadOp::Protected { .. } => 0,
+            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd => 0,
+            ReadOp::Protected { .. } | ReadOp::Growing { .. } => 0,
             ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.len() * MISSING_KEY_BYTES
             }

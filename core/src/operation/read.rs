@@ -168,6 +168,12 @@ pub enum ReadOp {
         /// Any bucket of the group. It need not exist.
         bucket: BucketName,
     },
+    /// Lists the buckets of a group that have a maximum size or a history. Returns [`Reply::Buckets`], without
+    /// reading a key: only a bucket with a maximum has its size.
+    Growing {
+        /// Any bucket name.
+        bucket: BucketName,
+    },
     /// A read of a keyspace. Returns [`Reply::Keyspace`].
     Keyspace {
         /// The bucket.

@@ -68,6 +68,8 @@ pub enum ExtendedRead {
     Functions,
     #[doc(hidden)]
     Protected,
+    #[doc(hidden)]
+    Growing,
 }
 
 codec! {
@@ -82,6 +84,7 @@ codec! {
         7: Elements { range, position },
         8: Functions,
         9: Protected,
+        10: Growing,
     }
 }
 
@@ -114,6 +117,7 @@ mirror! {
         | typed::ReadOp::Export { .. }
         | typed::ReadOp::Functions { .. }
         | typed::ReadOp::Protected { .. }
+        | typed::ReadOp::Growing { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
             let (bucket, extended) = ExtendedRead::split(&read).expect("it is an extended read");
@@ -164,6 +168,7 @@ impl ExtendedRead {
             ExtendedRead::Export => typed::ReadOp::Export { bucket },
             ExtendedRead::Functions => typed::ReadOp::Functions { bucket },
             ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
+            ExtendedRead::Growing => typed::ReadOp::Growing { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
             ExtendedRead::Elements { range, position } => typed::ReadOp::Elements { bucket, range, position },
@@ -182,6 +187,7 @@ impl ExtendedRead {
             typed::ReadOp::Export { .. } => ExtendedRead::Export,
             typed::ReadOp::Functions { .. } => ExtendedRead::Functions,
             typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
+            typed::ReadOp::Growing { .. } => ExtendedRead::Growing,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),
             typed::ReadOp::Elements { range, position, .. } => ExtendedRead::Elements { range, position },

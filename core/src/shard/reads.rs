@@ -241,7 +241,7 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
 /// Returns the format that a leader needs to answer a read.
 fn format_of(read: &ReadOp) -> u16 {
     match read {
-        ReadOp::Functions { .. } | ReadOp::Protected { .. } => FORMAT_WITH_BOUNDS,
+        ReadOp::Functions { .. } | ReadOp::Protected { .. } | ReadOp::Growing { .. } => FORMAT_WITH_BOUNDS,
         ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
         ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
         ReadOp::GetAt { .. }
@@ -274,7 +274,7 @@ fn for_older_leader(read: ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
         ReadOp::Export { bucket } => scan(bucket, KeyRange::default()),
         ReadOp::Elements { bucket, range, .. } => scan(bucket, range),
         ReadOp::Functions { .. } => ControlFlow::Break(Ok(Reply::Entry(None))),
-        ReadOp::Protected { .. } => ControlFlow::Break(Ok(Reply::Buckets(Vec::new()))),
+        ReadOp::Protected { .. } | ReadOp::Growing { .. } => ControlFlow::Break(Ok(Reply::Buckets(Vec::new()))),
         ReadOp::Histories { buckets, .. } => ControlFlow::Break(Ok(Reply::Histories(vec![None; buckets.len()]))),
         ReadOp::Keyspace { .. } => {
             ControlFlow::Break(Err(Error::NotReady("the leader has an older version, without keyspaces".to_owned())))

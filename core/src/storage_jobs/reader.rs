@@ -214,7 +214,8 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
 fn is_small(read: &ReadOp) -> bool {
     match read {
         ReadOp::Keyspace { read, .. } => read.is_small(),
-        ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members | ReadOp::Protected { .. } => true,
+        ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
+        ReadOp::Protected { .. } | ReadOp::Growing { .. } => true,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
     }
@@ -233,6 +234,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
         ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
         ReadOp::Protected { .. } => Ok(catalog.protected_buckets()),
+        ReadOp::Growing { .. } => Ok(catalog.growing_buckets()),
         ReadOp::Members => catalog.read_members(),
         ReadOp::GetAt { bucket, keys, at, .. } => {
             Failure::split(catalog.get_at(store, bucket, (keys, read.bytes_max()), *at, clock_ms))?

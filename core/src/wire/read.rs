@@ -126,6 +126,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Export { .. }
         | ReadOp::Functions { .. }
         | ReadOp::Protected { .. }
+        | ReadOp::Growing { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {
             let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");

@@ -54,6 +54,11 @@ pub(crate) enum TlsAcceptance {
 }
 
 impl Trust {
+    /// Returns when the node's own certificate expires.
+    pub(crate) fn certificate_end(&self) -> Option<SystemTime> {
+        self.certificates.as_ref()?.expires_at()
+    }
+
     pub(crate) fn new(
         keyring: Option<Arc<Keyring>>,
         certificates: Option<Arc<Certificates>>,

@@ -9,6 +9,8 @@
 pub(crate) mod activity;
 mod bucket_sizes;
 mod histogram;
+pub(crate) mod log_writes;
+pub(crate) mod peer_traffic;
 mod requests;
 mod round_trips;
 pub(crate) mod usage;
@@ -28,6 +30,7 @@ pub use crate::released::name_of;
 pub(crate) use round_trips::RoundTrips;
 pub use usage::cpu_times;
 
+use self::log_writes::LogWrites;
 use self::usage::Usage;
 
 /// The protocol of a client.
@@ -63,6 +66,8 @@ pub struct ExecutorMetrics {
     connections: [[Counter; 2]; Protocol::ALL.len()],
     /// Writes to the log's disk, including the sync.
     pub(crate) log_syncs: Histogram,
+    pub(crate) log_writes: LogWrites,
+    pub(crate) peer_traffic: peer_traffic::ShardTraffic,
     /// Applying committed entries to the store. Recorded by the storage thread.
     pub(crate) applies: Histogram,
     /// Read index rounds, which confirm the leader for linearizable reads.
@@ -141,6 +146,7 @@ impl ExecutorMetrics {
 
     fn remove_peer(&self, peer: NodeId) {
         self.peers().remove(&peer);
+        self.peer_traffic.forget(peer);
     }
 
     /// Locked when a peer comes or goes, and when the metrics are read.

@@ -2,6 +2,7 @@
 //! resource usage, keeps the ballast, reloads changed secrets and certificates, saves the list of
 //! members, passes changed settings to the shards, and verifies the log.
 
+use std::sync::atomic::Ordering;
 use std::sync::{PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -108,6 +109,7 @@ fn wait_and_watch_space(
 
 /// A shard whose mailbox is full gets the next measurement.
 fn tell_space(node: &NodeHandle, space: DiskSpace) {
+    node.shared.is_below_disk_reserve.store(space.free_bytes < space.reserve_bytes, Ordering::Relaxed);
     node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::DiskSpace(space))));
 }
 

@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     pub linked_processes: Mutex<BTreeMap<(NodeId, ShardId), u64>>,
     /// Whether a request of a client was accepted since this start.
     pub has_served: AtomicBool,
+    /// Whether the last measurement found less free disk space than the reserve.
+    pub is_below_disk_reserve: AtomicBool,
     /// The programs of the peers, as of their latest links.
     pub programs: Mutex<BTreeMap<NodeId, Program>>,
     /// The number of shards that still need the log's earlier epochs.

@@ -106,6 +106,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         process: identity::random_u64()?.max(1),
         linked_processes: Mutex::default(),
         has_served: AtomicBool::new(false),
+        is_below_disk_reserve: AtomicBool::new(false),
         programs: Mutex::default(),
         need_earlier_epochs: AtomicU32::new(shards),
         is_invited: AtomicBool::new(false),

@@ -54,6 +54,7 @@ pub(super) async fn read_frames(
             return Err("closed by the peer".into());
         }
         buffer.extend_from_slice(&landing[..read]);
+        handle.metrics.peer_traffic.received_bytes.add(read as u64);
         // A faulty peer that never stops sending must not block the executor.
         reads += 1;
         if reads.is_multiple_of(READS_MAX) {

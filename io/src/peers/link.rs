@@ -28,6 +28,7 @@ use futures_rustls::{TlsConnector, TlsStream};
 
 use super::address_updates::update_address;
 use super::frames::read_frames;
+use crate::metrics::peer_traffic::ShardTraffic;
 use crate::net::admission::{Admission, ConnectionClass};
 use crate::net::resolve::resolve;
 use crate::net::stream::{Proof, Stream};
@@ -150,7 +151,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
                 link.outbox.borrow_mut().up(number, format);
                 handle.push(Input::PeerUp(id, format));
                 let up = Instant::now();
-                let error = send_frames(&link, stream).await;
+                let error = send_frames(&link, stream, &handle.metrics.peer_traffic).await;
                 link.outbox.borrow_mut().down();
                 handle.round_trips.lost(id);
                 handle.push(Input::PeerDown(id));
@@ -171,6 +172,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
                 failed.wait_ms
             }
         };
+        handle.metrics.peer_traffic.count_failure(id);
         runtime::sleep(Duration::from_millis(wait_ms)).await;
     }
 }
@@ -288,7 +290,7 @@ async fn connect_to_any(name: &str) -> std::io::Result<TcpStream> {
 }
 
 /// Sends frames until the link breaks, and returns why it broke.
-async fn send_frames(link: &PeerLink, stream: Stream) -> String {
+async fn send_frames(link: &PeerLink, stream: Stream, traffic: &ShardTraffic) -> String {
     let (mut read, mut write) = runtime::split(stream);
     let closed = Rc::new(Cell::new(false));
     // However this function ends, even if it is cancelled, this task must not keep the socket open.
@@ -319,6 +321,7 @@ async fn send_frames(link: &PeerLink, stream: Stream) -> String {
             break "closed by the peer".to_owned();
         }
         link.outbox.borrow_mut().take(&mut bytes);
+        traffic.sent_bytes.add(bytes.len() as u64);
         let written = async {
             write.write_all(&bytes).await?;
             write.flush().await

@@ -216,10 +216,13 @@ impl ShardEffects {
         let Some(segment) = self.segments.borrow().get(&write.segment).cloned() else {
             return handle.push(Input::LogFailed(ticket, format!("segment {:?} is not open", write.segment)));
         };
+        let bytes = write.len();
+        handle.metrics.log_writes.begin();
         let done = move |result: Result<Duration, LogFileError>| {
             handle.push(match result {
                 Ok(took) => {
                     handle.metrics.log_syncs.record(took);
+                    handle.metrics.log_writes.end(bytes, took);
                     Input::LogSynced(ticket)
                 }
                 Err(error) => Input::LogFailed(ticket, error.to_string()),

@@ -207,7 +207,9 @@ impl ShardHandle {
         sender: ReplySender<Result<Reply, Error>>,
     ) {
         let has_served = &self.node.shared.has_served;
-        if !has_served.load(Ordering::Relaxed) && !matches!(operation, Operation::Status) {
+        // A node asks for these itself.
+        let is_own = || matches!(operation, Operation::Status | Operation::Read(_, _, ReadOp::Growing { .. }));
+        if !has_served.load(Ordering::Relaxed) && !is_own() {
             has_served.store(true, Ordering::Relaxed);
         }
         self.enqueue(client, timeout_ms, sender, |inbox, id, deadline_ms| {

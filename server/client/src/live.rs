@@ -6,7 +6,10 @@ use std::time::Duration;
 use tonic::Streaming;
 
 use crate::logic::Kind;
-use crate::proto::{ActivityRequest, ActivityResponse, StatusRequest, StatusResponse, TailRequest, TailResponse};
+use crate::proto::{
+    ActivityRequest, ActivityResponse, CallsRequest, CallsResponse, LargestKeysRequest, LargestKeysResponse,
+    StatusRequest, StatusResponse, TailRequest, TailResponse,
+};
 use crate::transport::{self, Stubs};
 use crate::{Client, Code, Error};
 
@@ -67,6 +70,24 @@ impl Client {
             |mut stubs, request| async move { stubs.cluster.activity(request).await },
         )
         .await
+    }
+
+    /// Returns the slowest calls, and the busiest keys and clients.
+    ///
+    /// # Errors
+    /// As [`Client::status_of`].
+    pub async fn calls(&self, request: CallsRequest) -> Result<CallsResponse, Error> {
+        let ask = |mut stubs: Stubs, request| async move { stubs.cluster.calls(request).await };
+        self.call(kind_for(&request.member), None, request, ask).await
+    }
+
+    /// Examines a part of a bucket, and returns its largest keys.
+    ///
+    /// # Errors
+    /// The errors of every read (see [`Client`]).
+    pub async fn largest_keys(&self, request: LargestKeysRequest) -> Result<LargestKeysResponse, Error> {
+        let ask = |mut stubs: Stubs, request| async move { stubs.buckets.largest_keys(request).await };
+        self.call(Kind::LocalRead, None, request, ask).await
     }
 
     /// Streams the log lines of a member and the calls that it serves.

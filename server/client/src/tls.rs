@@ -4,7 +4,6 @@ use crate::same_cluster::Check;
 use crate::transport::CONNECT_TIMEOUT;
 use drey_tls::{Credentials, is_without_tls};
 use hyper_util::client::legacy::connect::HttpConnector;
-use tower::ServiceExt;
 use hyper_util::rt::TokioIo;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use tonic::transport::{Channel, Endpoint, Uri};
+use tower::ServiceExt;
 
 /// Opens connections to nodes.
 #[derive(Debug, Clone, Default)]

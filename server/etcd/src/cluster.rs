@@ -8,13 +8,14 @@ use drey_core::operation::{GroupStatus, ReadMode};
 use drey_core::system::{Member as DreyMember, Permission};
 use drey_core::{Error, NodeId};
 use drey_etcd_api::{
-    AlarmAction, AlarmRequest, EmptyRequest, HashKvResponse, Header, HeaderResponse, Member, MemberListResponse,
-    MoveLeaderRequest, RevisionRequest, StatusResponse, VersionResponse,
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, EmptyRequest, HashKvResponse, Header,
+    HeaderResponse, Member, MemberListResponse, MoveLeaderRequest, RevisionRequest, StatusResponse, VersionResponse,
 };
 use drey_io::{NodeStatus, runtime};
-use drey_service::Backend;
+use drey_service::internal::probes::{NO_SPACE, lacks_space};
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
+use drey_service::{Backend, status};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -65,6 +66,8 @@ pub(crate) async fn members(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<M
 
 pub(crate) async fn status(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<StatusResponse> {
     let (node, group) = node_and_group(keyspace).await?;
+    let no_leader = group.leader.is_none().then(|| Failure::from(NO_LEADER).0.message);
+    let no_space = lacks_space(keyspace.call.backend()).then(|| format!("memberID:{} alarm:{NO_SPACE} ", node.node.0));
     Ok(StatusResponse {
         header: local_header(keyspace).await?,
         version: VERSION.to_owned(),
@@ -74,17 +77,27 @@ pub(crate) async fn status(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<St
         raft_index: group.committed.0,
         raft_term: group.term.0,
         raft_applied_index: group.applied.0,
-        errors: group.leader.is_none().then(|| Failure::from(NO_LEADER).0.message).into_iter().collect(),
+        errors: no_leader.into_iter().chain(no_space).collect(),
         is_learner: !group.voters.contains(&node.node),
     })
 }
 
-/// There never is an alarm: a node that lacked space accepts writes again by itself.
-pub(crate) async fn alarm(keyspace: Keyspace<'_>, request: AlarmRequest) -> Served<HeaderResponse> {
-    if request.action() == AlarmAction::Activate {
-        return Err(Failure::new(Code::Unimplemented, "drey has no alarms: `drey cluster --check` shows its health"));
-    }
-    Ok(HeaderResponse { header: local_header(keyspace).await? })
+/// A member has the alarm `NOSPACE` while its disk is below the reserve. The alarm ends by itself, so there is
+/// nothing to disarm.
+pub(crate) async fn alarm(keyspace: Keyspace<'_>, request: AlarmRequest) -> Served<AlarmResponse> {
+    let alarms = match request.action() {
+        AlarmAction::Activate => return Err(Failure::new(Code::Unimplemented, "drey raises its alarms by itself")),
+        AlarmAction::Deactivate => Vec::new(),
+        AlarmAction::Get => {
+            let own = status::of_member(keyspace.call, Default::default()).await?;
+            let others = status::of_others(keyspace.call, &own).await;
+            let full = std::iter::once(own).chain(others).filter(|member| {
+                member.disk_space.as_ref().is_some_and(|space| space.free_bytes < space.reserve_bytes)
+            });
+            full.map(|member| AlarmMember { member_id: member.node, alarm: AlarmType::Nospace.into() }).collect()
+        }
+    };
+    Ok(AlarmResponse { header: local_header(keyspace).await?, alarms })
 }
 
 /// There is nothing to do: the storage engines reuse their space.

@@ -8,8 +8,10 @@ use drey_core::name::BucketName;
 use drey_core::operation::keyspace;
 use drey_etcd_api::Header;
 use drey_io::runtime;
+use drey_service::internal::RpcCount;
+use drey_service::internal::records::Commands;
 use drey_service::keyspace::{Keyspace, own_name};
-use drey_service::rpc::{self, Format, Head, Messages};
+use drey_service::rpc::{self, Code, Format, Head, Messages};
 use drey_service::{Backend, Call, Outgoing};
 use futures_lite::{StreamExt, stream};
 
@@ -69,23 +71,60 @@ pub(crate) fn header(keyspace: Keyspace, position: keyspace::Header) -> Option<H
     Some(Header { cluster_id, member_id, revision: position.version.0.cast_signed(), raft_term: position.term.0 })
 }
 
+/// The name of a call in gRPC, such as `KV/Range`.
+struct MethodName(&'static str);
+
+impl Commands for MethodName {
+    fn words(&self, _: usize) -> Option<(&'static str, Vec<String>)> {
+        Some((self.0, Vec::new()))
+    }
+
+    fn wait(&self) -> bool {
+        matches!(self.0, "Lock/Lock" | "Election/Campaign")
+    }
+}
+
 pub(crate) fn unary<'a, Q: Request, A: Response>(
+    method: &'static str,
     (call, head, request): (&'a Call, Head, Bytes),
     serve: impl AsyncFnOnce(Keyspace, Q) -> Served<A> + 'a,
 ) -> rpc::Response<'a> {
     Box::pin(async move {
-        let (name, request) = (begin(call, &head)?, wire::decode(call, head.format, request).await?);
-        let response = serve(Keyspace { call, name: &name }, request).await?;
-        Ok(wire::encode(head.format, response, false).await?)
+        let mut count = RpcCount::begin(method, Some(request.len()));
+        let began = call.begin_request();
+        let served = async {
+            let (name, request) = (begin(call, &head)?, wire::decode(call, head.format, request).await?);
+            let response = serve(Keyspace { call, name: &name }, request).await?;
+            wire::encode(head.format, response, false).await
+        };
+        let served: Served<Bytes> = served.await;
+        count.took = Some(call.end_request(began, &MethodName(method), served.is_err()));
+        count.code = served.as_ref().map_or_else(|failure| failure.0.code, |_| Code::Ok);
+        count.sent_bytes = served.as_ref().map_or(0, Bytes::len);
+        Ok(served?)
     })
 }
 
-pub(crate) fn streaming<R: Responder>(call: Call, head: Head, requests: Messages<Bytes>) -> rpc::Responses {
+pub(crate) fn streaming<R: Responder>(
+    method: &'static str,
+    call: Call,
+    head: Head,
+    requests: Messages<Bytes>,
+) -> rpc::Responses {
     let watcher = head.needs_leader.then(|| call.new_part(0));
     let context =
         StreamContext { name: begin(&call, &head)?, call, format: head.format, needs_leader: head.needs_leader };
     let responder = Box::new(R::new(context, wire::decode_all(head.format, requests)));
-    let responses = stream::try_unfold(responder, async |mut it| Ok(it.next().await?.map(|part| (part, it))));
+    let responses =
+        stream::try_unfold((responder, RpcCount::begin(method, None)), async |(mut responder, mut count)| {
+            let next = responder.next().await;
+            match &next {
+                Ok(Some(_)) => {}
+                Ok(None) => count.code = Code::Ok,
+                Err(failure) => count.code = failure.0.code,
+            }
+            Ok(next?.map(|part| (part, (responder, count))))
+        });
     Ok(match watcher {
         Some(call) => until_leader_is_lost(call, responses.boxed_local()),
         None => responses.boxed_local(),

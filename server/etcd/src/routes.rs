@@ -7,9 +7,17 @@ use http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 use crate::context::{streaming, unary};
 use crate::{auth, cluster, errors, kv, leases, locks, snapshot, watch};
 
+/// The [`Row`] of a call with one response.
 macro_rules! unary {
-    ($serve:path) => {
-        Method::Unary(|call, head, request| unary((call, head, request), $serve))
+    ([$name:literal $(, $other:literal)*], $serve:path) => {
+        (&[$name $(, $other)*], Method::Unary(|call, head, request| unary($name, (call, head, request), $serve)))
+    };
+}
+
+/// The [`Row`] of a call with a stream of responses.
+macro_rules! streaming {
+    ([$name:literal $(, $other:literal)*], $responder:ty) => {
+        (&[$name $(, $other)*], Method::Stream(|call, head, requests| streaming::<$responder>($name, call, head, requests)))
     };
 }
 
@@ -59,38 +67,38 @@ type Row = (&'static [&'static str], Method);
 
 /// The calls that clients make before they authenticate.
 const PUBLIC_CALLS: &[Row] = &[
-    (&["/version"], unary!(cluster::version)),
-    (&["Auth/AuthStatus", "auth/status"], unary!(auth::status)),
-    (&["Auth/Authenticate", "auth/authenticate"], unary!(auth::authenticate)),
-    (&["Cluster/MemberList", "cluster/member/list"], unary!(cluster::members)),
+    unary!(["/version"], cluster::version),
+    unary!(["Auth/AuthStatus", "auth/status"], auth::status),
+    unary!(["Auth/Authenticate", "auth/authenticate"], auth::authenticate),
+    unary!(["Cluster/MemberList", "cluster/member/list"], cluster::members),
 ];
 
 const CALLS: &[Row] = &[
-    (&["KV/Range", "kv/range"], unary!(kv::range)),
-    (&["KV/Txn", "kv/txn"], unary!(kv::txn)),
-    (&["KV/Put", "kv/put"], unary!(kv::put)),
-    (&["KV/DeleteRange", "kv/deleterange"], unary!(kv::delete_range)),
-    (&["KV/Compact", "kv/compaction"], unary!(kv::compact)),
-    (&["KV/RangeStream"], Method::Stream(streaming::<kv::RangeStream>)),
-    (&["Watch/Watch", "watch"], Method::Stream(streaming::<watch::WatchStream>)),
-    (&["Lease/LeaseGrant", "lease/grant"], unary!(leases::grant)),
-    (&["Lease/LeaseRevoke", "lease/revoke", "kv/lease/revoke"], unary!(leases::revoke)),
-    (&["Lease/LeaseKeepAlive", "lease/keepalive"], Method::Stream(streaming::<leases::KeepAlive>)),
-    (&["Lease/LeaseTimeToLive", "lease/timetolive", "kv/lease/timetolive"], unary!(leases::time_to_live)),
-    (&["Lease/LeaseLeases", "lease/leases", "kv/lease/leases"], unary!(leases::list)),
-    (&["Lock/Lock", "lock/lock"], unary!(locks::lock)),
-    (&["Lock/Unlock", "lock/unlock"], unary!(locks::unlock)),
-    (&["Election/Campaign", "election/campaign"], unary!(locks::campaign)),
-    (&["Election/Proclaim", "election/proclaim"], unary!(locks::proclaim)),
-    (&["Election/Leader", "election/leader"], unary!(locks::leader)),
-    (&["Election/Observe", "election/observe"], Method::Stream(streaming::<locks::Observer>)),
-    (&["Election/Resign", "election/resign"], unary!(locks::resign)),
-    (&["Maintenance/Status", "maintenance/status"], unary!(cluster::status)),
-    (&["Maintenance/Alarm", "maintenance/alarm"], unary!(cluster::alarm)),
-    (&["Maintenance/Defragment", "maintenance/defragment"], unary!(cluster::defragment)),
-    (&["Maintenance/HashKV", "maintenance/hashkv"], unary!(cluster::hash)),
-    (&["Maintenance/MoveLeader", "maintenance/transfer-leadership"], unary!(cluster::move_leader)),
-    (&["Maintenance/Snapshot", "maintenance/snapshot"], Method::Stream(streaming::<snapshot::Snapshot>)),
+    unary!(["KV/Range", "kv/range"], kv::range),
+    unary!(["KV/Txn", "kv/txn"], kv::txn),
+    unary!(["KV/Put", "kv/put"], kv::put),
+    unary!(["KV/DeleteRange", "kv/deleterange"], kv::delete_range),
+    unary!(["KV/Compact", "kv/compaction"], kv::compact),
+    streaming!(["KV/RangeStream"], kv::RangeStream),
+    streaming!(["Watch/Watch", "watch"], watch::WatchStream),
+    unary!(["Lease/LeaseGrant", "lease/grant"], leases::grant),
+    unary!(["Lease/LeaseRevoke", "lease/revoke", "kv/lease/revoke"], leases::revoke),
+    streaming!(["Lease/LeaseKeepAlive", "lease/keepalive"], leases::KeepAlive),
+    unary!(["Lease/LeaseTimeToLive", "lease/timetolive", "kv/lease/timetolive"], leases::time_to_live),
+    unary!(["Lease/LeaseLeases", "lease/leases", "kv/lease/leases"], leases::list),
+    unary!(["Lock/Lock", "lock/lock"], locks::lock),
+    unary!(["Lock/Unlock", "lock/unlock"], locks::unlock),
+    unary!(["Election/Campaign", "election/campaign"], locks::campaign),
+    unary!(["Election/Proclaim", "election/proclaim"], locks::proclaim),
+    unary!(["Election/Leader", "election/leader"], locks::leader),
+    streaming!(["Election/Observe", "election/observe"], locks::Observer),
+    unary!(["Election/Resign", "election/resign"], locks::resign),
+    unary!(["Maintenance/Status", "maintenance/status"], cluster::status),
+    unary!(["Maintenance/Alarm", "maintenance/alarm"], cluster::alarm),
+    unary!(["Maintenance/Defragment", "maintenance/defragment"], cluster::defragment),
+    unary!(["Maintenance/HashKV", "maintenance/hashkv"], cluster::hash),
+    unary!(["Maintenance/MoveLeader", "maintenance/transfer-leadership"], cluster::move_leader),
+    streaming!(["Maintenance/Snapshot", "maintenance/snapshot"], snapshot::Snapshot),
     (
         &["Maintenance/Hash", "maintenance/hash"],
         refused!(Unimplemented, "drey compares its replicas by itself: `drey node` shows the scrubs"),

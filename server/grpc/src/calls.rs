@@ -14,7 +14,7 @@ use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
-use drey_service::internal::{kv, wrong_reply};
+use drey_service::internal::{kv, largest, records, wrong_reply};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
 use drey_service::status;
@@ -76,10 +76,12 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Buckets/SetHistory" => call.unary(history::set).await,
         "/drey.v1.Buckets/Compact" => call.unary(history::compact).await,
         "/drey.v1.Buckets/Protect" => call.unary(buckets::protect).await,
+        "/drey.v1.Buckets/LargestKeys" => call.unary(largest::largest_keys).await,
         "/drey.v1.Buckets/Import" => call.unary(import::import).await,
 
         "/drey.v1.Cluster/Status" => call.unary(status::of_member).await,
         "/drey.v1.Cluster/Activity" => call.unary(activity).await,
+        "/drey.v1.Cluster/Calls" => call.unary(records::calls).await,
         "/drey.v1.Cluster/Tail" => call.stream(live::tail).await,
         "/drey.v1.Cluster/Join" => call.unary(cluster::join).await,
         "/drey.v1.Cluster/Invite" => call.unary(cluster::invite).await,

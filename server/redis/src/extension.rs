@@ -12,6 +12,7 @@ use drey_service::{Backend, Call};
 use prost::Message;
 
 use crate::commands::cursors;
+use crate::connection::{calls, clients};
 use crate::hub::Space;
 use crate::interpreter::{interpret, script};
 use crate::questions::{Answer, Question, Topic};
@@ -67,6 +68,14 @@ impl Question {
             Topic::Wake => drop(waiters::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),
             Topic::Beat => answer.beat = self.beat.clone().and_then(failover::answer),
+            Topic::Clients => {
+                answer.names =
+                    self.clients.as_ref().map(|filter| clients::lines(self.owner, filter)).unwrap_or_default()
+            }
+            Topic::KillClients => {
+                answer.counts.extend(self.clients.as_ref().map(|filter| clients::kill(self.owner, filter)))
+            }
+            Topic::SlowCalls | Topic::ForgetSlowCalls | Topic::LatestCalls => answer = calls::answer(topic, self),
             Topic::Cursor => {
                 answer.names.extend(self.owner.and_then(|owner| cursors::last_key(owner, &bucket, self.cursor)))
             }
@@ -82,9 +91,13 @@ pub(crate) async fn ask_all(
     bucket: &BucketName,
     strings: Vec<Bytes>,
 ) -> Result<Answer, Error> {
+    ask(call, Question { bucket: bucket.as_bytes().clone(), strings, ..question(call, topic) }).await
+}
+
+/// Returns a question of the caller, without its details.
+pub(crate) fn question(call: &Call, topic: Topic) -> Question {
     let owner = (!call.is_administrator()).then(|| call.owner().number());
-    let bucket = bucket.as_bytes().clone();
-    ask(call, Question { topic: topic.into(), bucket, strings, owner, ..Question::default() }).await
+    Question { topic: topic.into(), bucket: BucketName::DEFAULT.as_bytes().clone(), owner, ..Question::default() }
 }
 
 /// Returns the key after which a cursor of any node continues.
@@ -93,12 +106,15 @@ pub(crate) async fn ask_for_cursor(call: &Call, bucket: &BucketName, cursor: u64
     Ok(ask(call, Question { topic, bucket, owner, cursor, ..Question::default() }).await?.names.into_iter().next())
 }
 
-async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
+/// Like [`ask_all`], for any question.
+pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
     let mut all = question.answer();
     let Ok(node) = call.backend().node() else { return Ok(all) };
     for answer in node.ask_members(|| question.encode_to_vec().into()).await?.into_iter().flat_map(Answer::decode) {
         all.counts.iter_mut().zip(answer.counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));
         all.names.extend(answer.names);
+        all.calls.extend(answer.calls);
+        all.positions.extend(answer.positions);
     }
     all.names.sort_unstable();
     all.names.dedup();

@@ -1,6 +1,7 @@
 //! The questions that a node asks all others, and their answers. The nodes may be of different versions.
 
 use bytes::Bytes;
+use drey_service::internal::records::SlowCall;
 use prost::{Enumeration, Message};
 
 /// A question to each node.
@@ -23,6 +24,40 @@ pub(crate) struct Question {
     /// A cursor of `owner`.
     #[prost(fixed64, tag = "7")]
     pub cursor: u64,
+    #[prost(message, optional, tag = "8")]
+    pub clients: Option<ClientFilter>,
+    /// The buckets whose calls the caller may see.
+    #[prost(string, repeated, tag = "9")]
+    pub visible: Vec<String>,
+    /// The answers to the caller's last question for the latest calls.
+    #[prost(message, repeated, tag = "10")]
+    pub positions: Vec<Position>,
+}
+
+/// The conditions of `CLIENT LIST` and `CLIENT KILL`. A client must meet all.
+#[derive(Clone, Message)]
+pub(crate) struct ClientFilter {
+    #[prost(uint64, optional, tag = "1")]
+    pub id: Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub skipped_id: Option<u64>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub address: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub user: Option<Bytes>,
+    #[prost(bool, optional, tag = "5")]
+    pub is_subscriber: Option<bool>,
+    #[prost(uint64, tag = "6")]
+    pub age_s_min: u64,
+}
+
+/// The number of the next call of a node's process.
+#[derive(Clone, Copy, Message)]
+pub(crate) struct Position {
+    #[prost(fixed64, tag = "1")]
+    pub process: u64,
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
 }
 
 #[derive(Clone, Copy, Debug, Enumeration)]
@@ -48,6 +83,15 @@ pub(crate) enum Topic {
     ShardPublish = 8,
     ShardSubscribers = 9,
     ShardChannels = 10,
+    /// Describes clients, each in a line.
+    Clients = 11,
+    /// Disconnects clients, and counts them.
+    KillClients = 12,
+    /// Returns the newest of the slow calls.
+    SlowCalls = 13,
+    ForgetSlowCalls = 14,
+    /// Returns the calls since a position, and the next one.
+    LatestCalls = 15,
 }
 
 #[derive(Message)]
@@ -58,6 +102,10 @@ pub(crate) struct Answer {
     pub names: Vec<Bytes>,
     #[prost(message, optional, tag = "3")]
     pub beat: Option<Beat>,
+    #[prost(message, repeated, tag = "4")]
+    pub calls: Vec<SlowCall>,
+    #[prost(message, repeated, tag = "5")]
+    pub positions: Vec<Position>,
 }
 
 /// A node, with the addresses at which clients reach it.

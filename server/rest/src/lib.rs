@@ -86,6 +86,29 @@ pub fn serve(
     }))
 }
 
+/// Answers one request for a probe, or with `has_metrics` for the metrics, without asking for credentials. Then it
+/// closes the connection, so that nobody can hold it.
+#[doc(hidden)]
+pub fn serve_monitor(
+    backend: AnyBackend,
+    client: Rc<Client>,
+    caller: Caller,
+    stream: Socket,
+    has_metrics: bool,
+) -> BoxedLocal<hyper::Result<()>> {
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (head, mut body) = request.into_parts();
+        let call = Call::new(backend.clone(), Rc::clone(&client), caller.clone(), Protocol::Rest);
+        async move {
+            let answered = routes::answer_monitor(&call, has_metrics, &head, &mut body).await;
+            Ok::<_, Infallible>(response_of(&call, &head, answered))
+        }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(HyperTimer).header_read_timeout(HEADERS_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
+    Box::pin(builder.half_close(true).keep_alive(false).serve_connection(HyperIo::new(stream), service))
+}
+
 /// Answers one request on a connection that another protocol serves, such as HTTP/2.
 pub fn answer_request(
     backend: AnyBackend,
@@ -126,11 +149,16 @@ async fn answer(call: &Call, route: Option<Route>, head: Parts, mut body: Incomi
     if !body.is_end_stream() && !head.headers.contains_key(header::EXPECT) {
         body::discard(&mut body).await;
     }
-    let mut response = answered
-        .unwrap_or_else(|refusal| refusal.into_response(&head, |text| call.reply_part(text)).map(ReplyBody::Whole));
+    let mut response = response_of(call, &head, answered);
     if let Some(origin) = origin {
         origin.allow(&head, response.headers_mut());
     }
+    response
+}
+
+fn response_of(call: &Call, head: &Parts, answered: Result<Response<ReplyBody>, Refusal>) -> Response<ReplyBody> {
+    let mut response = answered
+        .unwrap_or_else(|refusal| refusal.into_response(head, |text| call.reply_part(text)).map(ReplyBody::Whole));
     if head.method == Method::HEAD {
         without_body(&mut response);
     }

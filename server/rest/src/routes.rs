@@ -14,8 +14,8 @@ use hyper::body::Incoming;
 use matchit::Router;
 
 use crate::calls::{
-    batches, buckets, cluster, collections, dashboard, history, keys, live, metrics, node, overview, ranges, simple,
-    snapshots, tokens, watch,
+    batches, buckets, cluster, collections, dashboard, history, keys, live, metrics, node, overview, probes, ranges,
+    simple, snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -103,6 +103,7 @@ modules! {
     Cluster: cluster;
     Snapshots: snapshots;
     Tokens: tokens;
+    Probes: probes;
     Node: node;
     Metrics: metrics;
     Live: live;
@@ -147,11 +148,30 @@ static ROUTER: LazyLock<Router<Methods>> = LazyLock::new(|| {
     router
 });
 
+/// Serves a probe, or on the port for them the metrics, to anybody.
+pub(crate) async fn answer_monitor(call: &Call, has_metrics: bool, head: &Parts, body: &mut Incoming) -> Served {
+    let guard = call.client().begin()?;
+    let found = ROUTER.at(head.uri.path()).ok().and_then(|found| Some((found.value.find(&head.method)?, found.params)));
+    match found {
+        Some((route @ Route::Probes(_), params)) => {
+            serve(route, MatchedRequest { call, guard, head, params, body }).await
+        }
+        Some((route @ Route::Metrics(_), params)) if has_metrics => {
+            serve(route, MatchedRequest { call, guard, head, params, body }).await
+        }
+        _ if has_metrics => {
+            Err(Refusal::no_such_path("this port serves only /metrics, /health, /readyz and /livez".to_owned()))
+        }
+        _ => Err(Refusal::no_such_path("without TLS, this node serves only /health, /readyz and /livez".to_owned())),
+    }
+}
+
 /// Finds the call for a request, and serves it.
 pub(crate) async fn answer(call: &Call, guard: CallGuard, head: &Parts, body: &mut Incoming) -> Served {
     let found = ROUTER.at(head.uri.path()).map_err(|_| no_such_path(head.uri.path()))?;
     let methods = found.value;
     let is_for_everybody = match methods.find(&head.method) {
+        Some(Route::Probes(_)) => true,
         Some(Route::Node(route)) => route.is_for_everybody(head),
         // These calls include the login.
         Some(Route::Dashboard(_)) => true,

@@ -1,8 +1,9 @@
 //! One call of a client: who makes it, how much time it has left, and the memory of its request and
 //! its reply.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use drey_core::internal::{Operation, ReadOp, Reply, Write};
@@ -18,7 +19,7 @@ use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
 use crate::budgets::{Tenant, USUAL_BYTES_MAX};
-use crate::live::NotedCall;
+use crate::live::{Subject, Trace};
 use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Permissions, Protocol, audit};
 
 /// The time limit of a call whose caller sets none.
@@ -63,6 +64,10 @@ pub struct Call<B = AnyBackend> {
     pub(crate) reply: Cell<Option<Reserved>>,
     /// The call may have changed something, so the caller must receive the reply.
     pub(crate) has_changed: Cell<bool>,
+    /// The request that its operations belong to, if its protocol records requests.
+    pub(crate) trace: OnceCell<Rc<Trace>>,
+    /// When its operation went to the shards, if that may have waited before.
+    pub(crate) sent_at: Cell<Option<Instant>>,
 }
 
 impl<B: Backend> Call<B> {
@@ -81,6 +86,8 @@ impl<B: Backend> Call<B> {
             oversized: Cell::new(None),
             reply: Cell::new(None),
             has_changed: Cell::new(false),
+            trace: OnceCell::new(),
+            sent_at: Cell::new(None),
         };
         call.count_for_caller();
         call
@@ -131,7 +138,8 @@ impl<B: Backend> Call<B> {
     /// Creates a further part of the same call, such as the next page of a scan. It holds the
     /// memory of its own reply.
     pub fn new_part(&self, left_ms: u64) -> Call<B> {
-        let part = Call::new(self.backend.clone(), Rc::clone(&self.client), self.caller.clone(), self.protocol);
+        let mut part = Call::new(self.backend.clone(), Rc::clone(&self.client), self.caller.clone(), self.protocol);
+        part.trace = self.trace.clone();
         part.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
         part
     }
@@ -263,7 +271,7 @@ impl<B: Backend> Call<B> {
         let left_ms = self.left_ms.get()
             + self.extra_ms(|| matches!(&operation, Operation::Write(command) if command.may_take_long()));
         let started = Started::of(self.protocol, &operation);
-        let noted = NotedCall::of(&operation, self.protocol, self.caller.address());
+        let subject = Subject::of(&operation);
         let authorized = self.authorize(&operation);
         let mut range_delete = RangeDelete::of(&operation, &self.caller, &self.backend);
         let uncertain = self.bind(&mut operation);
@@ -308,9 +316,7 @@ impl<B: Backend> Call<B> {
                 range_delete.ended(&answer);
             }
             let took = self.backend.metrics().requests.ended(started, answer.as_ref().err());
-            if let Some(noted) = noted {
-                noted.ended(took, answer.as_ref().err());
-            }
+            self.end_operation(subject, took, answer.as_ref().err());
             answer
         }
     }
@@ -466,6 +472,7 @@ impl<B: Backend> Call<B> {
             Operation::Write(_) => Error::OutcomeUnknown,
             _ => Error::NotReady("the node is stopping".to_owned()),
         };
+        self.note_sending();
         let (sender, answer) = mailbox::reply();
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {

@@ -20,6 +20,7 @@
 //! - [`members`], [`identities`], [`backups`] and [`continuous_backup`] are the calls of administrators;
 //! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
 //!   its current log lines and calls;
+//! - `findings` says what is wrong with the node;
 //! - [`logging`] writes the node's log;
 //! - [`json`] and [`text`] have the forms of values that several interfaces share.
 
@@ -34,6 +35,7 @@ mod caller;
 pub mod collections;
 mod connection;
 mod continuous_backup;
+mod findings;
 pub mod identities;
 pub mod json;
 mod keys;
@@ -78,5 +80,9 @@ pub mod internal {
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
     pub use crate::collections::message_of_entry;
-    pub use crate::keys::{counts, kv, scan, search, watch};
+    pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
+    pub use crate::keys::{counts, kv, largest, scan, search, watch};
+    pub use crate::live::records;
+    pub use crate::metrics::rpc_counts::RpcCount;
+    pub use crate::status::probes;
 }

@@ -12,7 +12,7 @@ use drey_io::metrics::Started;
 
 use crate::budgets::Resource;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
-use crate::live::NotedCall;
+use crate::live::Subject;
 use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, audit};
 
 /// A task up to this size needs no reservation, because each connection has one at a time.
@@ -29,12 +29,13 @@ impl<B: Backend> Call<B> {
         waiter: Option<Waiter>,
     ) -> Result<Bytes, Error> {
         self.require(Permission::Read, bucket, "txn")?;
-        let (started, noted) = {
+        let (started, mut subject) = {
             let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
             let write = Write::Txn { compare: Vec::new(), success, failure: Vec::new() };
             let shown = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
-            (Started::of(self.protocol, &shown), NotedCall::of(&shown, self.protocol, self.caller().address()))
+            (Started::of(self.protocol, &shown), Subject::of(&shown))
         };
+        subject.waits = waiter.is_some();
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;
         }
@@ -50,13 +51,12 @@ impl<B: Backend> Call<B> {
             }
         };
         self.has_changed.set(true);
+        self.note_sending();
         let mut task = Task::new(bucket.clone(), self.owner(), program);
         (task.waiter, task.extra_ms) = (waiter, left_ms.saturating_sub(TIMEOUT_DEFAULT_MS));
         let reply = self.backend().execute(task, left_ms).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
-        if let Some(noted) = noted {
-            noted.ended(took, reply.as_ref().err());
-        }
+        self.end_operation(subject, took, reply.as_ref().err());
         reply
     }
 

@@ -1,8 +1,10 @@
 //! Serves the connections of clients, with or without TLS, each with the protocol that it speaks.
 //!
 //! - [`protocol`] detects the protocol from the first bytes;
+//! - [`monitors`] answers probes and scrapers that have neither TLS nor credentials;
 //! - [`refuse`] tells a client why it is not served, in its own protocol.
 
+mod monitors;
 mod protocol;
 mod refuse;
 
@@ -32,20 +34,30 @@ pub async fn serve(
     stream: Stream,
     admitted: Result<(), TooManyConnections>,
 ) {
-    serve_with_reload(handle, None, budgets, stream, admitted).await;
+    serve_with(handle, Extras::default(), budgets, stream, admitted).await;
 }
 
-/// Like [`serve`], for a node that can read its configuration again.
-pub(crate) async fn serve_with_reload(
+/// What only a node of `drey start` has.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extras {
+    pub(crate) reload: Option<Reload>,
+    pub(crate) metrics_port: Option<u16>,
+}
+
+/// Like [`serve`], with these extras.
+pub(crate) async fn serve_with(
     handle: Rc<ShardHandle>,
-    reload: Option<Reload>,
+    Extras { reload, metrics_port }: Extras,
     budgets: Arc<Budgets>,
     stream: Stream,
     admitted: Result<(), TooManyConnections>,
 ) {
     match admitted {
+        Ok(()) if metrics_port == Some(stream.local_port()) => {
+            Box::pin(monitors::serve_metrics_port(Shards::new(handle), &budgets, stream)).await;
+        }
         Ok(()) if handle.requires_tls() && stream.proof().is_none() => {
-            refuse::refuse(stream, &refuse::Reason::NoTls).await;
+            Box::pin(monitors::serve_without_tls(Shards::new(handle), &budgets, stream)).await;
         }
         Ok(()) => {
             let (backend, caller) = (Shards::new(handle).with_reload(reload), Caller::of(&stream));

@@ -95,6 +95,12 @@ fn is_request_line(line: &[u8]) -> bool {
     line.trim_ascii_end().rsplit(|byte| *byte == b' ').next().is_some_and(|last| last.starts_with(b"HTTP/"))
 }
 
+/// Returns whether the first bytes of HTTP/1 ask for this path or for one below it, with any query.
+pub(super) fn requests(first: &[u8], path: &str) -> bool {
+    let target = [b"GET ".as_slice(), b"HEAD "].iter().find_map(|method| first.strip_prefix(*method));
+    matches!(target.and_then(|target| target.strip_prefix(path.as_bytes())), Some([b' ' | b'?' | b'/', ..]))
+}
+
 /// A stream whose first bytes were already read, and are read again.
 #[derive(Debug)]
 pub(super) struct Rewound<S> {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use drey_io::{TooManyConnections, runtime};
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, future};
 
-use super::protocol::{self, Protocol};
+use super::protocol::{self, Protocol, Rewound};
 
 /// The time limit for the detection of the protocol, and then for sending the reason.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The size of the buffer for data that is discarded.
 const DISCARD_BUFFER_BYTES: usize = 16 << 10;
@@ -61,10 +61,18 @@ impl fmt::Display for Reason {
 
 /// Tells a client why it is not served, and closes the connection.
 pub(super) async fn refuse<S: AsyncRead + AsyncWrite + Unpin>(stream: S, why: &Reason) {
-    match protocol::detect(stream, CLIENT_TIMEOUT).await {
+    refuse_as(protocol::detect(stream, CLIENT_TIMEOUT).await, why).await;
+}
+
+/// Like [`refuse`], after the detection of the protocol.
+pub(super) async fn refuse_as<S: AsyncRead + AsyncWrite + Unpin>(
+    detected: io::Result<(Protocol, Rewound<S>)>,
+    why: &Reason,
+) {
+    match detected {
         Ok((Protocol::Http2, stream)) => send_and_close(stream, &go_away(why)).await,
         // The process is alive, and must not be restarted because it is busy.
-        Ok((Protocol::Http1, stream)) if stream.first_bytes().starts_with(b"GET /livez ") => {
+        Ok((Protocol::Http1, stream)) if protocol::requests(stream.first_bytes(), "/livez") => {
             send_and_close(stream, ALIVE).await;
         }
         Ok((Protocol::Http1, stream)) => send_and_close(stream, unavailable(why).as_bytes()).await,

@@ -2,6 +2,7 @@
 
 mod admin;
 mod parent;
+mod ports;
 mod recover;
 mod redis;
 mod reload;
@@ -161,11 +162,13 @@ fn run_node(
 ) -> Result<End, NodeFailure> {
     let scheme = if config.certificates.certificate.is_some() { "https" } else { "http" };
     let node = start_node(config, args)?;
-    let _listeners =
-        redis::start(&node, args).map_err(|why| NodeFailure::other(why, (Exit::Refused, String::new())))?;
-    let _shipping = drey_backup::Shipping::start(node.handle()).map_err(|error| {
-        NodeFailure::other(format!("cannot start the thread of backups: {error}"), (Exit::Refused, String::new()))
-    })?;
+    let refused = |why: String| NodeFailure::other(why, (Exit::Refused, String::new()));
+    redis::start(&node, args).map_err(refused)?;
+    let _listeners = ports::open(&node, args).map_err(refused)?;
+    let _shipping = drey_backup::Shipping::start(node.handle())
+        .map_err(|error| refused(format!("cannot start the thread of backups: {error}")))?;
+    let _examiner = drey_service::internal::Examiner::start(node.handle())
+        .map_err(|error| refused(format!("cannot start the thread of findings: {error}")))?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
     if let Some(token) = admin_token {
@@ -202,7 +205,7 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
     };
     let from_repair_error = |error: RepairError| match error {
         RepairError::Join(error) => from_join_error(&error),
-        error => NodeFailure::other(error.to_string(), remedy::for_repair_error(args)),
+        error => NodeFailure::other(error.to_string(), remedy::for_repair_error(&error, args)),
     };
     directories::prepare(&config).map_err(|error| from_start_error(&error.into()))?;
     let repair = Repair::pending(&config.data_dir).map_err(|error| from_start_error(&error.into()))?;
@@ -306,6 +309,8 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
         .map(|member| FoundingMember { name: member.name.clone(), address: member.address.clone() })
         .collect();
     let budgets = Arc::clone(budgets);
+    let extras =
+        listen::Extras { reload: Some(|| Box::pin(reload())), metrics_port: drey_cli::internal::metrics_port(args) };
     // The settings that can change while the node runs are set before each start: see `set_live`.
     Ok(Config {
         name: args.name.clone(),
@@ -339,13 +344,7 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
         },
         insecure: args.insecure,
         on_connection: Some(Arc::new(move |handle, stream, admitted| {
-            Box::pin(listen::serve_with_reload(
-                handle,
-                Some(|| Box::pin(reload())),
-                Arc::clone(&budgets),
-                stream,
-                admitted,
-            ))
+            Box::pin(listen::serve_with(handle, extras, Arc::clone(&budgets), stream, admitted))
         })),
         ..Config::new(&args.data_dir)
     })

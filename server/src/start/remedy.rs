@@ -3,8 +3,10 @@
 use drey_cli::{Exit, StartArgs};
 use drey_client::internal::Cause;
 use drey_core::RecoverError;
-use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, StartError};
+use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, RepairError, StartError};
 use drey_tls::TlsError;
+
+const AGAIN: &str = "the same command again";
 
 /// Returns the exit code of a node that did not start, and the command to try. The command is empty
 /// if the error itself says what to do.
@@ -44,15 +46,18 @@ pub(super) fn for_start_error(error: &StartError, args: &StartArgs) -> (Exit, St
         }
         StartError::QuorumLoss(_) => (Exit::Refused, format!("drey recover --data-dir {directory} --save FILE")),
         StartError::Identity(IdentityError::Left { .. }) => (Exit::Refused, join_command(args)),
+        StartError::Recover(RecoverError::TooOld(_)) => {
+            (Exit::Refused, "the same command with the newer version of drey that wrote these files".to_owned())
+        }
         StartError::Identity(IdentityError::Damaged { .. } | IdentityError::Lost(_))
         | StartError::Damaged(_)
-        | StartError::Recover(RecoverError::Damaged(_) | RecoverError::TooOld(_))
+        | StartError::Recover(RecoverError::Damaged(_))
         | StartError::DamagedStore { .. }
         | StartError::MemoryOnly { .. } => (Exit::Refused, replace_command(args)),
         // The data may be intact, so the node keeps it.
-        StartError::Recover(RecoverError::Failed(_)) | StartError::Store { .. } => {
-            let next = "the same command again, once the cause is removed; if the disk keeps failing";
-            (Exit::Refused, format!("{next}, {}", replace_command(args)))
+        StartError::Recover(RecoverError::Failed(reason)) | StartError::Store { reason, .. } => {
+            let check = || format!("{AGAIN} once the cause is removed; drey check --data-dir {directory} finds damage");
+            (Exit::Refused, after_remedy(reason).unwrap_or_else(check))
         }
         StartError::Identity(IdentityError::Io { .. })
         | StartError::Locked(LockError::Io { .. })
@@ -84,8 +89,22 @@ pub(super) fn for_join_error(error: &JoinError, args: &StartArgs) -> (Exit, Stri
 }
 
 /// Like [`for_start_error`], for a node that could not complete its repair.
-pub(super) fn for_repair_error(args: &StartArgs) -> (Exit, String) {
-    (Exit::Refused, replace_command(args))
+pub(super) fn for_repair_error(error: &RepairError, args: &StartArgs) -> (Exit, String) {
+    let next = match error {
+        RepairError::Alone => format!("drey recover --data-dir {}", args.data_dir.display()),
+        RepairError::AnotherCluster { .. } => {
+            "the same command, with --join ADDR of this node's own cluster".to_owned()
+        }
+        RepairError::Locked(LockError::Held { .. }) => format!("{AGAIN} once the other process has ended"),
+        error => after_remedy(&error.to_string()).unwrap_or_else(|| replace_command(args)),
+    };
+    (Exit::Refused, next)
+}
+
+/// Returns the next step if the cause lies around the node's files. A new member would not help then.
+fn after_remedy(reason: &str) -> Option<String> {
+    let remedy = drey_io::internal::remedy_in(reason)?;
+    Some(if reason.contains(remedy) { format!("{AGAIN} after that") } else { format!("{remedy}, then {AGAIN}") })
 }
 
 /// Returns the command to try after a running node stopped with an error.
@@ -93,7 +112,8 @@ pub(super) fn for_end_error(error: &EndError, args: &StartArgs) -> String {
     if let EndError::LeftBehind(_) = error {
         return format!("drey recover --data-dir {} --save FILE, then {}", args.data_dir.display(), join_command(args));
     }
-    format!("drey start again; if that fails: {}", replace_command(args))
+    after_remedy(&error.to_string())
+        .unwrap_or_else(|| format!("drey start again; if that fails: {}", replace_command(args)))
 }
 
 fn help() -> String {
@@ -115,4 +135,30 @@ fn replace_command(args: &StartArgs) -> String {
         name(args),
         join_command(args)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_damage_suggests_a_new_member() {
+        let args = drey_cli::parse_start_args(&["drey".into(), "start".into()]).unwrap();
+        let of_store = |reason: &str| StartError::Store { path: "store".to_owned(), reason: reason.to_owned() };
+        let mendable = [
+            (of_store("Io(Os { code: 24, kind: Uncategorized })"), "ulimit"),
+            (of_store("Permission denied (os error 13)"), "chown"),
+            (of_store("Input/output error (os error 5)"), "drey check"),
+            (RecoverError::Failed("Read-only file system (os error 30)".to_owned()).into(), "mount"),
+            (RecoverError::TooOld("format 99".to_owned()).into(), "newer version"),
+        ];
+        for (error, advice) in mendable {
+            let (_, next) = for_start_error(&error, &args);
+            assert!(next.contains(advice) && !next.contains("drey remove"), "{error}: {next}");
+        }
+        let ended = for_end_error(&EndError::Failed("Read-only file system (os error 30)".to_owned()), &args);
+        assert_eq!(ended, "mount the file system for writing, then the same command again");
+        let (_, next) = for_start_error(&RecoverError::Damaged("a bad record".to_owned()).into(), &args);
+        assert!(next.starts_with("drey remove"), "{next}");
+    }
 }

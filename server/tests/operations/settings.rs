@@ -29,10 +29,11 @@ fn outcome(options: &[String]) -> String {
     let Command::Start(args) = command else { panic!("it is drey start") };
     let memory = args.memory();
     let script_time = drey_cli::internal::max_script_time(&args);
+    let metrics_port = drey_cli::internal::metrics_port(&args);
     let failover = drey_cli::internal::FailoverArgs::of(&args);
     let etcd = drey_cli::internal::etcd_limits(&args);
     format!(
-        "{common:?} {memory:?} {script_time:?} {failover:?} {etcd:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {failover:?} {etcd:?} {:?}",
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }

@@ -57,7 +57,7 @@ impl ClusterCommand {
     pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
         match self {
             ClusterCommand::Node => status::node(context).await,
-            ClusterCommand::Cluster => status::cluster(context).await.map(drop),
+            ClusterCommand::Cluster => status::cluster(context, None).await.map(drop),
             ClusterCommand::Join(args) => join(context, &args).await,
             ClusterCommand::Leave(args) => leave(context, &args).await,
             ClusterCommand::Remove(args) => remove(context, &args).await,

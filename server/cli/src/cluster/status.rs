@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use drey_client::proto::StatusResponse;
+use drey_client::proto::{Finding, StatusResponse};
+use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
@@ -12,11 +13,12 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::verdict::Verdict;
+use crate::live::formats::clock;
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
-/// How long `drey cluster` waits for the other leaders to report their copies.
-const COPIES_WITHIN: Duration = Duration::from_millis(500);
+/// How long `drey cluster` waits for the other members to report their copies and findings.
+const REPORTS_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
@@ -48,6 +50,7 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
         context.output.line(&format!("{name:<16}{value}"))?;
     }
     context.output.line("")?;
+    show_findings(context, &status.findings)?;
     show_copies(context, &node.copies)?;
     let (used, unused): (Vec<_>, Vec<_>) = metadata.limits.iter().partition(|limit| limit.used + limit.refused > 0);
     if !used.is_empty() {
@@ -61,8 +64,8 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the exit code of `--check`.
-pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
+/// Returns the exit code of `--check`. With a list of the `accepted` kinds of findings, it is that of `--strict`.
+pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) -> Result<Exit, Failure> {
     #[derive(Serialize)]
     struct Judged<'a> {
         #[serde(flatten)]
@@ -71,14 +74,26 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
         cluster: &'a WithCopies<'a, ClusterView<'a>>,
     }
     let mut status = status(context, "cannot show the cluster").await?;
-    add_copies_of_leaders(context, &mut status).await;
+    let is_complete = add_reports_of_others(context, &mut status).await;
     let cluster = WithCopies::of(cluster_view(&status), &status);
     let (view, verdict) = (&cluster.view, Verdict::of(&status));
+    // A member that does not answer may have findings.
+    let fails =
+        |accepted: &[String]| !is_complete || status.findings.iter().any(|finding| !accepted.contains(&finding.kind));
+    let exit =
+        if verdict.exit == Exit::Success && accepted.is_some_and(fails) { Exit::ConditionFailed } else { verdict.exit };
     if context.output.is_json() {
         context.output.json(&WithFormerNames(&Judged { verdict: &verdict, cluster: &cluster }))?;
-        return Ok(verdict.exit);
+        return Ok(exit);
     }
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
+    if !is_complete {
+        context.output.line("some members did not answer in time, so their findings are missing")?;
+    }
+    if !status.findings.is_empty() {
+        context.output.line("")?;
+    }
+    show_findings(context, &status.findings)?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(view))?;
     if let Some(backup) = &cluster.backup {
@@ -111,20 +126,41 @@ pub(crate) async fn cluster(context: &mut Context) -> Result<Exit, Failure> {
     };
     let rows = view.groups.iter().map(row).collect();
     context.output.table(&["GROUP", "LEADER", "TERM", "COMMITTED", "APPLIED"], &[0, 2, 3, 4], rows)?;
-    Ok(verdict.exit)
+    Ok(exit)
 }
 
-/// Adds the copies that other leaders send, which only they and their receivers know of. A leader
-/// that does not answer at once is left out.
-async fn add_copies_of_leaders(context: &Context, status: &mut StatusResponse) {
-    let client = context.client.with_timeout(COPIES_WITHIN);
+/// Adds what only other members know: their findings, and the copies that they send. Returns whether all that are
+/// reachable have answered.
+async fn add_reports_of_others(context: &Context, status: &mut StatusResponse) -> bool {
+    let client = context.client.with_timeout(REPORTS_WITHIN);
     let others = status.members.iter().filter(|member| member.id != status.node && member.reachable);
-    let asked = others.filter(|member| member.leader_count > 0).map(|leader| client.status_of(&leader.name));
-    for leader in join_all(asked).await.into_iter().flatten() {
+    let names: Vec<String> = others.map(|member| member.name.clone()).collect();
+    let answers = join_all(names.iter().map(|name| client.status_of(name))).await;
+    let reports = || answers.iter().flatten();
+    let findings = findings_of_cluster([&*status].into_iter().chain(answers.iter().flatten()));
+    status.findings = findings;
+    for leader in reports() {
         status.copies.retain(|copy| copy.from != leader.node);
-        status.copies.extend(leader.copies.into_iter().filter(|copy| copy.from == leader.node));
+        status.copies.extend(leader.copies.iter().filter(|copy| copy.from == leader.node).cloned());
     }
     status.copies.sort_by_key(|copy| (copy.group, copy.to));
+    answers.iter().all(Result::is_ok)
+}
+
+fn show_findings(context: &mut Context, findings: &[Finding]) -> Result<(), Failure> {
+    for Finding { kind, summary, evidence, next, since_ms, is_notice, .. } in findings {
+        let head = match is_notice {
+            true => format!("notice: {summary} ({kind})"),
+            false => format!("warning: {summary} ({kind}, since {} UTC)", clock(*since_ms)),
+        };
+        for line in [head, format!("  why: {evidence}"), format!("  try: {next}")] {
+            context.output.line(&printable(line.as_bytes()))?;
+        }
+    }
+    if !findings.is_empty() {
+        context.output.line("")?;
+    }
+    Ok(())
 }
 
 fn show_copies(context: &mut Context, copies: &[CopyView<'_>]) -> Result<(), Failure> {

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use drey_client::{Bucket, Error, ReadMode, Scan};
 use drey_client::proto::Moment;
+use drey_client::{Bucket, Error, ReadMode, Scan};
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
@@ -66,9 +66,16 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     context.output.finish()?;
     let unreadable = |error| failed(context, "read", name, &error);
     let described = context.client.describe_bucket(name).await.map_err(unreadable)?;
-    if described.is_protected && would_empty(context.client.bucket(name), from_version, counts).await.map_err(unreadable)? {
+    if described.is_protected
+        && would_empty(context.client.bucket(name), from_version, counts).await.map_err(unreadable)?
+    {
         let why = format!("bucket `{name}` is protected, and this would delete all its keys");
-        return Err(Failure::new(Exit::Refused, "nothing was reverted", why, context.suggest(&format!("protect --off {word}"))));
+        return Err(Failure::new(
+            Exit::Refused,
+            "nothing was reverted",
+            why,
+            context.suggest(&format!("protect --off {word}")),
+        ));
     }
     let question = format!("Revert to version {to_version} ({counts})?");
     if !(args.yes || (io::stdin().is_terminal() && confirm(&question))) {

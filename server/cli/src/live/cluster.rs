@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drey_client::proto::{ActivityStep, GroupStatus, Member, StatusResponse};
+use drey_client::proto::{ActivityStep, Finding, GroupStatus, Member, StatusResponse};
 use drey_client::{Client, Error};
+use drey_service::internal::findings_of_cluster;
 use tokio::sync::mpsc::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
@@ -71,6 +72,12 @@ impl Cluster {
     /// Returns the status from the member itself.
     pub(crate) fn view_of(&self, member: &str) -> Option<&StatusResponse> {
         self.views.get(member)
+    }
+
+    /// Returns the findings of all members.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let others = self.views.values().filter(|view| self.status.as_ref().is_none_or(|own| own.node != view.node));
+        findings_of_cluster(self.status.iter().chain(others))
     }
 
     /// Returns the name of a member, or its id if the name is not known.

@@ -1,12 +1,14 @@
 //! Declares the commands that show what the cluster does now.
 //!
 //! [`mod@cluster`], [`series`] and [`event_stream`] load the data that these commands share, and
-//! [`formats`] formats its numbers.
+//! [`formats`] and [`call_text`] put it into words.
 
+pub(crate) mod call_text;
 pub(crate) mod cluster;
 pub(crate) mod event_stream;
 pub(crate) mod formats;
 pub(crate) mod latency;
+pub(crate) mod load;
 pub(crate) mod series;
 pub(crate) mod stat;
 pub(crate) mod tail;

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drey_client::proto::{TailItem, TailRequest, TailResponse};
-use drey_service::json::live::{EventView, events};
+use drey_service::json::live::{DetailedEvent, EventView, detailed_events};
 use drey_service::text::duration;
 use nu_ansi_term::{Color, Style};
 use serde::Serialize;
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::{Instant, timeout_at};
 
+use super::call_text;
 use super::event_stream::{self, MemberUpdate, StreamUpdate, is_permanent};
 use super::formats::{clock, latency};
 use crate::output::printable;
@@ -73,7 +74,7 @@ enum TailLevel {
 struct MemberEvent<'a> {
     member: &'a str,
     #[serde(flatten)]
-    event: EventView<'a>,
+    event: DetailedEvent<'a>,
 }
 
 impl TailArgs {
@@ -154,7 +155,7 @@ fn print(context: &mut Context, member: &str, items: Vec<TailItem>, dropped: u64
     let output = &mut context.output;
     let has_colors = output.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let node = printable(member.as_bytes());
-    for event in events(&TailResponse { items, dropped }) {
+    for event in detailed_events(&TailResponse { items, dropped }) {
         if output.is_json() {
             output.json(&MemberEvent { member, event })?;
             continue;
@@ -164,7 +165,7 @@ fn print(context: &mut Context, member: &str, items: Vec<TailItem>, dropped: u64
             let text = printable(text.as_bytes());
             if has_colors { style.paint(text).to_string() } else { text }
         };
-        let line = match &event {
+        let line = match &event.event {
             EventView::Log { at_ms, level, message, fields, .. } => {
                 let style = match *level {
                     "error" => Color::Red.bold(),
@@ -176,12 +177,13 @@ fn print(context: &mut Context, member: &str, items: Vec<TailItem>, dropped: u64
                 let fields = paint(Style::new().dimmed(), &fields);
                 format!("{} {node:<4} {level} {}{fields}", clock(*at_ms), paint(Style::new(), message))
             }
-            EventView::Call { at_ms, operation, bucket, key, client, duration_us, code, .. } => {
+            EventView::Call { at_ms, bucket, duration_us, code, .. } => {
+                let Some(call) = event.call else { continue };
                 let style = if *code == "ok" { Style::new().dimmed() } else { Color::Red.normal() };
                 let took = latency((*duration_us).max(1));
                 let code = paint(style, code);
-                let about = paint(Style::new(), &format!("{operation:<12} {bucket}/{key}"));
-                let client = paint(Style::new().dimmed(), client);
+                let about = paint(Style::new(), &format!("{bucket:<10} {}", call_text::command(call)));
+                let client = paint(Style::new().dimmed(), &call_text::client(call));
                 format!("{} {node:<4} {took:>9} {about} {code} {client}", clock(*at_ms))
             }
             EventView::Dropped { count } => format!("{node}: {count} more were too many to show"),

@@ -14,7 +14,9 @@ use crate::config::{ConfigFile, Origins, Table, stray_variables, variables};
 use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
 use crate::history::HistoryCommand;
+use crate::live::load::LoadCommand;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
+use drey_service::internal::FINDING_KINDS;
 
 /// The start of clap's own hint, which is replaced by a command to try.
 const HINT: &str = "For more information, try";
@@ -49,7 +51,7 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("Buckets", [names::<BucketCommand>(), names::<CompareCommand>()].concat()),
         ("History", names::<HistoryCommand>()),
         ("Cluster", [names::<ClusterCommand>(), words(&["context", "bench"])].concat()),
-        ("Live", names::<LiveCommand>()),
+        ("Live", [names::<LiveCommand>(), names::<LoadCommand>()].concat()),
         ("Backups", words(&["backup", "snapshot"])),
         ("Files of a stopped node", words(&["check", "recover", "log"])),
         ("Installation", words(&["completions", "man"])),
@@ -109,15 +111,24 @@ pub fn command() -> Command {
 pub(super) fn definition() -> Command {
     let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
     let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
+    let strict = Arg::new("strict").long("strict").action(ArgAction::SetTrue).help_heading(None);
+    let strict = strict.help("Like --check, and also exit with 3 if there is a finding");
+    let except = Arg::new("except").long("except").value_name("KIND").requires("strict").help_heading(None);
+    let except =
+        except.action(ArgAction::Append).value_delimiter(',').value_parser(FINDING_KINDS).hide_possible_values(true);
+    let except = except.help("A kind of finding that --strict accepts, such as no_backup; can be repeated");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
     let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
-    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.arg(check)))
+    let drey = LoadCommand::augment_subcommands(drey);
+    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except])))
 }
 
 /// A valid command line.
 enum Parsed {
     Cli(Box<Cli>, Given),
-    CheckCluster(CommonArgs, Given),
+    /// With `--strict`, it has the kinds of findings that are accepted.
+    CheckCluster(CommonArgs, Given, Option<Vec<String>>),
+    Load(CommonArgs, Given, LoadCommand),
     Context(CommonArgs, Given, ContextCommand),
     History(CommonArgs, Given, HistoryCommand),
     Compare(CommonArgs, Given, CompareCommand),
@@ -142,9 +153,17 @@ impl Parsed {
                 }
                 Ok(Ok(*cli))
             }
-            Parsed::CheckCluster(mut common, given) => {
+            Parsed::CheckCluster(mut common, given, accepted) => {
                 given.apply(&mut common)?;
-                crate::context::run_with(&common, false, crate::cluster::status::cluster).map(Err)
+                let check = async |it: &mut _| crate::cluster::status::cluster(it, accepted.as_deref()).await;
+                crate::context::run_with(&common, false, check).map(Err)
+            }
+            Parsed::Load(mut common, given, command) => {
+                given.apply(&mut common)?;
+                match crate::context::run_with(&common, false, async |it| command.run(it).await) {
+                    Err(failure) if !failure.is_closed_pipe() => Err(failure),
+                    _ => Ok(Err(Exit::Success)),
+                }
             }
             Parsed::History(mut common, given, command) => {
                 given.apply(&mut common)?;
@@ -186,7 +205,14 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
     let mut matches = matches(&mut command, words)?;
     let (given, common) = (Given::of(&matches), || CommonArgs::from_arg_matches(&matches).map_err(Refusal::Line));
     match matches.subcommand() {
-        Some(("cluster", options)) if options.get_flag("check") => return Ok(Parsed::CheckCluster(common()?, given)),
+        Some(("cluster", options)) if options.get_flag("check") || options.get_flag("strict") => {
+            let accepted = options.get_many("except").into_iter().flatten().cloned();
+            return Ok(Parsed::CheckCluster(common()?, given, options.get_flag("strict").then(|| accepted.collect())));
+        }
+        Some((name, _)) if LoadCommand::has_subcommand(name) => {
+            let asked = LoadCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
+            return Ok(Parsed::Load(common()?, given, asked));
+        }
         Some((name, _)) if HistoryCommand::has_subcommand(name) => {
             let asked = HistoryCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
             return Ok(Parsed::History(common()?, given, asked));

@@ -19,7 +19,7 @@ use crate::config::{Origin, Origins};
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), args = super::failover::options(), args = super::etcd_limits::options())]
+#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), args = super::failover::options(), args = super::etcd_limits::options())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -208,6 +208,26 @@ fn parse_script_time(text: &str) -> Result<Duration, String> {
 pub fn max_script_time(args: &StartArgs) -> Duration {
     let value = args.origins.values.iter().find(|value| value.key == MAX_SCRIPT_TIME);
     value.and_then(|value| parse_script_time(&value.text).ok()).unwrap_or(SCRIPT_TIME_DEFAULT)
+}
+
+const METRICS_PORT: &str = "metrics-port";
+
+/// Defines `--metrics-port`. It has no field, for the same reason as `--memory`.
+fn metrics_port_option() -> Arg {
+    Arg::new(METRICS_PORT)
+        .long(METRICS_PORT)
+        .env("DREY_METRICS_PORT")
+        .hide_env_values(true)
+        .value_name("PORT")
+        .value_parser(clap::value_parser!(u16).range(1..))
+        .help("Further port, which serves only the metrics and the probes, without TLS or a token")
+}
+
+/// Returns the value of `--metrics-port`.
+pub fn metrics_port(args: &StartArgs) -> Option<u16> {
+    let value =
+        args.origins.values.iter().find(|value| value.key == METRICS_PORT && value.origin != Origin::Default)?;
+    value.text.parse().ok()
 }
 
 /// The options that a running node takes over when it reads its configuration file again, besides

@@ -3,7 +3,7 @@
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use drey_client::Code;
-use drey_client::proto::{Bucket, Entry};
+use drey_client::proto::{Bucket, CallsResponse, Entry, KeySize};
 
 use super::Update;
 use super::events::{Event, Events};
@@ -29,6 +29,8 @@ pub(super) struct App {
     pub(super) keys: Option<Keys>,
     pub(super) value: Option<Option<Entry>>,
     pub(super) events: Events,
+    pub(super) load: Option<CallsResponse>,
+    pub(super) largest: Option<Vec<KeySize>>,
     /// The event that the details view describes. It may have been dropped from `events` meanwhile.
     pub(super) opened: Option<Event>,
     /// Why the data of the visible view cannot be loaded.
@@ -59,6 +61,8 @@ impl App {
             keys: None,
             value: None,
             events: Events::default(),
+            load: None,
+            largest: None,
             opened: None,
             load_error: None,
             prompt: None,
@@ -99,6 +103,7 @@ impl App {
             _ => {
                 self.keys = None;
                 self.value = None;
+                self.largest = None;
                 self.events = Events::default();
             }
         }
@@ -120,6 +125,8 @@ impl App {
         match loaded {
             QueryResult::Buckets(buckets) => self.buckets = Some(buckets),
             QueryResult::Keys(keys) => self.keys = Some(keys),
+            QueryResult::Load(load) => self.load = Some(load),
+            QueryResult::Largest(keys) => self.largest = Some(keys),
             QueryResult::Value(value) => self.value = Some(value.map(|entry| *entry)),
             QueryResult::Events(update) => self.events.add(update, !self.page().table_state.follows),
             QueryResult::Failed(error) if error.code == Code::BucketNotFound => {

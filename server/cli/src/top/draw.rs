@@ -11,7 +11,7 @@ use super::app::App;
 use super::paint::{bars, put_line, put_right};
 use super::prompt::{Prompt, PromptKind};
 use super::theme::{BAD, GOOD, KEY, QUIET, TITLE, WARNING};
-use super::views::{Content, View, statistics};
+use super::views::{Content, View, findings, statistics};
 use crate::live::formats;
 use crate::live::series::Totals;
 
@@ -83,12 +83,8 @@ fn health(app: &App) -> (String, Style) {
         [name] => return (format!("{name} is gone"), BAD),
         names => return (format!("{} are gone", names.join(", ")), BAD),
     }
-    let is_low = |name: &str| {
-        let space = cluster.view_of(name).and_then(|view| view.disk_space.as_ref());
-        space.is_some_and(|space| space.level != "enough")
-    };
-    match cluster.members().iter().find(|member| is_low(&member.name)) {
-        Some(member) => (format!("the disk of {} is almost full", member.name), WARNING),
+    match cluster.findings().into_iter().find(|finding| !finding.is_notice) {
+        Some(finding) => (finding.summary, WARNING),
         None => ("all is well".to_owned(), GOOD),
     }
 }
@@ -146,6 +142,8 @@ fn title(app: &App, area: Rect, position: &str, buffer: &mut Buffer) {
 fn content(app: &mut App, area: Rect, buffer: &mut Buffer) -> String {
     match app.page().content(app, area.width) {
         Content::Table(table) => {
+            let area =
+                if app.page().view == View::Nodes { findings_above(app, table.rows.len(), area, buffer) } else { area };
             let state = app.table_state_mut();
             table.draw(state, area, buffer);
             if app.page().view == View::Nodes {
@@ -167,6 +165,18 @@ fn content(app: &mut App, area: Rect, buffer: &mut Buffer) -> String {
             String::new()
         }
     }
+}
+
+/// Draws as many findings as fit above the table of nodes. Returns the rest of the area.
+fn findings_above(app: &App, rows: usize, area: Rect, buffer: &mut Buffer) -> Rect {
+    // The rows, the header and an empty line.
+    let room = usize::from(area.height).saturating_sub(rows + 2);
+    let lines = findings::brief(&app.cluster, area.width.into(), room);
+    for (y, line) in (area.y..).zip(&lines) {
+        put_line(buffer, area, (area.x, y), line);
+    }
+    let used = if lines.is_empty() { 0 } else { lines.len() as u16 + 1 };
+    Rect { y: area.y + used, height: area.height - used, ..area }
 }
 
 /// Draws charts below the table of nodes, if there is enough space.
@@ -196,8 +206,10 @@ fn footer(app: &App, area: Rect, buffer: &mut Buffer) -> Option<(u16, u16)> {
     let mut keys = vec![("?", "help"), (":", "views")];
     match &app.page().view {
         View::Value(..) => keys.extend([("v", "text, JSON or hex")]),
-        View::Details(_) | View::Help | View::Statistics => {}
+        View::Details(_) | View::Help | View::Statistics | View::Findings => {}
+        View::Slowest | View::BusyKeys | View::BusyClients => keys.extend([("/", "filter"), ("s", "sort")]),
         View::Buckets => keys.extend([("Enter", "keys"), ("d", "describe"), ("/", "filter"), ("s", "sort")]),
+        View::Largest(_) => keys.extend([("Enter", "value"), ("/", "filter"), ("s", "sort")]),
         View::Keys(_) => keys.extend([("Enter", "value"), ("/", "find"), ("s", "sort")]),
         _ => keys.extend([("Enter", "describe"), ("/", "filter"), ("s", "sort")]),
     }

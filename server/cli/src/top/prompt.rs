@@ -103,11 +103,17 @@ pub(super) fn view_of(text: &str) -> Result<Option<View>, String> {
         return Ok(None);
     }
     let found = NAMES.iter().find(|(known, _)| !name.is_empty() && known.starts_with(name));
+    let bucket = || if of.is_empty() { "default" } else { of.trim() }.to_owned();
     let view = match found.map(|(name, _)| *name) {
         Some("nodes") => View::Nodes,
         Some("groups") => View::Groups,
         Some("buckets") => View::Buckets,
-        Some("keys") => View::Keys(if of.is_empty() { "default" } else { of.trim() }.to_owned()),
+        Some("keys") => View::Keys(bucket()),
+        Some("largest") => View::Largest(bucket()),
+        Some("findings") => View::Findings,
+        Some("slow") => View::Slowest,
+        Some("hot") => View::BusyKeys,
+        Some("clients") => View::BusyClients,
         Some("stats") => View::Statistics,
         Some("logs") => View::Logs,
         Some("calls") => View::Calls,

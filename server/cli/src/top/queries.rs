@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_client::proto::{Bucket, Entry, TailRequest};
+use drey_client::proto::{Bucket, CallsRequest, CallsResponse, Entry, KeySize, TailRequest};
 use drey_client::{Client, Error, ReadMode, Scan, Watch};
 use tokio::sync::mpsc::{self, Sender};
 use tokio::time::{sleep, timeout};
@@ -13,6 +13,7 @@ use super::Update;
 use super::changes::Changes;
 use crate::keys::collection::{element_line, scan_key, shown_value};
 use crate::live::event_stream::{self, MemberUpdate};
+use crate::live::load::largest_keys;
 
 /// How often the data of a small view is loaded. Larger data is loaded less often, to limit the
 /// load on the nodes.
@@ -43,6 +44,9 @@ const VALUES_BYTES_MAX: usize = 1 << 20;
 /// The most bytes of a value that are shown next to its key.
 const PREVIEW_BYTES_MAX: usize = 200;
 
+/// How many of the slowest, busiest and largest are loaded.
+const LOAD_ROWS: u32 = 100;
+
 /// How many earlier log lines of each node are loaded.
 const RECENT_LINES: u32 = 500;
 
@@ -55,6 +59,8 @@ pub(super) enum Query {
     Value { bucket: String, key: Bytes },
     Logs,
     Calls,
+    Load,
+    Largest { bucket: String },
 }
 
 /// The result of a query.
@@ -64,6 +70,8 @@ pub(super) enum QueryResult {
     Keys(Keys),
     Value(Option<Box<Entry>>),
     Events(MemberUpdate),
+    Load(CallsResponse),
+    Largest(Vec<KeySize>),
     Failed(Error),
 }
 
@@ -112,6 +120,13 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
             }
             return;
         }
+        // It reads the whole bucket, so it is not repeated.
+        Query::Largest { bucket } => {
+            let found = largest_keys(&client, bucket, LOAD_ROWS, drop).await;
+            send(found.map_or_else(QueryResult::Failed, |(keys, _)| QueryResult::Largest(keys))).await;
+            return;
+        }
+        Query::Load => LOAD_INTERVAL,
         Query::Buckets => LOAD_BUCKETS_INTERVAL,
         Query::Keys { prefix, .. } if is_glob(prefix) => SEARCH_INTERVAL,
         Query::Keys { count, .. } => LOAD_INTERVAL * u32::try_from(count / KEYS_STEP).unwrap_or(1).max(1),
@@ -132,7 +147,11 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
             Query::Value { bucket, key } => {
                 value(&client.bucket(bucket), key).await.map(|entry| QueryResult::Value(entry.map(Box::new)))
             }
-            Query::Nothing | Query::Logs | Query::Calls => return,
+            Query::Load => {
+                let request = CallsRequest { all_members: true, limit: LOAD_ROWS, ..CallsRequest::default() };
+                client.calls(request).await.map(QueryResult::Load)
+            }
+            Query::Nothing | Query::Logs | Query::Calls | Query::Largest { .. } => return,
         };
         let is_large =
             matches!(&loaded, Ok(QueryResult::Value(Some(entry))) if entry.value.len() > VALUES_BYTES_MAX / 16);

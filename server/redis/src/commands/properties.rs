@@ -60,7 +60,7 @@ impl Command {
         ])
     }
 
-    fn only_reads(&self) -> bool {
+    pub(crate) fn only_reads(&self) -> bool {
         matches!(self.action, Action::Read(_) | Action::Query(_))
             || matches!(self.name, "SCAN" | "KEYS" | "RANDOMKEY" | "DBSIZE" | "EVAL_RO" | "EVALSHA_RO" | "FCALL_RO")
     }

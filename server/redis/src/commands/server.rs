@@ -94,6 +94,8 @@ pub(super) static COMMANDS: &[Command] = &[
         "On the port for Redis Cluster, has no effect: every node serves reads and writes.",
     ),
     session("ASKING", "", "3.0.0", "Has no effect: no command is redirected."),
+    session("SLOWLOG", "subcommand [count]", "2.2.12", "Shows the slowest calls of all nodes: GET, LEN, RESET."),
+    session("MONITOR", "", "1.0.0", "Streams the calls of all nodes, without their values."),
     session("ROLE", "", "2.8.12", "Says that the node is a master, as every node is."),
     session(
         "WAIT",

@@ -9,7 +9,7 @@ const TOKENS: &str = "`drey token` decides who may use which buckets";
 const BACKUPS: &str = "every write is on disk already, and `drey backup save` makes a backup";
 const MEMBERS: &str = "the nodes replicate and fail over by themselves: see `drey join` and `drey transfer`";
 const EXPORTS: &str = "use `drey export` and `drey import`";
-const CALLS: &str = "`drey top` and `drey tail` show the calls and their latency";
+const CALLS: &str = "SLOWLOG, `drey calls` and `drey top` show the calls and their latency";
 const SETTINGS: &str = "the options of `drey start` are the settings, and `drey config` shows them";
 
 /// Commands, or commands with a subcommand behind a bar.
@@ -19,7 +19,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("SAVE BGSAVE BGREWRITEAOF", BACKUPS),
     ("FAILOVER PSYNC REPLCONF REPLICAOF SLAVEOF SYNC", MEMBERS),
     ("MIGRATE RESTORE-ASKING SWAPDB", EXPORTS),
-    ("LATENCY MONITOR SLOWLOG", CALLS),
+    ("LATENCY", CALLS),
     ("CONFIG|REWRITE", SETTINGS),
     ("CONFIG|RESETSTAT", "its counters only grow, and `drey stat` shows their rates"),
     ("SCRIPT|DEBUG", "let the script return what you want to see"),

@@ -1,5 +1,5 @@
-//! `CLIENT`, and the clients that are connected to this process with the Redis protocol. Only
-//! administrators see the clients of other owners.
+//! `CLIENT`, and the clients that are connected to this process with the Redis protocol. `LIST` and `KILL` ask all
+//! nodes. Only administrators see the clients of other owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -15,13 +15,18 @@ use drey_service::{Backend, Call};
 
 use crate::commands::{integer, is};
 use crate::databases::database_of;
+use crate::extension::{ask, question};
 use crate::lookups;
 use crate::notices::{Notice, Recipient};
+use crate::questions::{ClientFilter, Question, Topic};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
 /// The maximum length of the names of a client and its library.
 const NAME_BYTES_MAX: usize = 128;
+
+/// The name of a client without an identity.
+const DEFAULT_USER: &str = "default";
 
 /// The lower bits of an id, which count the clients of a node.
 const NUMBER_BITS: u32 = 40;
@@ -44,6 +49,8 @@ pub(crate) struct Client {
     connected_ms: u64,
     address: SocketAddr,
     owner: Owner,
+    /// The name of its identity.
+    user: String,
 }
 
 /// The registration of a connected client. It ends when this is dropped.
@@ -79,18 +86,39 @@ pub(crate) fn count_commands(count: usize) {
     COMMANDS.fetch_add(count as u64, Relaxed);
 }
 
-/// Lists the clients that the caller may see and that pass a filter, one per line.
-fn list(call: &Call, is_listed: impl Fn(u64, &Client) -> bool) -> Value {
-    let lines = find(call, |id, client| is_listed(id, client).then(|| client.describe(id) + "\n"));
-    Value::Text(lines.concat())
+/// Lists the clients on all nodes that the caller may see, one per line. `ids` narrows the list further.
+async fn list(call: &Call, filter: ClientFilter, ids: Option<BTreeSet<u64>>) -> Result<Value, Refusal> {
+    let lines = ask(call, Question { clients: Some(filter), ..question(call, Topic::Clients) }).await?.names;
+    let with_id = lines.iter().filter_map(|line| {
+        let line = std::str::from_utf8(line).ok()?;
+        Some((line.strip_prefix("id=")?.split_once(' ')?.0.parse().ok()?, line))
+    });
+    let listed: BTreeMap<u64, &str> =
+        with_id.filter(|(id, _)| ids.as_ref().is_none_or(|ids| ids.contains(id))).collect();
+    Ok(Value::Text(listed.into_values().flat_map(|line| [line, "\n"]).collect()))
 }
 
-/// Visits the clients that the caller may see.
-fn find<T>(call: &Call, mut visit: impl FnMut(u64, &Client) -> Option<T>) -> Vec<T> {
-    let (owner, sees_all) = (call.owner(), call.is_administrator());
-    let clients = clients();
-    let seen = clients.iter().filter(|(_, client)| sees_all || client.owner == owner);
-    seen.filter_map(|(id, client)| visit(*id, client)).collect()
+/// Describes this node's clients of an owner, or of all.
+pub(crate) fn lines(owner: Option<u64>, filter: &ClientFilter) -> Vec<Bytes> {
+    find(owner, filter, |id, client| client.describe(id).into())
+}
+
+/// Disconnects them, and returns their number.
+pub(crate) fn kill(owner: Option<u64>, filter: &ClientFilter) -> u32 {
+    find(owner, filter, |id, _| id).into_iter().filter_map(Recipient::of).inspect(Recipient::close).count() as u32
+}
+
+fn find<T>(owner: Option<u64>, filter: &ClientFilter, visit: impl Fn(u64, &Client) -> T) -> Vec<T> {
+    let matches = |id: u64, client: &Client| {
+        owner.is_none_or(|owner| owner == client.owner.number())
+            && filter.skipped_id != Some(id)
+            && filter.address.as_ref().is_none_or(|address| *address == client.address.to_string())
+            && filter.user.as_ref().is_none_or(|user| *user == client.user)
+            && filter.is_subscriber.is_none_or(|wanted| wanted == client.is_subscriber())
+            && client.age_s() >= filter.age_s_min
+    };
+    let ids = filter.id.map_or(0..=u64::MAX, |id| id..=id);
+    clients().range(ids).filter(|(id, client)| matches(**id, client)).map(|(id, client)| visit(*id, client)).collect()
 }
 
 /// Returns the way to a client that the caller may see, if it passes a test.
@@ -123,30 +151,29 @@ fn unblock(call: &Call, id: &Bytes, how: Option<&Bytes>) -> Result<Value, Refusa
     Ok(Value::Integer(blocked.is_some_and(|blocked| blocked.offer(Notice::Unblock { fails })).into()))
 }
 
-/// `CLIENT KILL`, with pairs of filter and value. Returns the number of clients.
-fn kill(call: &Call, own_id: u64, filters: &[[Bytes; 2]]) -> Result<usize, Refusal> {
-    let (mut id, mut address, mut kind, mut age_s_min, mut skips_own) = (None, None, None, 0, true);
-    for [filter, value] in filters {
-        match filter.to_ascii_uppercase().as_slice() {
-            b"ID" => id = Some(integer(value)?.cast_unsigned()),
-            b"ADDR" => address = Some(value),
-            b"TYPE" => kind = Some(parse_type(value)?),
-            b"MAXAGE" => age_s_min = integer(value)?.cast_unsigned(),
-            b"SKIPME" if is(value, "YES") || is(value, "NO") => skips_own = is(value, "YES"),
-            b"USER" | b"LADDR" => {
-                return Err(Refusal::unsupported("this filter", "use ID, or end an identity with `drey token revoke`"));
+/// `CLIENT KILL`, with pairs of filter and value. Returns the number of clients on all nodes.
+async fn kill_all(call: &Call, own_id: u64, conditions: &[[Bytes; 2]]) -> Result<u32, Refusal> {
+    let mut filter = ClientFilter { skipped_id: Some(own_id), ..ClientFilter::default() };
+    let mut can_match = true;
+    for [name, value] in conditions {
+        match name.to_ascii_uppercase().as_slice() {
+            b"ID" => filter.id = Some(integer(value)?.cast_unsigned()),
+            b"ADDR" => filter.address = Some(value.clone()),
+            b"USER" => filter.user = Some(value.clone()),
+            b"TYPE" => {
+                filter.is_subscriber = parse_type(value)?;
+                can_match = filter.is_subscriber.is_some();
             }
+            b"MAXAGE" => filter.age_s_min = integer(value)?.cast_unsigned(),
+            b"SKIPME" if is(value, "YES") || is(value, "NO") => filter.skipped_id = is(value, "YES").then_some(own_id),
+            b"LADDR" => return Err(Refusal::unsupported("this filter", "use ID or ADDR")),
             _ => return Err(Refusal::SYNTAX),
         }
     }
-    let found = find(call, |other, client| {
-        let matches = id.is_none_or(|id| id == other)
-            && address.is_none_or(|address| *address == client.address.to_string())
-            && kind.is_none_or(|kind| kind == Some(client.is_subscriber()))
-            && client.age_s() >= age_s_min;
-        (matches && !(skips_own && other == own_id)).then_some(other)
-    });
-    Ok(found.into_iter().filter_map(Recipient::of).inspect(Recipient::close).count())
+    if !can_match || filter.address.iter().chain(&filter.user).any(|text| text.len() > NAME_BYTES_MAX) {
+        return Ok(0);
+    }
+    Ok(ask(call, Question { clients: Some(filter), ..question(call, Topic::KillClients) }).await?.counts.iter().sum())
 }
 
 fn clients() -> MutexGuard<'static, BTreeMap<u64, Client>> {
@@ -166,6 +193,7 @@ impl Registration {
             address: call.caller().address(),
             connected_ms: runtime::now().mono_ms,
             owner: Owner::ANONYMOUS,
+            user: DEFAULT_USER.to_owned(),
         };
         // Behind a proxy, an id can be sent to another node. It must not name a client there.
         let node = call.backend().node().map_or(0, |node| node.node_id().0.saturating_sub(1));
@@ -175,9 +203,14 @@ impl Registration {
     }
 
     /// Notes who uses the connection.
-    pub(crate) fn set_owner(&mut self, owner: Owner) {
+    pub(crate) fn set_owner(&mut self, call: &Call) {
+        let owner = call.owner();
         if std::mem::replace(&mut self.owner, owner) != owner {
-            self.change(|client| client.owner = owner);
+            let user = call.permissions().ok().and_then(|permissions| permissions.name);
+            self.change(|client| {
+                client.owner = owner;
+                client.user = user.unwrap_or_else(|| DEFAULT_USER.to_owned());
+            });
         }
     }
 
@@ -193,7 +226,7 @@ impl Registration {
     }
 
     /// `CLIENT`.
-    pub(crate) fn run(&self, call: &Call, subcommand: &Bytes, arguments: &[Bytes]) -> Result<Value, Refusal> {
+    pub(crate) async fn run(&self, call: &Call, subcommand: &Bytes, arguments: &[Bytes]) -> Result<Value, Refusal> {
         match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
             (b"ID", []) => Ok(Value::Integer(self.id as i64)),
             (b"GETNAME", []) => Ok(match self.name() {
@@ -215,23 +248,27 @@ impl Registration {
                 Ok(Value::OK)
             }
             (b"INFO", []) => Ok(Value::Text(self.describe() + "\n")),
-            (b"LIST", []) => Ok(list(call, |_, _| true)),
+            (b"LIST", []) => list(call, ClientFilter::default(), None).await,
             (b"LIST", [filter, ids @ ..]) if is(filter, "ID") && !ids.is_empty() => {
-                let ids: BTreeSet<i64> = ids.iter().map(|id| integer(id)).collect::<Result<_, _>>()?;
-                Ok(list(call, |id, _| ids.contains(&(id as i64))))
+                let ids: BTreeSet<u64> =
+                    ids.iter().map(|id| integer(id).map(i64::cast_unsigned)).collect::<Result<_, _>>()?;
+                let id = if ids.len() == 1 { ids.first().copied() } else { None };
+                list(call, ClientFilter { id, ..ClientFilter::default() }, Some(ids)).await
             }
-            (b"LIST", [filter, kind]) if is(filter, "TYPE") => {
-                let kind = parse_type(kind)?;
-                Ok(list(call, |_, client| kind == Some(client.is_subscriber())))
-            }
+            (b"LIST", [filter, kind]) if is(filter, "TYPE") => match parse_type(kind)? {
+                None => Ok(Value::Text(String::new())),
+                is_subscriber => list(call, ClientFilter { is_subscriber, ..ClientFilter::default() }, None).await,
+            },
             (b"KILL", [address]) => {
-                match kill(call, self.id, &[["ADDR".into(), address.clone()], ["SKIPME".into(), "NO".into()]])? {
+                match kill_all(call, self.id, &[["ADDR".into(), address.clone()], ["SKIPME".into(), "NO".into()]])
+                    .await?
+                {
                     0 => Err(Refusal::new("ERR No such client")),
                     _ => Ok(Value::OK),
                 }
             }
             (b"KILL", [_, ..]) if arguments.len().is_multiple_of(2) => {
-                Ok(Value::Integer(kill(call, self.id, arguments.as_chunks().0)? as i64))
+                Ok(Value::Integer(kill_all(call, self.id, arguments.as_chunks().0).await?.into()))
             }
             (b"UNBLOCK", [id] | [id, _]) => unblock(call, id, arguments.get(1)),
             (b"LIST" | b"KILL", _) => Err(Refusal::SYNTAX),
@@ -267,7 +304,7 @@ impl Client {
     }
 
     fn describe(&self, id: u64) -> String {
-        let Client { name, library, library_version, bucket, protocol, .. } = self;
+        let Client { name, library, library_version, bucket, protocol, user, .. } = self;
         let [channels, patterns, shards] = self.subscriptions;
         let flags = if self.is_blocked {
             "b"
@@ -283,7 +320,7 @@ impl Client {
         // Writing to a string does not fail.
         let _ = write!(
             line,
-            " flags={flags} sub={channels} psub={patterns} ssub={shards} user=default lib-name={library} lib-ver={library_version}"
+            " flags={flags} sub={channels} psub={patterns} ssub={shards} user={user} lib-name={library} lib-ver={library_version}"
         );
         line
     }

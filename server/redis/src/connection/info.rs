@@ -146,7 +146,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("replica-read-only", "no"),
     ("requirepass", ""),
     ("save", ""),
-    ("slowlog-log-slower-than", "-1"),
+    ("slowlog-log-slower-than", "10000"),
+    ("slowlog-max-len", "128"),
     ("timeout", "0"),
 ];
 

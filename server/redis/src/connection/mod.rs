@@ -11,11 +11,12 @@
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
 //! - [`tracking`] invalidates the copies that a client keeps of keys;
 //! - [`topology`] tells clients which node to use;
-//! - [`clients`] and [`info`] have the information for Redis tools.
+//! - [`clients`], [`calls`] and [`info`] have the information for Redis tools, and [`sent`] describes commands.
 
 mod batch;
 mod blocking;
-mod clients;
+pub(crate) mod calls;
+pub(crate) mod clients;
 #[cfg(feature = "scripts")]
 mod functions;
 mod info;
@@ -23,6 +24,7 @@ mod keyspace;
 mod moves;
 mod output;
 mod request;
+mod sent;
 mod session;
 mod subscriptions;
 mod task;
@@ -245,6 +247,7 @@ async fn run(
     while !rest.is_empty() {
         connection.wait_for_room().await;
         let timeout_ms = task::timeout_ms(call);
+        let began = call.begin_request();
         let call = call.new_part(timeout_ms);
         if let Err(error) = call.client().check_admitted() {
             connection.reply(&call, session.protocol, [&Value::Error(error.into())]);
@@ -260,7 +263,9 @@ async fn run(
             connection.pending_bytes.set(pending.bytes);
             Box::pin(session.block(&call, rest[0], connection)).await;
         }
-        rest = &rest[count.max(1)..];
+        let (done, later) = rest.split_at(count.max(1));
+        call.end_request(began, &session.sent(done), connection.has_failed.take());
+        rest = later;
         if session.has_ended {
             return false;
         }

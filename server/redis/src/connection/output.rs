@@ -43,6 +43,8 @@ pub(crate) struct Connection {
     queue_bytes_max: usize,
     /// Whether somebody waits until everything was sent.
     awaits_sent: Cell<bool>,
+    /// Whether a reply was an error, since somebody last took this.
+    pub has_failed: Cell<bool>,
     /// Whether the client wants no replies now.
     pub is_muted: Cell<bool>,
     /// Whether it came to the port that a Sentinel names.
@@ -60,6 +62,7 @@ impl Connection {
             queue_bytes: Cell::new(0),
             queue_bytes_max,
             awaits_sent: Cell::new(false),
+            has_failed: Cell::new(false),
             is_muted: Cell::new(false),
             is_for_sentinel_clients: Cell::new(false),
         }
@@ -150,11 +153,15 @@ impl Connection {
         // A buffer that grew by itself could take twice the memory.
         collected.reserve(values.clone().map(|value| value.size(2 * Value::FRAME_BYTES)).sum());
         for value in values {
+            let start = collected.len();
             match value {
                 Value::Error(refusal) if self.is_for_sentinel_clients.get() && failover::is_wanted() => {
                     Value::Error(refusal.for_sentinel_clients()).encode(protocol, &mut collected);
                 }
                 value => value.encode(protocol, &mut collected),
+            }
+            if collected.get(start) == Some(&b'-') {
+                self.has_failed.set(true);
             }
         }
         let is_large = collected.len() > COLLECTED_BYTES_MAX;

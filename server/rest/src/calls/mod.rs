@@ -11,6 +11,7 @@ pub(crate) mod live;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod overview;
+pub(crate) mod probes;
 pub(crate) mod ranges;
 pub(crate) mod simple;
 pub(crate) mod snapshots;

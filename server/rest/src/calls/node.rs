@@ -1,10 +1,7 @@
-//! The calls that a node answers without its shards: probes, descriptions, and the page for
-//! browsers.
+//! The calls that a node answers without its shards: descriptions, and the page for browsers.
 
 use bytes::Bytes;
-use drey_core::Error;
-use drey_io::Readiness;
-use drey_service::{Backend, Call};
+use drey_service::Call;
 use http::request::Parts;
 use http::{HeaderValue, Response, header};
 use schemars::{JsonSchema, SchemaGenerator};
@@ -19,12 +16,6 @@ use crate::routes::calls;
 use crate::{dashboard, openapi};
 
 calls! {
-    /// Returns whether this node can serve buckets.
-    Health: GET "/health" => health;
-    /// Returns whether this node can serve buckets, for load balancers.
-    Ready: GET "/readyz" => ready;
-    /// Returns whether the process responds, for tools that restart it.
-    Live: GET "/livez" => live;
     /// Returns the name and the documentation of the program. Browsers get the dashboard.
     Root: GET "/" => root;
     /// Returns this description.
@@ -32,52 +23,13 @@ calls! {
 }
 
 impl Route {
-    /// Returns whether the call needs no credentials. These calls are for probes, and for people
-    /// who are not logged in yet.
+    /// Returns whether the call needs no credentials. It is for people who are not logged in yet.
     pub(crate) fn is_for_everybody(self, request: &Parts) -> bool {
         match self {
-            Route::Health | Route::Ready | Route::Live => true,
             Route::Root => request.headers.get_all(header::ACCEPT).iter().any(|types| wants_html(types.as_bytes())),
             Route::OpenApi => false,
         }
     }
-}
-
-/// The reply of a node that works.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(crate) struct Probe {
-    /// Always `ok`. Otherwise, the reply is an error.
-    status: &'static str,
-}
-
-/// The reply of a node that can serve buckets.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(crate) struct Health {
-    /// Always `true`, for the clients of etcd.
-    health: &'static str,
-    #[serde(flatten)]
-    probe: Probe,
-}
-
-pub(crate) async fn health(call: &Call, input: Input<()>) -> Result<Json<Health>, Refusal> {
-    ready(call, input).await.map(|Json(probe)| Json(Health { health: "true", probe }))
-}
-
-pub(crate) async fn live(_: &Call, _: Input<()>) -> Result<Json<Probe>, Refusal> {
-    Ok(Json(Probe { status: "ok" }))
-}
-
-pub(crate) async fn ready(call: &Call, input: Input<()>) -> Result<Json<Probe>, Refusal> {
-    let ready = call.backend().readiness();
-    if ready.cluster && ready.buckets {
-        return live(call, input).await;
-    }
-    let why = match ready {
-        Readiness { is_catching_up: true, .. } => "this node is still copying what was written while it was away",
-        Readiness { cluster: true, .. } => "some buckets have no majority of members that this node can reach",
-        _ => "the cluster has no majority of members that this node can reach",
-    };
-    Err(Error::NotReady(why.to_owned()).into())
 }
 
 /// A description of the program.

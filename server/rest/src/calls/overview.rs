@@ -11,7 +11,9 @@ use drey_core::Error;
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
 use drey_service::Call;
+use drey_service::internal::findings_of_cluster;
 use drey_service::json::backup::BackupView;
+use drey_service::json::findings::FindingView;
 use drey_service::json::live::{ActivityView, EventView, events};
 use drey_service::json::status::{ClusterView, NodeView, cluster_view, node_view};
 use drey_service::{live, status};
@@ -56,6 +58,8 @@ pub(crate) struct OverviewView<'a> {
     /// Missing if the cluster does not back itself up.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupView<'a>>,
+    /// What those nodes find wrong, the most likely causes first.
+    findings: Vec<FindingView<'a>>,
     /// The nodes that answered.
     nodes: Vec<NodeOverview<'a>>,
 }
@@ -102,7 +106,12 @@ pub(crate) async fn overview(
         log: one.log.iter().flat_map(events).filter(|event| event.is_since(since_ms)).collect(),
     });
     let backup = status.backup.as_ref().map(BackupView::from);
-    Ok(Rendered(json(&OverviewView { cluster: cluster_view(&status), backup, nodes: nodes.collect() }), PhantomData))
+    let findings = findings_of_cluster(reports.iter().map(|one| &one.status));
+    let findings = findings.iter().map(FindingView::from).collect();
+    Ok(Rendered(
+        json(&OverviewView { cluster: cluster_view(&status), backup, findings, nodes: nodes.collect() }),
+        PhantomData,
+    ))
 }
 
 /// Requests the data of a member. Returns `None` if the member does not answer in time.

@@ -9,6 +9,7 @@ import { repeat } from "./parts/repeat.js";
 import { onNavigation } from "./parts/unsaved.js";
 import * as administration from "./administration/view.js";
 import * as data from "./data/view.js";
+import * as load from "./load/view.js";
 import { askForCertificate, askForToken } from "./login.js";
 import * as overview from "./overview/view.js";
 
@@ -16,6 +17,7 @@ const VIEWS = {
   overview: { title: "Overview", open: overview.open },
   data: { title: "Data", open: data.open },
   administration: { title: "Administration", open: administration.open },
+  calls: { title: "Calls", open: load.open },
 };
 
 const RETRY_MS = 1_000;

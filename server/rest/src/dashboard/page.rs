@@ -16,6 +16,7 @@ const STYLE: &str = concat!(
     include_str!("style/page.css"),
     include_str!("style/parts.css"),
     include_str!("style/overview.css"),
+    include_str!("style/load.css"),
     include_str!("style/data.css"),
     include_str!("style/versions.css"),
 );
@@ -41,6 +42,7 @@ const MODULES: &[(&str, &str)] = files! {
     "parts/changes.js"
     "overview/chart.js"
     "overview/events.js"
+    "overview/findings.js"
     "overview/history.js"
     "overview/summary.js"
     "overview/nodes.js"
@@ -60,6 +62,7 @@ const MODULES: &[(&str, &str)] = files! {
     "data/bucket.js"
     "data/buckets.js"
     "data/view.js"
+    "load/view.js"
     "administration/members.js"
     "administration/snapshots.js"
     "administration/tokens.js"
@@ -106,7 +109,7 @@ mod tests {
     #[test]
     fn the_script_has_all_modules_in_the_order_of_their_imports() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/dashboard");
-        let folders = ["", "parts", "overview", "data", "administration"].map(|folder| root.join(folder));
+        let folders = ["", "parts", "overview", "data", "load", "administration"].map(|folder| root.join(folder));
         let files: BTreeSet<String> = folders
             .iter()
             .flat_map(|folder| std::fs::read_dir(folder).unwrap())

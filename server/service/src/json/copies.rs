@@ -5,10 +5,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::backup::BackupView;
+use super::findings::FindingView;
 use crate::text::duration;
 use crate::text::numbers::format_bytes;
 
-/// The status of a node or of a cluster, with the copies that are under way, and the backup.
+/// The status of a node or of a cluster, with the copies that are under way, the backup, and the findings.
 #[derive(JsonSchema, Serialize)]
 #[schemars(inline)]
 #[non_exhaustive]
@@ -19,6 +20,7 @@ pub struct WithCopies<'a, T> {
     /// Missing if the cluster does not back itself up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupView<'a>>,
+    pub findings: Vec<FindingView<'a>>,
 }
 
 /// A copy of a group for a member that is new or far behind.
@@ -53,7 +55,8 @@ impl<'a, T> WithCopies<'a, T> {
             elapsed_ms: copy.elapsed_ms,
         };
         let backup = status.backup.as_ref().map(BackupView::from);
-        WithCopies { view, copies: status.copies.iter().map(copy).collect(), backup }
+        let findings = status.findings.iter().map(FindingView::from).collect();
+        WithCopies { view, copies: status.copies.iter().map(copy).collect(), backup, findings }
     }
 }
 

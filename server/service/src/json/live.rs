@@ -6,6 +6,8 @@ use drey_client::proto::{self, ActivityResponse, LogField, TailItem, TailRespons
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 
+use super::calls::CallDetails;
+
 /// The activity of a node in the last minutes.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Activity")]
@@ -140,6 +142,31 @@ impl EventView<'_> {
 pub fn events(news: &TailResponse) -> impl Iterator<Item = EventView<'_>> {
     let dropped = (news.dropped > 0).then_some(EventView::Dropped { count: news.dropped });
     news.items.iter().filter_map(event).chain(dropped)
+}
+
+/// An event with the fields that [`EventView`] cannot get, because programs may match it.
+#[doc(hidden)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "DetailedEvent")]
+pub struct DetailedEvent<'a> {
+    #[serde(flatten)]
+    pub event: EventView<'a>,
+    #[serde(flatten)]
+    details: Option<CallDetails<'a>>,
+    #[serde(skip)]
+    pub call: Option<&'a proto::ServedCall>,
+}
+
+/// Like [`events`], with the details of calls.
+#[doc(hidden)]
+pub fn detailed_events(news: &TailResponse) -> impl Iterator<Item = DetailedEvent<'_>> {
+    let known = news.items.iter().filter_map(|item| item.item.as_ref());
+    let calls = known.map(|item| if let Item::Call(call) = item { Some(call) } else { None });
+    events(news).zip(calls.chain([None])).map(|(event, call)| DetailedEvent {
+        event,
+        details: call.map(CallDetails::from),
+        call,
+    })
 }
 
 /// Converts an event. Returns none if this version does not know its kind.

@@ -10,8 +10,12 @@
 #[doc(hidden)]
 pub mod backup;
 pub mod batches;
+#[doc(hidden)]
+pub mod calls;
 pub mod collections;
 pub mod copies;
+#[doc(hidden)]
+pub mod findings;
 pub mod former_names;
 pub mod history;
 pub mod live;

@@ -2,6 +2,7 @@
 
 pub mod counts;
 pub mod kv;
+pub mod largest;
 pub mod scan;
 pub mod search;
 pub mod watch;

@@ -1,6 +1,5 @@
 //! The calls on [keyspaces](drey_core::operation::keyspace), which etcd's clients use.
 
-mod growth;
 mod leases;
 mod pages;
 mod watch;
@@ -103,7 +102,6 @@ impl Keyspace<'_> {
         for reply_bytes_max in sizes.into_iter().filter(|bytes| *bytes >= results * RESULT_BYTES) {
             let write = || KeyspaceWrite::Transaction { transaction: transaction.clone(), reply_bytes_max };
             if let (header, Outcome::Branch(branch)) = self.write(write).await? {
-                self.check_growth(header.version);
                 return Ok((header, branch));
             }
         }
@@ -122,7 +120,6 @@ impl Keyspace<'_> {
         let (header, Outcome::Branch(branch)) = self.ask(self.write_operation(write)?, false).await? else {
             return Err(wrong_outcome());
         };
-        self.check_growth(header.version);
         Ok((header, branch))
     }
 

@@ -1,134 +1,161 @@
-//! The calls that a node serves, for its watchers: the operation, the bucket, the first key, the
-//! duration and the outcome. Values are never shown.
+//! Passes each ended call to those who want it, and puts it into words for them. Values are never shown.
 
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drey_core::Error;
-use drey_core::internal::{Operation, ReadOp, Write};
+use drey_client::proto::ServedCall;
 use drey_core::name::BucketName;
-use drey_core::operation::BatchOp;
+use drey_core::placement::{group_of, shard_of};
 use drey_core::printable::printable;
-use drey_io::metrics::{Protocol, label_of};
 use drey_io::runtime;
 
-use super::{CALLS_ARE_WATCHED, for_each_watcher};
+use super::{CALLS_ARE_WATCHED, Subject, busiest, for_each_watcher, monitor, slowest};
+use crate::{Backend, Call};
 
 /// The most characters of a key that are shown.
 const KEY_CHARS_MAX: usize = 200;
 
-/// A call that has ended.
-#[derive(Clone, Debug)]
-pub(crate) struct ServedCall {
-    /// When it ended, in milliseconds since 1970.
-    pub(crate) at_ms: u64,
-    pub(crate) operation: &'static str,
-    pub(crate) protocol: &'static str,
-    pub(crate) bucket: String,
-    /// The first key, printable.
-    pub(crate) key: String,
-    pub(crate) client: SocketAddr,
-    pub(crate) took: Duration,
-    /// `ok`, or the code of the error.
-    pub(crate) code: &'static str,
+/// The commands of a request, as its protocol knows them. Each default leaves the answer to the request's first
+/// operation. `place` is below [`Commands::count`].
+pub trait Commands {
+    /// Returns the number of commands that ran together.
+    fn count(&self) -> usize {
+        1
+    }
+
+    /// Returns their bucket.
+    fn bucket(&self) -> Option<&BucketName> {
+        None
+    }
+
+    /// Returns the first key of a command, which is empty if it has none.
+    fn key(&self, _place: usize) -> Option<&[u8]> {
+        None
+    }
+
+    /// Returns the name of a command, and its arguments without values and secrets.
+    fn words(&self, _place: usize) -> Option<(&'static str, Vec<String>)> {
+        None
+    }
+
+    /// Returns the name that the client has given itself.
+    fn client_name(&self) -> String {
+        String::new()
+    }
+
+    /// Returns whether they wait for something to happen, so that their duration says nothing about the node.
+    fn wait(&self) -> bool {
+        false
+    }
 }
 
-/// The subject of a call that has not ended yet. Creating it copies no key.
-#[derive(Debug)]
-pub(crate) struct NotedCall {
-    operation: &'static str,
-    protocol: Protocol,
-    bucket: Option<BucketName>,
-    key: Bytes,
-    client: SocketAddr,
+/// A request that has ended.
+pub(super) struct Ended<'a> {
+    pub(super) commands: &'a dyn Commands,
+    pub(super) subject: Option<&'a Subject>,
+    pub(super) took: Duration,
+    pub(super) waited: Duration,
+    pub(super) in_cluster: Duration,
+    pub(super) code: &'static str,
 }
 
-impl NotedCall {
-    /// Returns the subject of a call, or none if no watcher wants calls.
-    pub(crate) fn of(operation: &Operation, protocol: Protocol, client: SocketAddr) -> Option<Box<NotedCall>> {
-        if !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
-            return None;
+impl Ended<'_> {
+    fn bucket(&self) -> Option<&BucketName> {
+        self.commands.bucket().or_else(|| self.subject?.bucket.as_ref())
+    }
+
+    fn bucket_name(&self) -> &str {
+        self.bucket().map_or("", BucketName::as_str)
+    }
+
+    fn key(&self, place: usize) -> &[u8] {
+        self.commands.key(place).or_else(|| self.subject?.key.as_deref()).unwrap_or_default()
+    }
+
+    fn waits(&self) -> bool {
+        self.commands.wait() || self.subject.is_some_and(|subject| subject.waits)
+    }
+}
+
+impl<B: Backend> Call<B> {
+    pub(super) fn record(&self, ended: &Ended<'_>) {
+        let count = ended.commands.count();
+        if let Some(drawn) = busiest::draw(count) {
+            let client = busiest::ClientKey {
+                host: self.caller().address().ip(),
+                name: ended.commands.client_name(),
+                identity: self.identity_name(),
+                protocol: self.protocol.name(),
+                bucket: ended.bucket_name().to_owned(),
+            };
+            busiest::count(client, printable_key(ended.key(drawn.place)), drawn.calls);
         }
-        let (bucket, key) = subject(operation);
-        let key = key.cloned().unwrap_or_default();
-        Some(Box::new(NotedCall { operation: label_of(operation), protocol, bucket: bucket.cloned(), key, client }))
+        if ended.took >= slowest::SLOW_CALL && !ended.waits() {
+            slowest::offer(ended.took, || ServedCall { sync_us: self.sync_us(ended), ..self.describe(ended, 0) });
+        }
+        if monitor::is_wanted() {
+            monitor::add((0..count).map(|place| self.describe(ended, place)));
+        }
+        if CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
+            let at_ms = runtime::now().wall_ms;
+            for_each_watcher(|watcher| {
+                if watcher.filter.wants_call(ended.bucket_name(), ended.took) {
+                    (0..count).for_each(|place| watcher.news().push_call(at_ms, || self.describe(ended, place)));
+                }
+            });
+        }
     }
 
-    /// Sends the ended call to the watchers.
-    pub(crate) fn ended(&self, took: Duration, error: Option<&Error>) {
-        let bucket = self.bucket.as_ref().map_or("", BucketName::as_str);
-        for_each_watcher(|watcher| {
-            if watcher.filter.wants_call(bucket, took) {
-                watcher.news().push_call(|| ServedCall {
-                    at_ms: runtime::now().wall_ms,
-                    operation: self.operation,
-                    protocol: self.protocol.name(),
-                    bucket: bucket.to_owned(),
-                    key: printable_key(&self.key),
-                    client: self.client,
-                    took,
-                    code: error.map_or("ok", Error::code),
-                });
-            }
-        });
+    fn describe(&self, ended: &Ended<'_>, place: usize) -> ServedCall {
+        let operation = ended.subject.map_or("other", |subject| subject.operation);
+        let (command, arguments) = ended.commands.words(place).unwrap_or((operation, Vec::new()));
+        // The operations of one request can overlap.
+        let waited = ended.waited.min(ended.took);
+        ServedCall {
+            operation: operation.to_owned(),
+            protocol: self.protocol.name().to_owned(),
+            bucket: ended.bucket_name().to_owned(),
+            key: printable_key(ended.key(place)),
+            client: self.caller().address().to_string(),
+            duration_us: ended.took.as_micros() as u64,
+            code: ended.code.to_owned(),
+            command: command.to_owned(),
+            arguments,
+            client_name: ended.commands.client_name(),
+            identity: self.identity_name(),
+            waited_us: waited.as_micros() as u64,
+            cluster_us: ended.in_cluster.min(ended.took - waited).as_micros() as u64,
+            sync_us: 0,
+            together: (ended.commands.count() - 1) as u32,
+        }
+    }
+
+    /// Returns the name of the caller's identity. It is empty if the caller has none.
+    fn identity_name(&self) -> String {
+        self.caller().identity(&self.backend().access()).map(|identity| identity.name.clone()).unwrap_or_default()
+    }
+
+    /// Returns how long the last sync of the log took that has the bucket of a write.
+    fn sync_us(&self, ended: &Ended<'_>) -> u64 {
+        let (Ok(node), Some(bucket)) = (self.backend().node(), ended.bucket()) else { return 0 };
+        if !ended.subject.is_some_and(|subject| subject.is_write) {
+            return 0;
+        }
+        let shards = drey_io::internal::log_progress(node);
+        let shard = shard_of(group_of(bucket, node.groups()), shards.len() as u32);
+        shards.get(shard.0 as usize).map_or(0, |shard| shard.last.min(ended.in_cluster).as_micros() as u64)
     }
 }
 
-fn printable_key(key: &[u8]) -> String {
-    match std::str::from_utf8(key) {
+/// Returns the beginning of a key or an argument, with escapes for what is not printable.
+pub fn printable_key(key: &[u8]) -> String {
+    // No character has more bytes, so this has all that are shown, and one more.
+    let start = &key[..key.len().min(4 * (KEY_CHARS_MAX + 2))];
+    match std::str::from_utf8(start) {
         Ok(text) => printable(text, KEY_CHARS_MAX),
-        Err(_) => printable(&key.escape_ascii().to_string(), KEY_CHARS_MAX),
-    }
-}
-
-/// Returns the bucket of an operation, and its first key.
-fn subject(operation: &Operation) -> (Option<&BucketName>, Option<&Bytes>) {
-    match operation {
-        Operation::Write(command) => {
-            let key = match &command.write {
-                Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => Some(key.as_bytes()),
-                Write::DeleteRange { range, .. } => range.start.as_ref(),
-                Write::Batch { ops } => first_key(ops),
-                Write::Txn { compare, success, failure } => {
-                    let compared = compare.first().map(|(key, _)| key.as_bytes());
-                    compared.or_else(|| first_key(success)).or_else(|| first_key(failure))
-                }
-                Write::System(_) | Write::SetBackup { .. } => return (None, None),
-                _ => None,
-            };
-            (Some(&command.bucket), key)
+        Err(cut) if cut.error_len().is_none() && start.len() < key.len() => {
+            printable(&String::from_utf8_lossy(start), KEY_CHARS_MAX)
         }
-        Operation::Read(_, _, read) => {
-            let key = match read {
-                ReadOp::Get { key, .. } | ReadOp::GetUpTo { key, .. } | ReadOp::KeyHistory { key, .. } => {
-                    Some(key.as_bytes())
-                }
-                ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
-                    keys.first().map(|key| key.as_bytes())
-                }
-                ReadOp::Scan { range, .. } | ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => {
-                    range.start.as_ref()
-                }
-                ReadOp::Changes(read) => read.range.start.as_ref(),
-                _ => None,
-            };
-            (read.bucket(), key)
-        }
-        Operation::Transfer(..) | Operation::Status | Operation::PauseWrites(_) => (None, None),
-    }
-}
-
-fn first_key(ops: &[BatchOp]) -> Option<&Bytes> {
-    match ops.first()? {
-        BatchOp::Put { key, .. }
-        | BatchOp::Delete { key }
-        | BatchOp::Get { key }
-        | BatchOp::Increment { key, .. }
-        | BatchOp::Append { key, .. }
-        | BatchOp::Replace { key, .. }
-        | BatchOp::Expire { key, .. } => Some(key.as_bytes()),
-        BatchOp::DeleteRange { range, .. } => range.start.as_ref(),
+        Err(_) => printable(&start.escape_ascii().to_string(), KEY_CHARS_MAX),
     }
 }

@@ -1,30 +1,41 @@
 //! Live events of this node for its watchers: the lines of its log, and the calls that it serves.
 //!
 //! The log and the calls never wait for a watcher. Each watcher has a queue, which it empties a few
-//! times a second. Events that do not fit are dropped and counted. If no watcher wants calls, a
-//! call costs only the check of one flag.
+//! times a second. Events that do not fit are dropped and counted. A call is put into words only if
+//! it is watched, slow, or in the sample.
 //!
 //! - [`log_lines`] keeps the latest lines of the log;
 //! - [`tail`] streams the events to a client, and [`mod@activity`] returns recent rates;
-//! - [`calls`] records what a call is about until it ends.
+//! - [`subject`] says what an operation is about, and [`trace`] joins the operations of a request;
+//! - [`calls`] passes each ended call to the watchers, to [`monitor`], [`slowest`] and [`busiest`];
+//! - [`records`] returns what those have kept.
 
 mod activity;
+mod busiest;
 mod calls;
 mod log_lines;
+mod monitor;
+#[doc(hidden)]
+pub mod records;
+mod slowest;
+mod subject;
 mod tail;
+mod trace;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use drey_client::proto::ServedCall;
 use drey_core::Error;
 use tracing::Level;
 
 pub use activity::activity;
-pub(crate) use calls::{NotedCall, ServedCall};
 pub(crate) use log_lines::{LineLayer, LogLine, RECENT_LINES_MAX};
+pub(crate) use subject::Subject;
 pub use tail::{Tail, follow};
+pub(crate) use trace::Trace;
 
 /// The most watchers of a node.
 const WATCHERS_MAX: usize = 64;
@@ -45,7 +56,8 @@ static CALLS_ARE_WATCHED: AtomicBool = AtomicBool::new(false);
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
     Log(Arc<LogLine>),
-    Call(Box<ServedCall>),
+    /// A call, and when it ended.
+    Call(u64, Box<ServedCall>),
 }
 
 /// The events that a watcher wants.
@@ -105,10 +117,10 @@ impl News {
         }
     }
 
-    fn push_call(&mut self, call: impl FnOnce() -> ServedCall) {
+    fn push_call(&mut self, at_ms: u64, call: impl FnOnce() -> ServedCall) {
         if self.calls < CALLS_WAITING_MAX {
             self.calls += 1;
-            self.items.push_back(Item::Call(Box::new(call())));
+            self.items.push_back(Item::Call(at_ms, Box::new(call())));
         } else {
             self.dropped += 1;
         }
@@ -172,17 +184,7 @@ mod tests {
     #[test]
     fn dropped_calls_are_counted_and_do_not_displace_log_lines() {
         let mut news = News::default();
-        let call = ServedCall {
-            at_ms: 0,
-            operation: "get",
-            protocol: "grpc",
-            bucket: String::new(),
-            key: String::new(),
-            client: "127.0.0.1:1".parse().unwrap(),
-            took: Duration::ZERO,
-            code: "ok",
-        };
-        (0..CALLS_WAITING_MAX + 3).for_each(|_| news.push_call(|| call.clone()));
+        (0..CALLS_WAITING_MAX + 3).for_each(|_| news.push_call(0, ServedCall::default));
         news.push_line(&Arc::new(LogLine::new(0, Level::INFO, "drey")));
         assert_eq!((news.items.len(), news.dropped), (CALLS_WAITING_MAX + 1, 3));
         assert!(matches!(news.items.back(), Some(Item::Log(_))));

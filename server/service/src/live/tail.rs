@@ -11,7 +11,7 @@ use drey_io::{OtherMember, runtime};
 use futures_lite::{Stream, future, stream};
 use tracing::Level;
 
-use super::{Filter, Item, LogLine, News, ServedCall, Watch};
+use super::{Filter, Item, LogLine, News, Watch};
 use crate::{Backend, Call, TIMEOUT_DEFAULT_MS};
 
 /// How often the events for a watcher are sent. This is fast enough for people, and saves messages.
@@ -98,7 +98,7 @@ fn message(News { items, dropped, .. }: News) -> TailResponse {
 fn item(item: Item) -> TailItem {
     let (at_ms, item) = match item {
         Item::Log(line) => (line.at_ms, ProtoItem::Log(log_line(&line))),
-        Item::Call(call) => (call.at_ms, ProtoItem::Call(served_call(*call))),
+        Item::Call(at_ms, call) => (at_ms, ProtoItem::Call(*call)),
     };
     TailItem { at_ms, item: Some(item) }
 }
@@ -110,17 +110,5 @@ fn log_line(line: &LogLine) -> proto::LogLine {
         target: line.target.to_owned(),
         message: line.message.clone(),
         fields: line.fields.iter().map(field).collect(),
-    }
-}
-
-fn served_call(call: ServedCall) -> proto::ServedCall {
-    proto::ServedCall {
-        operation: call.operation.to_owned(),
-        protocol: call.protocol.to_owned(),
-        bucket: call.bucket,
-        key: call.key,
-        client: call.client.to_string(),
-        duration_us: call.took.as_micros() as u64,
-        code: call.code.to_owned(),
     }
 }

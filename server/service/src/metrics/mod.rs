@@ -2,16 +2,21 @@
 //! executors.
 //!
 //! The names follow the conventions of Prometheus. The unit in a name is always seconds or bytes.
-//! `process_*` are the standard metrics of Prometheus' client libraries.
+//! `process_*` are the standard metrics of Prometheus' client libraries, and [`etcd`] has those of etcd.
 
+mod etcd;
+pub(crate) mod rpc_counts;
 mod sample;
 mod text;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use drey_client::proto::Finding;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
+use drey_io::internal::PeerTraffic;
 use drey_io::metrics::Measured;
 use drey_io::store::StoreReads;
 use drey_io::{NodeStatus, Readiness};
@@ -19,7 +24,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::{Backend, Call, history, status};
+use crate::{Backend, Call, findings, history, status};
 use text::Writer;
 
 pub use sample::sample;
@@ -45,6 +50,9 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         histories,
         measured: backend.measured(),
         backup: backend.node().ok().and_then(drey_backup::Status::of),
+        findings: findings::current(),
+        peer_traffic: backend.node().map(drey_io::internal::peer_traffic).unwrap_or_default(),
+        rpcs: rpc_counts::totals(),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
 }
@@ -59,6 +67,9 @@ struct Snapshot {
     histories: Vec<(BucketName, u64)>,
     measured: Measured,
     backup: Option<drey_backup::Status>,
+    findings: Vec<Finding>,
+    peer_traffic: PeerTraffic,
+    rpcs: BTreeMap<&'static str, rpc_counts::Totals>,
 }
 
 impl Collector for Snapshot {
@@ -73,6 +84,8 @@ impl Collector for Snapshot {
         self.data(&mut out)?;
         self.transfers(&mut out)?;
         self.backup(&mut out)?;
+        self.findings(&mut out)?;
+        self.as_etcd(&mut out)?;
         self.process(&mut out)
     }
 }
@@ -238,6 +251,12 @@ impl Snapshot {
             None,
             problem,
         )
+    }
+
+    fn findings(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let count = |kind: &str| self.findings.iter().filter(|finding| finding.kind == kind).count() as u64;
+        let kinds = findings::FINDING_KINDS.map(|kind| (label("kind", kind), count(kind)));
+        out.gauges("drey_findings", "What this node finds wrong. `drey cluster` has the details.", None, kinds)
     }
 
     /// The names and texts are those of Prometheus' own clients.

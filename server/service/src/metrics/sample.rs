@@ -8,6 +8,7 @@ use drey_io::metrics::{Durations, Measured, RequestCount};
 use drey_io::{NodeStatus, Readiness};
 use prometheus_client::registry::Registry;
 
+use super::rpc_counts::Totals;
 use super::{Format, Snapshot};
 
 /// Returns all metrics as text.
@@ -20,6 +21,9 @@ pub fn sample() -> String {
         histories: vec![(bucket().name, 0)],
         measured: measured(),
         backup: Some(backup()),
+        findings: Vec::new(),
+        peer_traffic: drey_io::internal::PeerTraffic::default(),
+        rpcs: [("KV/Range", Totals { handled: [(0, 0)].into(), ..Totals::default() })].into(),
     };
     registry.register_collector(Box::new(snapshot));
     Format::Plain.write(&registry).unwrap_or_default()

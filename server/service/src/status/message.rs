@@ -1,32 +1,59 @@
 //! The status of this node or of another member, as the message that all protocols start from.
 
+use std::time::Duration;
+
 use drey_client::proto::{self, StatusRequest, StatusResponse};
 use drey_core::internal::CopyStatus;
 use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::Member;
 use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
-use drey_io::{NodeStatus, Role};
+use drey_io::calls::buckets::join_all;
+use drey_io::{NodeStatus, Role, runtime};
+use futures_lite::future;
 
-use crate::{Backend, Call};
+use crate::{Backend, Call, findings};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the status of the member that the request names, or of this node.
 pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResponse, Error> {
-    match call.other_member(&request.member)? {
-        Some(other) => other.ask(|client| async move { client.status().await }).await,
-        None => {
-            let status = response(super::status(call).await?);
-            // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
-            Ok(match call.backend().node() {
-                Ok(node) => {
-                    let unique_id = Some(node.cluster_id().unwrap_or_default());
-                    let copies = node.copies().iter().map(|status| copy(status, node.node_id())).collect();
-                    let backup = drey_backup::Status::of(node).map(backup);
-                    StatusResponse { cluster: node.founding_id(), unique_id, copies, backup, ..status }
-                }
-                Err(_) => status,
-            })
-        }
+    let mut status = match call.other_member(&request.member)? {
+        Some(other) => other.ask(|client| async move { client.status().await }).await?,
+        None => of_this_node(call).await?,
+    };
+    let rules = call.backend().access();
+    if !rules.is_open() {
+        status.findings.retain(|finding| finding.bucket.is_empty() || call.caller().may_see(&rules, &finding.bucket));
     }
+    Ok(status)
+}
+
+/// Returns the statuses of the other members that `own` can reach, without those that do not answer at once.
+#[doc(hidden)]
+pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse> {
+    let ask = async |member: &proto::Member| {
+        let late = async {
+            runtime::sleep(ANSWER_TIMEOUT).await;
+            Err(Error::DeadlineExceeded)
+        };
+        future::or(of_member(call, StatusRequest { member: member.name.clone() }), late).await
+    };
+    let others = own.members.iter().filter(|member| member.reachable && member.id != own.node);
+    join_all(others.map(|member| Box::pin(ask(member)))).await.into_iter().flatten().collect()
+}
+
+async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
+    let status = response(super::status(call).await?);
+    let Ok(node) = call.backend().node() else { return Ok(status) };
+    Ok(StatusResponse {
+        // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
+        cluster: node.founding_id(),
+        unique_id: Some(node.cluster_id().unwrap_or_default()),
+        copies: node.copies().iter().map(|status| copy(status, node.node_id())).collect(),
+        backup: drey_backup::Status::of(node).map(backup),
+        findings: findings::current(),
+        ..status
+    })
 }
 
 fn response(node: NodeStatus) -> StatusResponse {
@@ -49,6 +76,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         unique_id: None,
         copies: Vec::new(),
         backup: None,
+        findings: Vec::new(),
         name: node.name,
         engine: node.engine,
         runtime: node.runtime,

@@ -2,12 +2,14 @@
 //! limits of its clients and of its log.
 
 mod message;
+#[doc(hidden)]
+pub mod probes;
 
 use drey_core::Error;
 use drey_io::NodeStatus;
 
 use crate::{Backend, Call, logging};
-pub use message::of_member;
+pub use message::{of_member, of_others};
 
 /// Returns the node's view of itself and its cluster. Never waits for another node.
 pub async fn status<B: Backend>(call: &Call<B>) -> Result<NodeStatus, Error> {

@@ -322,6 +322,11 @@ fn buckets() -> Vec<Input> {
         call("Buckets/Describe", "a large bucket", |target| DescribeBucketRequest { name: target.bucket.clone() }),
         call("Buckets/Protect", "an endless name", |_| ProtectRequest { bucket: endless(), lift: false })
             .refused("name"),
+        call("Buckets/LargestKeys", "a large bucket", |target| LargestKeysRequest {
+            bucket: target.bucket.clone(),
+            start: Bytes::new(),
+            limit: u32::MAX,
+        }),
         call("Buckets/SetHistory", "an endless time", |target| SetHistoryRequest {
             bucket: target.bucket.clone(),
             keep_ms: Some(u64::MAX),
@@ -354,6 +359,11 @@ fn cluster() -> Vec<Input> {
         call("Cluster/Status", "an endless member", |_| StatusRequest { member: endless() }).refused("member"),
         call("Cluster/Activity", "an endless member", |_| ActivityRequest { member: endless(), since_ms: 0 })
             .refused("member"),
+        call("Cluster/Calls", "endless buckets", |_| CallsRequest {
+            buckets: vec!["b".to_owned(); 100_000],
+            ..CallsRequest::default()
+        })
+        .refused("buckets"),
         call("Cluster/Tail", "all recent events", |_| TailRequest {
             logs: true,
             calls: true,

@@ -274,6 +274,8 @@ const OTHERS: &[(&str, &str)] = &[
     ("SENTINEL MASTER x^2000000", ""),
     ("MODULE LIST", ""),
     ("ROLE", ""),
+    ("SLOWLOG GET -1", ""),
+    ("MONITOR", ""),
     ("WAIT 9000000000 0", ""),
     ("WAITAOF 1 9000000000 0", ""),
     ("LASTSAVE", ""),

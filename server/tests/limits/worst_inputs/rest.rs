@@ -68,7 +68,8 @@ impl Request {
         Input::new(self.row, what, move |target| {
             let bucket = if self.has_history { target.history_bucket() } else { target.bucket.clone() };
             let line = self.row.replace("{bucket}", &bucket);
-            let line = ["{key}", "{name}", "{id}"].iter().fold(line, |line, name| line.replace(name, &self.name));
+            let line =
+                ["{key}", "{name}", "{id}", "{check}"].iter().fold(line, |line, name| line.replace(name, &self.name));
             let query = match self.query.contains("{now}") {
                 true => self.query.replace("{now}", &current_version(target).to_string()),
                 false => self.query.clone(),
@@ -240,6 +241,8 @@ fn cluster() -> Vec<Input> {
         of_member("GET /cluster"),
         of_member("GET /cluster/status"),
         of_member("GET /v1/activity"),
+        of_member("GET /v1/calls"),
+        to("GET /v1/buckets/{bucket}/largest").query(format!("limit={}", u32::MAX)).input("a large bucket"),
         to("GET /v1/members").body(endless()).input("a needless body"),
         to("GET /v1/tail").query(format!("recent={}&follow=false", u32::MAX)).input("all recent events"),
         to("POST /join").body(json!({"name": endless(), "address": ""})).input("an endless name").refused("name"),
@@ -269,6 +272,8 @@ fn node() -> Vec<Input> {
         to("GET /health").body(endless()).input("a needless body"),
         to("GET /readyz").body(endless()).input("a needless body"),
         to("GET /livez").body(endless()).input("a needless body"),
+        to("GET /readyz/{check}").name(long_name()).input("a long name").refused("check"),
+        to("GET /livez/{check}").name(long_name()).input("a long name").refused("check"),
         to("GET /openapi.json").body(endless()).input("a needless body"),
         to("GET /v1/overview").query("since_ms=0").input("all activity, and large buckets"),
         with_list("GET /", "accept-encoding", "gzip;q=0,"),

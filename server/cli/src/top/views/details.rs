@@ -8,7 +8,7 @@ use ratatui_core::text::{Line, Span};
 
 use super::{Subject, events, groups, nodes};
 use crate::live::cluster::Cluster;
-use crate::live::formats;
+use crate::live::{call_text, formats};
 use crate::top::app::App;
 use crate::top::events::Event;
 use crate::top::theme::{BAD, QUIET, TITLE, WARNING};
@@ -200,12 +200,13 @@ fn event(event: &Event, width: usize) -> Vec<Line<'static>> {
             lines.extend(long("message", &line.message, width));
             lines.extend(line.fields.iter().flat_map(|field| long(&field.name, &field.value, width)));
         }
-        Some(Item::Call(ServedCall { operation, protocol, bucket, key, client, duration_us, code })) => {
+        Some(Item::Call(call @ ServedCall { protocol, bucket, key, duration_us, code, .. })) => {
             let style = if code == "ok" { Style::new() } else { BAD };
-            lines.push(fact("call", operation.replace('_', " ")));
+            lines.extend(long("call", &call_text::command(call), width));
             lines.push(styled("result", code.replace('_', " "), style));
             lines.push(fact("took", formats::latency((*duration_us).max(1))));
-            lines.push(fact("client", format!("{client}, by {protocol}")));
+            lines.push(fact("spent in", call_text::time_spent(call)));
+            lines.push(fact("client", format!("{}, by {protocol}", call_text::client(call))));
             lines.push(fact("bucket", bucket));
             lines.extend(long("key", key, width));
         }

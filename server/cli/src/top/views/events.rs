@@ -3,7 +3,7 @@
 use drey_client::proto::{LogLine, ServedCall, tail_item::Item};
 use ratatui_core::style::Style;
 
-use crate::live::formats;
+use crate::live::{call_text, formats};
 use crate::top::events::{Event, Events};
 use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::{BAD, QUIET, WARNING};
@@ -18,13 +18,12 @@ const LOG_COLUMNS: &[Column] = &[
 const CALL_COLUMNS: &[Column] = &[
     Column::text("TIME", 8, 1),
     Column::text("NODE", 6, 2),
-    Column::text("CALL", 8, 0),
     Column::number("TOOK", 8, 0),
     Column::text("RESULT", 8, 0),
     Column::text("BUCKET", 10, 3),
-    Column::text("CLIENT", 15, 4),
+    Column::text("CLIENT", 30, 4),
     Column::text("PROTOCOL", 8, 5),
-    Column::text("KEY", 20, 0),
+    Column::text("CALL", 28, 0),
 ];
 
 pub(super) fn logs(events: &Events) -> Table {
@@ -45,17 +44,16 @@ pub(super) fn logs(events: &Events) -> Table {
 pub(super) fn calls(events: &Events) -> Table {
     let row = |event: &Event| {
         let Some(Item::Call(call)) = &event.item.item else { return None };
-        let ServedCall { operation, protocol, bucket, key, client, duration_us, code } = call;
+        let ServedCall { protocol, bucket, duration_us, code, .. } = call;
         let cells = vec![
             Cell::text(formats::clock(event.item.at_ms)).style(QUIET),
             Cell::text(&event.member),
-            Cell::text(operation.replace('_', " ")),
             Cell::number(formats::latency((*duration_us).max(1)), *duration_us as f64),
             Cell::text(code.replace('_', " ")).style(if code == "ok" { QUIET } else { BAD }),
             Cell::text(bucket),
-            Cell::text(client),
+            Cell::text(call_text::client(call)),
             Cell::text(protocol),
-            Cell::text(key),
+            Cell::text(call_text::command(call)),
         ];
         Some(Row::new(event.id(), cells))
     };

@@ -21,6 +21,11 @@ const KEYS: &[(&str, &str)] = &[
 pub(super) fn lines() -> Vec<Line<'static>> {
     let line = |key: String, does| Line::from(vec![Span::styled(format!("{key:<12}"), KEY), Span::raw(does)]);
     let keys = KEYS.iter().map(|(key, does)| line((*key).to_owned(), *does));
-    let views = NAMES.iter().map(|(name, shows)| line(format!(":{name}"), *shows));
+    let views = NAMES.chunks(2).map(|pair| {
+        let spans = pair
+            .iter()
+            .flat_map(|(name, shows)| [Span::styled(format!(":{name:<9}"), KEY), Span::raw(format!("{shows:<30}"))]);
+        Line::from_iter(spans)
+    });
     keys.chain([Line::default()]).chain(views).collect()
 }

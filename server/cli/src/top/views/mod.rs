@@ -3,9 +3,11 @@
 mod buckets;
 mod details;
 mod events;
+pub(super) mod findings;
 mod groups;
 mod help;
 mod keys;
+mod load;
 mod nodes;
 pub(super) mod statistics;
 
@@ -29,6 +31,12 @@ pub(super) enum View {
     Statistics,
     Logs,
     Calls,
+    Findings,
+    Slowest,
+    BusyKeys,
+    BusyClients,
+    /// The largest keys of a bucket.
+    Largest(String),
     /// The details of one thing.
     Details(Subject),
     Help,
@@ -47,15 +55,20 @@ pub(super) enum Subject {
 }
 
 /// The views that `:` opens, with descriptions.
-pub(super) const NAMES: [(&str, &str); 8] = [
+pub(super) const NAMES: [(&str, &str); 13] = [
     ("nodes", "the members of the cluster"),
-    ("groups", "the Raft groups and their leaders"),
+    ("groups", "Raft groups and their leaders"),
     ("buckets", "the buckets and their sizes"),
     ("keys", "the keys of a bucket"),
-    ("stats", "rates and latencies of the last minutes"),
+    ("stats", "recent rates and latencies"),
     ("logs", "the log of all nodes, live"),
-    ("calls", "the calls that clients make, live"),
+    ("calls", "the calls of clients, live"),
     ("help", "all keys"),
+    ("findings", "what is wrong, and what to do"),
+    ("slow", "the slowest calls"),
+    ("hot", "the busiest keys"),
+    ("clients", "the busiest clients"),
+    ("largest", "the largest keys of a bucket"),
 ];
 
 /// An open view, with the user's changes to it.
@@ -97,6 +110,8 @@ impl Page {
             // The list continues to be loaded while one of its items is described.
             View::Logs | View::Details(Subject::LogLine) => Query::Logs,
             View::Calls | View::Details(Subject::Call) => Query::Calls,
+            View::Slowest | View::BusyKeys | View::BusyClients => Query::Load,
+            View::Largest(bucket) => Query::Largest { bucket: bucket.clone() },
             _ => Query::Nothing,
         }
     }
@@ -112,6 +127,11 @@ impl Page {
             View::Statistics => "statistics of all nodes".to_owned(),
             View::Logs => "log".to_owned(),
             View::Calls => "calls".to_owned(),
+            View::Findings => "findings".to_owned(),
+            View::Slowest => "slowest calls".to_owned(),
+            View::BusyKeys => "busiest keys".to_owned(),
+            View::BusyClients => "busiest clients".to_owned(),
+            View::Largest(bucket) => format!("largest keys of {bucket}"),
             View::Details(Subject::Node(name)) => format!("node {name}"),
             View::Details(Subject::Group(group)) => format!("group {group}"),
             View::Details(Subject::Bucket(name)) => format!("bucket {name}"),
@@ -130,6 +150,11 @@ impl Page {
             View::Keys(_) => keys::table(&app.keys),
             View::Logs => events::logs(&app.events),
             View::Calls => events::calls(&app.events),
+            View::Slowest => load::slowest(app.load.as_ref()),
+            View::BusyKeys => load::keys(app.load.as_ref()),
+            View::BusyClients => load::clients(app.load.as_ref()),
+            View::Largest(_) => load::largest(app.largest.as_deref()),
+            View::Findings => return Content::Lines(findings::all(&app.cluster, width.into())),
             View::Value(..) => return Content::Lines(keys::value(app.value.as_ref(), self.value_format, width)),
             View::Details(subject) => return Content::Lines(details::lines(app, subject, width)),
             View::Help => return Content::Lines(help::lines()),
@@ -162,7 +187,7 @@ impl Page {
             View::Nodes => Some(View::Details(Subject::Node(name()))),
             View::Groups => name().parse().ok().map(|group| View::Details(Subject::Group(group))),
             View::Buckets => Some(View::Details(Subject::Bucket(name()))),
-            View::Keys(bucket) => Some(View::Value(bucket.clone(), id.clone())),
+            View::Keys(bucket) | View::Largest(bucket) => Some(View::Value(bucket.clone(), id.clone())),
             View::Logs => Some(View::Details(Subject::LogLine)),
             View::Calls => Some(View::Details(Subject::Call)),
             _ => None,

@@ -10,7 +10,7 @@ use crate::top::theme::{BAD, GOOD, QUIET, WARNING};
 
 const COLUMNS: &[Column] = &[
     Column::text("NODE", 6, 0),
-    Column::text("STATE", 7, 0),
+    Column::text("STATE", 9, 0),
     Column::number("LEADS", 5, 1),
     Column::number("READS/S", 8, 0),
     Column::number("WRITES/S", 8, 0),
@@ -66,12 +66,14 @@ fn row(cluster: &Cluster, member: &Member) -> Row {
 /// Returns the state of a member, with its color.
 pub(super) fn state(member: &Member, view: Option<&StatusResponse>) -> (&'static str, ratatui_core::style::Style) {
     let level = view.and_then(|view| view.disk_space.as_ref()).map(|space| space.level.as_str());
+    let has_finding = |kind: &str| view.is_some_and(|view| view.findings.iter().any(|finding| finding.kind == kind));
     match (member.reachable, member.role(), level) {
         (false, ..) => ("gone", BAD),
         (_, Role::Leaving, _) => ("leaving", WARNING),
         (_, Role::Learner, _) => ("joining", WARNING),
         (_, _, Some("exhausted")) => ("disk full", BAD),
         (_, _, Some("low")) => ("disk low", WARNING),
+        _ if has_finding("slow_disk") => ("slow disk", WARNING),
         _ => ("alive", GOOD),
     }
 }

@@ -49,7 +49,7 @@ impl Session {
             }
             // drey evicts no key and no client.
             (b"NO-EVICT" | b"NO-TOUCH", [choice]) => choose(choice, &[("ON", ()), ("OFF", ())])?,
-            _ => return self.registration.run(call, subcommand, arguments),
+            _ => return self.registration.run(call, subcommand, arguments).await,
         }
         Ok(Value::OK)
     }

@@ -21,10 +21,10 @@ impl Session {
     /// connection must end.
     pub(crate) async fn read(&mut self, call: &Call, connection: &Connection, space: &mut [u8]) -> io::Result<usize> {
         loop {
-            let Session { notices, subscriptions, tracking, protocol, .. } = self;
+            let Session { notices, subscriptions, tracking, monitor, protocol, .. } = self;
             let noticed = async { Err(notices.next().await) };
             let reading = connection.read(space);
-            let woken = if subscriptions.is_none() && tracking.is_none() {
+            let woken = if subscriptions.is_none() && tracking.is_none() && monitor.is_none() {
                 future::or(noticed, async { Ok(reading.await) }).await
             } else {
                 let subscribed = async {
@@ -37,7 +37,14 @@ impl Session {
                     send_invalidations(tracking, call, connection, *protocol).await;
                     Ok(0)
                 };
-                let sending = Box::pin(future::or(future::or(subscribed, tracked), reading));
+                let monitored = async {
+                    match monitor {
+                        Some(monitor) => monitor.send(call, connection, *protocol).await,
+                        None => future::pending().await,
+                    }
+                    Ok(0)
+                };
+                let sending = Box::pin(future::or(future::or(subscribed, future::or(tracked, monitored)), reading));
                 future::or(noticed, async { Ok(sending.await) }).await
             };
             match woken {

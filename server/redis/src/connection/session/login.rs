@@ -51,7 +51,7 @@ impl Session {
                 call.authenticate()?;
                 self.guest = None;
                 call.caller().set_guest(false);
-                self.registration.set_owner(call.owner());
+                self.registration.set_owner(call);
                 Ok(false)
             }
         }

@@ -22,8 +22,10 @@ use drey_service::internal::kv;
 use crate::commands::describe::{acl, describe};
 use crate::commands::{Action, Invocation, REDIS_VERSION, invocation, is, time};
 use crate::connection::batch::{self, Batch};
+use crate::connection::calls::{self, Monitor};
 use crate::connection::clients::Registration;
 use crate::connection::output::Connection;
+use crate::connection::sent::Sent;
 use crate::connection::subscriptions::{self, Subscriptions, publish};
 use crate::connection::topology::{self, cluster, sentinel};
 use crate::connection::tracking::Tracking;
@@ -60,6 +62,7 @@ pub(crate) struct Session {
     /// Some if the client has subscribed to notifications.
     subscriptions: Option<Box<Subscriptions>>,
     tracking: Option<Box<Tracking>>,
+    monitor: Option<Box<Monitor>>,
     registration: Registration,
     notices: Notices,
     pub mode: Mode,
@@ -82,6 +85,7 @@ impl Session {
             watched: Watched::default(),
             subscriptions: None,
             tracking: None,
+            monitor: None,
             notices,
             registration,
             mode: failover::mode_of(call.caller().local_port()),
@@ -122,6 +126,11 @@ impl Session {
             self.end_request(connection);
         }
         count
+    }
+
+    /// Returns requests that have just run, for the records of calls.
+    pub(crate) fn sent<'a>(&'a self, requests: &'a [&'a [Bytes]]) -> Sent<'a> {
+        Sent { requests, bucket: &self.bucket, registration: &self.registration }
     }
 
     fn end_request(&self, connection: &Connection) {
@@ -174,7 +183,7 @@ impl Session {
             }
         };
         // The command may have been a login.
-        self.registration.set_owner(call.owner());
+        self.registration.set_owner(call);
         // `CLIENT REPLY` counts for its own reply.
         if matches!(requests[0], [command, subcommand, _] if is(command, "CLIENT") && is(subcommand, "REPLY")) {
             self.end_request(connection);
@@ -296,6 +305,7 @@ impl Session {
         (self.transaction, self.watched, self.subscriptions) = (None, Watched::default(), None);
         self.protocol = Protocol::default();
         self.tracking = None;
+        self.monitor = None;
         self.replies = Replies::All;
         self.select_bucket(BucketName::DEFAULT);
         self.registration.change(|client| {
@@ -360,6 +370,13 @@ impl Session {
             }
             "CLUSTER" => cluster::run(call, self.mode, &arguments[0], &arguments[1..]).await,
             "READONLY" | "READWRITE" | "ASKING" => cluster::accept(self.mode),
+            "SLOWLOG" => calls::slow_log(call, &arguments[0], &arguments[1..]).await,
+            "MONITOR" => {
+                if self.monitor.is_none() {
+                    self.monitor = Some(Box::new(Monitor::begin(call).await?));
+                }
+                Ok(Value::OK)
+            }
             "ROLE" => Ok(topology::role(self.mode)),
             "WAIT" | "WAITAOF" => topology::wait(call, &self.bucket, arguments).await,
             // Each write is saved before its reply.

@@ -2,6 +2,7 @@
 
 import { h, icon } from "../parts/dom.js";
 import { count, duration, list } from "../parts/format.js";
+import { headline } from "./findings.js";
 
 /** Returns the state of a member, as seen from the node that served the page. */
 export function stateOf({ member, node }) {
@@ -17,11 +18,10 @@ export function stateOf({ member, node }) {
 const be = (names) => (names.length === 1 ? "is" : "are");
 
 /** Returns the level, the sentence and its explanation for the most serious problem. */
-function assess(nodes, groups, backup) {
+function assess(nodes, groups, findings) {
   const named = (test) => nodes.filter(test).map(({ member }) => member.name);
   const gone = named((node) => stateOf(node).name === "gone");
   const silent = named((node) => stateOf(node).name === "suspect");
-  const full = named(({ node }) => ["low", "exhausted"].includes(node?.metadata.disk_space));
   const missing = [
     gone.length > 0 && `${list(gone)} ${be(gone)} gone`,
     silent.length > 0 && `${list(silent)} ${silent.length === 1 ? "does" : "do"} not answer`,
@@ -36,12 +36,10 @@ function assess(nodes, groups, backup) {
   if (missing.length > 0) {
     return ["warn", list(missing), "The others are a majority: all buckets can be read and written."];
   }
-  if (full.length > 0) {
-    const sentence = `${list(full)} ${full.length === 1 ? "has" : "have"} almost no free disk space`;
-    return ["warn", sentence, "Free some space, or use a larger disk."];
-  }
-  if (backup?.is_late) return ["warn", "The backup is late", "All buckets can be read and written."];
   const leaders = `All ${count(groups.length)} groups have a leader.`;
+  const warnings = findings.filter((finding) => !finding.is_notice);
+  if (warnings.length > 1) return ["warn", `${count(warnings.length)} things need attention`, leaders];
+  if (warnings.length === 1) return ["warn", headline(warnings[0]), leaders];
   if (nodes.length === 1) {
     return ["good", `${nodes[0].member.name} is alive, and alone`, `${leaders} Other nodes can join at any time.`];
   }
@@ -49,17 +47,16 @@ function assess(nodes, groups, backup) {
 }
 
 function describeBackup(backup) {
-  if (!backup) return "The cluster does not back itself up.";
   const age = duration(Math.max(1, Math.ceil(backup.age_ms / 1000)) * 1000);
   const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no complete copy that the nodes know of";
   return `The backup in ${backup.place} ${state}.${backup.problem ? ` Cause: ${backup.problem}.` : ""}`;
 }
 
-export function summary(nodes, groups, backup) {
-  const [level, sentence, meaning] = assess(nodes, groups, backup);
+export function summary(nodes, groups, backup, findings) {
+  const [level, sentence, meaning] = assess(nodes, groups, findings);
   // With `elementtiming`, browsers report when the sentence is painted. The acceptance test reads this.
   const text = h("span", { elementtiming: "summary" }, sentence);
   // The age changes each second, which a screen reader must not announce.
-  const backupLine = h("p", { "aria-live": "off" }, describeBackup(backup));
+  const backupLine = backup && h("p", { "aria-live": "off" }, describeBackup(backup));
   return [h("h1", { class: level }, icon(level), text), h("p", {}, meaning), backupLine];
 }

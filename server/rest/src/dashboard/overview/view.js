@@ -7,6 +7,7 @@ import { counted, latencyInParts, rateInParts } from "../parts/format.js";
 import { repeat } from "../parts/repeat.js";
 import { Charts } from "./chart.js";
 import { Events } from "./events.js";
+import { findingList } from "./findings.js";
 import { History } from "./history.js";
 import { groupMap, nodeTable } from "./nodes.js";
 import { summary } from "./summary.js";
@@ -32,6 +33,7 @@ const latency = (of) => [
 
 export function open(main, signal) {
   const sentence = h("section", { class: "summary", role: "status" });
+  const findings = h("div", { class: "findings" });
   const charts = new Charts([
     {
       title: "Operations",
@@ -55,6 +57,7 @@ export function open(main, signal) {
   replace(
     main,
     sentence,
+    findings,
     charts.element,
     panel("Nodes", null, nodes),
     h("div", { class: "below" }, panel("Leaders of the groups", groups, map), panel("Recent events", null, news)),
@@ -63,7 +66,8 @@ export function open(main, signal) {
   const show = () => {
     const { cluster, nodes: answers } = latest;
     const all = cluster.members.map((member) => ({ member, ...answers.find((one) => one.name === member.name) }));
-    render(sentence, summary(all, cluster.groups, latest.backup));
+    render(sentence, summary(all, cluster.groups, latest.backup, latest.findings));
+    render(findings, findingList(latest.findings));
     charts.show(history.slots());
     render(nodes, nodeTable(all, cluster.seen_by));
     render(groups, counted(cluster.groups.length, "group"));

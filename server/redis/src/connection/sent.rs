@@ -1,0 +1,119 @@
+//! Describes commands for the records of calls. Those are shown to other people, so they have no values: of a command
+//! that may write, only the keys and the options appear, and of one that may have a password, only the name.
+
+use bytes::Bytes;
+use drey_core::name::BucketName;
+use drey_service::internal::records::{Commands, printable_key};
+
+use super::clients::Registration;
+use crate::commands::{Action, Command, Invocation, invocation, is};
+
+/// The most arguments that are shown, and the most bytes of them.
+const ARGUMENTS_MAX: usize = 16;
+const ARGUMENTS_BYTES_MAX: usize = 400;
+
+/// Requests that have run together.
+pub(crate) struct Sent<'a> {
+    pub requests: &'a [&'a [Bytes]],
+    pub bucket: &'a BucketName,
+    pub registration: &'a Registration,
+}
+
+impl Commands for Sent<'_> {
+    fn count(&self) -> usize {
+        self.requests.len()
+    }
+
+    fn bucket(&self) -> Option<&BucketName> {
+        Some(self.bucket)
+    }
+
+    fn key(&self, place: usize) -> Option<&[u8]> {
+        match invocation(self.requests[place]) {
+            // Its operation knows the first key.
+            Ok(Invocation { command, .. }) if command.name == "EXEC" => None,
+            Ok(Invocation { command, arguments }) => {
+                Some(command.keys(arguments).next().map_or(&[][..], |key| &key[..]))
+            }
+            Err(_) => Some(&[]),
+        }
+    }
+
+    fn words(&self, place: usize) -> Option<(&'static str, Vec<String>)> {
+        let request = self.requests[place];
+        Some(match invocation(request) {
+            Ok(invocation) => (invocation.command.name, shown_arguments(invocation)),
+            // An unknown name may be a password in the wrong place.
+            Err(_) => (
+                request.first().and_then(|name| Command::find(name)).map_or("(unknown)", |known| known.name),
+                Vec::new(),
+            ),
+        })
+    }
+
+    fn client_name(&self) -> String {
+        self.registration.name()
+    }
+
+    fn wait(&self) -> bool {
+        invocation(self.requests[0]).is_ok_and(|Invocation { command, arguments }| {
+            command.may_block(arguments) || matches!(command.name, "WAIT" | "WAITAOF")
+        })
+    }
+}
+
+fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<String> {
+    if matches!(command.name, "AUTH" | "HELLO") {
+        return Vec::new();
+    }
+    let shows_all = (command.only_reads() && !matches!(command.action, Action::Script))
+        || matches!(
+            command.name,
+            "SELECT" | "WATCH" | "SUBSCRIBE" | "PSUBSCRIBE" | "SSUBSCRIBE" | "EXPIRE" | "PEXPIRE"
+        );
+    let shows_first = command.syntax.contains("subcommand")
+        || command.calls_function()
+        || matches!(command.name, "EVALSHA" | "EVALSHA_RO" | "PUBLISH" | "SPUBLISH");
+    let keys: Vec<&Bytes> = command.keys(arguments).take(ARGUMENTS_MAX).collect();
+    let is_option = |word: &[u8]| {
+        let mut names = command.syntax.split(|character: char| !character.is_ascii_alphanumeric());
+        names.any(|name| name.starts_with(|first: char| first.is_ascii_uppercase()) && is(word, name))
+    };
+    let (mut shown, mut bytes) = (Vec::new(), 0);
+    for (place, argument) in arguments.iter().enumerate() {
+        if place == ARGUMENTS_MAX || bytes >= ARGUMENTS_BYTES_MAX {
+            shown.push(format!("({} more)", arguments.len() - place));
+            break;
+        }
+        let is_key = keys.iter().any(|key| std::ptr::eq(*key, argument));
+        let text = match shows_all || is_key || (shows_first && place == 0) || is_option(argument) {
+            true => printable_key(argument),
+            false => format!("({} bytes)", argument.len()),
+        };
+        bytes += text.len();
+        shown.push(text);
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(line: &str) -> String {
+        let request: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+        shown_arguments(invocation(&request).unwrap()).join(" ")
+    }
+
+    #[test]
+    fn values_and_passwords_are_left_out() {
+        assert_eq!(shown("LRANGE jobs 0 -1"), "jobs 0 -1");
+        assert_eq!(shown("SET pin pin ex 60"), "pin (3 bytes) ex (2 bytes)");
+        assert_eq!(shown("MSET a secret b secret"), "a (6 bytes) b (6 bytes)");
+        assert_eq!(shown("EVAL_RO secret 1 k secret"), "(6 bytes) (1 bytes) k (6 bytes)");
+        assert_eq!(shown("CONFIG SET requirepass secret"), "SET (11 bytes) (6 bytes)");
+        assert_eq!(shown("AUTH app secret") + &shown("HELLO 3 AUTH app secret"), "");
+        assert_eq!(shown("GET \x1b[2J\r\n"), "\\u{1b}[2J\\r\\n");
+        assert!(shown(&format!("DEL{}", " k".repeat(100))).ends_with("k (84 more)"));
+    }
+}

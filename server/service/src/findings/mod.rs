@@ -1,0 +1,101 @@
+//! Findings: what is wrong with a node or its cluster, with the evidence and the next step.
+//!
+//! Once a second, a thread takes a [`sample`] of its node, and applies the [`rules`] to the latest ones. The
+//! log gets each finding when it begins and ends, and the status has the current ones. So the command line and
+//! the dashboard have no rules of their own: they merge the findings of the members.
+
+mod rules;
+mod sample;
+#[cfg(test)]
+mod tests;
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use drey_client::proto::{Finding, StatusResponse};
+use drey_io::{NodeHandle, runtime};
+use futures_lite::future::block_on;
+
+pub use rules::FINDING_KINDS;
+use sample::{Sample, Samples};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+type Findings = Mutex<Vec<Finding>>;
+
+/// Those of the node that runs in this process.
+static CURRENT: Mutex<Weak<Findings>> = Mutex::new(Weak::new());
+
+/// Examines a node until it is dropped.
+#[derive(Debug)]
+pub struct Examiner {
+    _stop: mpsc::Sender<()>,
+    _findings: Arc<Findings>,
+}
+
+impl Examiner {
+    /// Starts the thread.
+    pub fn start(node: NodeHandle) -> std::io::Result<Examiner> {
+        let (stop, stopped) = mpsc::channel();
+        let findings = Arc::<Findings>::default();
+        *locked(&CURRENT) = Arc::downgrade(&findings);
+        let published = Arc::clone(&findings);
+        let examine = move || {
+            let mut samples = Samples::default();
+            loop {
+                // A node whose shards do not answer keeps its last findings.
+                if let Ok(sample) = block_on(Sample::of(&node)) {
+                    samples.push(sample);
+                    replace(&mut locked(&published), rules::apply(&samples));
+                }
+                if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        };
+        std::thread::Builder::new().name("drey-examine".to_owned()).spawn(examine)?;
+        Ok(Examiner { _stop: stop, _findings: findings })
+    }
+}
+
+/// Logs what has begun and what has ended.
+fn replace(current: &mut Vec<Finding>, mut found: Vec<Finding>) {
+    for finding in &mut found {
+        match current.iter().position(|known| known.summary == finding.summary) {
+            Some(place) => finding.since_ms = current.swap_remove(place).since_ms,
+            None => {
+                finding.since_ms = runtime::now().wall_ms;
+                let Finding { kind, summary, evidence, next, is_notice, .. } = &*finding;
+                if *is_notice {
+                    tracing::info!(kind, evidence, next, "finding: {summary}");
+                } else {
+                    tracing::warn!(kind, evidence, next, "finding: {summary}");
+                }
+            }
+        }
+    }
+    for Finding { kind, summary, .. } in std::mem::replace(current, found) {
+        tracing::info!(kind, "finding has ended: {summary}");
+    }
+}
+
+/// Returns the findings of this process's node.
+pub(crate) fn current() -> Vec<Finding> {
+    let findings = locked(&CURRENT).upgrade();
+    findings.map_or_else(Vec::new, |findings| locked(&findings).clone())
+}
+
+/// Merges the findings of several members, in the order of the rules. Causes come before their effects.
+pub fn findings_of_cluster<'a>(statuses: impl IntoIterator<Item = &'a StatusResponse>) -> Vec<Finding> {
+    let mut all: Vec<&Finding> = statuses.into_iter().flat_map(|status| &status.findings).collect();
+    // A newer member may know further kinds.
+    let place = |finding: &Finding| FINDING_KINDS.iter().position(|kind| *kind == finding.kind).unwrap_or(usize::MAX);
+    all.sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
+    all.dedup_by_key(|finding| finding.summary.clone());
+    all.into_iter().cloned().collect()
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,115 @@
+//! The state of a node at one moment, as far as the rules need it. Taking it reads nothing from the disk.
+
+use std::collections::VecDeque;
+use std::time::{Duration, SystemTime};
+
+use drey_core::Error;
+use drey_core::internal::{CopyStatus, Operation, ReadOp, Reply};
+use drey_core::name::BucketName;
+use drey_core::operation::{BucketInfo, HistoryInfo, ReadMode};
+use drey_core::placement::SYSTEM_GROUP;
+use drey_io::calls::Ask;
+use drey_io::internal::{LogProgress, certificate_end, log_progress};
+use drey_io::metrics::Durations;
+use drey_io::{NodeHandle, NodeStatus, runtime};
+
+use crate::history;
+
+/// The number of samples that are kept.
+const SAMPLES_MAX: usize = 61;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sample {
+    pub(super) mono_ms: u64,
+    pub(super) wall_ms: u64,
+    pub(super) status: NodeStatus,
+    pub(super) log_syncs: Durations,
+    /// By shard.
+    pub(super) log_writes: Vec<LogProgress>,
+    pub(super) copies: Vec<CopyStatus>,
+    pub(super) memory_budget_bytes: u64,
+    pub(super) certificate_end_ms: Option<u64>,
+    pub(super) backup: Option<drey_backup::Status>,
+    /// Whether the node can serve. Until then, it may not know the settings of its cluster.
+    pub(super) is_ready: bool,
+    /// The buckets with a maximum size or a history that this node leads. Only the latest sample has them.
+    pub(super) buckets: Vec<(BucketInfo, Option<HistoryInfo>)>,
+}
+
+impl Sample {
+    pub(super) async fn of(node: &NodeHandle) -> Result<Sample, Error> {
+        let status = node.status().await?;
+        let measured = node.measured();
+        let now = runtime::now();
+        let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Ok(Sample {
+            mono_ms: now.mono_ms,
+            wall_ms: now.wall_ms,
+            log_syncs: measured.log_syncs,
+            log_writes: log_progress(node),
+            copies: node.copies(),
+            memory_budget_bytes: drey_io::memory_budget(),
+            certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
+            backup: drey_backup::Status::of(node),
+            is_ready: drey_io::internal::readiness(node).cluster,
+            // A frozen disk must not hold up the finding about it.
+            buckets: growing_buckets(&node.with_timeout(Duration::from_secs(1)), &status).await.unwrap_or_default(),
+            status,
+        })
+    }
+
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.log_writes.iter().map(|shard| shard.bytes).sum()
+    }
+}
+
+async fn growing_buckets(
+    node: &NodeHandle,
+    status: &NodeStatus,
+) -> Result<Vec<(BucketInfo, Option<HistoryInfo>)>, Error> {
+    let mut buckets = Vec::new();
+    for (_, group) in &status.groups {
+        if group.leader == Some(status.node) && group.group != SYSTEM_GROUP {
+            let read = Operation::Read(group.group, ReadMode::Local, ReadOp::Growing { bucket: BucketName::DEFAULT });
+            if let Reply::Buckets(found) = Ask::request(node, read).await? {
+                buckets.extend(found);
+            }
+        }
+    }
+    history::describe_all_in(ReadMode::Local, node, buckets).await
+}
+
+/// The samples of the last minute.
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    pub(super) latest: Sample,
+    /// The newest first.
+    earlier: VecDeque<Sample>,
+}
+
+impl Samples {
+    pub(super) fn push(&mut self, sample: Sample) {
+        let mut former = std::mem::replace(&mut self.latest, sample);
+        former.buckets = Vec::new();
+        // The first one replaces the default.
+        if !former.status.groups.is_empty() {
+            self.earlier.push_front(former);
+            self.earlier.truncate(SAMPLES_MAX);
+        }
+    }
+
+    /// Returns the samples that are at least so old, the newest first.
+    pub(super) fn older_than(&self, age_ms: u64) -> impl Iterator<Item = &Sample> {
+        self.earlier.iter().filter(move |sample| self.age_ms(sample) >= age_ms)
+    }
+
+    /// Returns all samples back to the first that is at least so old. None, if there is no such sample yet.
+    pub(super) fn span(&self, age_ms: u64) -> Option<Vec<&Sample>> {
+        let last = self.earlier.iter().position(|sample| self.age_ms(sample) >= age_ms)?;
+        Some(std::iter::once(&self.latest).chain(self.earlier.range(..=last)).collect())
+    }
+
+    pub(super) fn age_ms(&self, sample: &Sample) -> u64 {
+        self.latest.mono_ms.saturating_sub(sample.mono_ms)
+    }
+}

@@ -1,0 +1,184 @@
+//! The busiest keys and clients of the last minute, from a sample of the calls.
+//!
+//! A quiet thread counts each call. A busy one skips a random number of calls, and counts the next for all of them.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::net::IpAddr;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+use drey_client::proto::{BusyClient, BusyKey};
+use drey_io::runtime;
+
+/// A thread aims at one sample in about this time.
+const SAMPLE_INTERVAL_MS: u64 = 4;
+/// The most calls for each sample. After a burst, a thread that has become quiet misses up to twice as many.
+const STRIDE_MAX: u64 = 1_024;
+/// The counts are those of this period and of the one before.
+const PERIOD_MS: u64 = 30_000;
+/// The most keys or clients in a period.
+const COUNTS_MAX: usize = 1_024;
+
+#[derive(Clone, Copy)]
+struct Sampler {
+    /// The calls since the last sample, and how many make the next one.
+    calls: u64,
+    due: u64,
+    /// The mean of `due`.
+    stride: u64,
+    sampled_ms: u64,
+    /// The state of a xorshift generator. A fixed stride could always hit the same call of a loop.
+    random: u64,
+}
+
+thread_local! {
+    static SAMPLER: Cell<Sampler> = const { Cell::new(Sampler::NEW) };
+}
+
+/// A command that was drawn from a request.
+pub(super) struct Drawn {
+    pub(super) place: usize,
+    /// The number of calls that it stands for.
+    pub(super) calls: u64,
+}
+
+impl Sampler {
+    const NEW: Sampler = Sampler { calls: 0, due: 1, stride: 1, sampled_ms: 0, random: 0x9e37_79b9_7f4a_7c15 };
+
+    fn draw(&mut self, count: usize, now_ms: impl FnOnce() -> u64) -> Option<Drawn> {
+        self.calls += count as u64;
+        if self.calls < self.due {
+            return None;
+        }
+        let now_ms = now_ms();
+        let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.sampled_ms, now_ms));
+        let fitting = self.calls * SAMPLE_INTERVAL_MS / elapsed_ms.max(1);
+        self.stride = fitting.min(2 * self.stride).clamp(1, STRIDE_MAX);
+        self.due = 1 + self.below(2 * self.stride - 1);
+        Some(Drawn { place: self.below(count as u64) as usize, calls: std::mem::take(&mut self.calls) })
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        self.random % bound
+    }
+}
+
+/// Returns one of so many commands, if it is time for a sample.
+pub(super) fn draw(count: usize) -> Option<Drawn> {
+    let mut sampler = SAMPLER.get();
+    let drawn = sampler.draw(count, || runtime::now().mono_ms);
+    SAMPLER.set(sampler);
+    drawn
+}
+
+/// The connections that count as one client.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct ClientKey {
+    pub(super) host: IpAddr,
+    pub(super) name: String,
+    pub(super) identity: String,
+    pub(super) protocol: &'static str,
+    pub(super) bucket: String,
+}
+
+/// The counts of the current period, and of the one before.
+struct Counts<K> {
+    period: u64,
+    current: HashMap<K, u64>,
+    former: HashMap<K, u64>,
+}
+
+impl<K: Clone + Eq + Hash> Counts<K> {
+    fn new() -> Mutex<Counts<K>> {
+        Mutex::new(Counts { period: 0, current: HashMap::new(), former: HashMap::new() })
+    }
+
+    fn advance(&mut self, now_ms: u64) {
+        let period = now_ms / PERIOD_MS;
+        if period > self.period {
+            let ended = std::mem::take(&mut self.current);
+            self.former = if period == self.period + 1 { ended } else { HashMap::new() };
+            self.period = period;
+        }
+    }
+
+    /// If there are too many, the rarer half goes. A busy key has outgrown that half by then.
+    fn add(&mut self, key: K, calls: u64, now_ms: u64) {
+        self.advance(now_ms);
+        *self.current.entry(key).or_default() += calls;
+        if self.current.len() > COUNTS_MAX {
+            let mut counts: Vec<u64> = self.current.values().copied().collect();
+            let median = *counts.select_nth_unstable(COUNTS_MAX / 2).1;
+            self.current.retain(|_, count| *count > median);
+        }
+    }
+
+    /// Returns the calls per second, in no order.
+    fn rates(&mut self, now_ms: u64) -> impl Iterator<Item = (K, f64)> + use<K> {
+        self.advance(now_ms);
+        let mut sums = self.current.clone();
+        self.former.iter().for_each(|(key, calls)| *sums.entry(key.clone()).or_default() += calls);
+        let covered_ms = now_ms % PERIOD_MS + if self.period > 0 { PERIOD_MS } else { 0 };
+        sums.into_iter().map(move |(key, calls)| (key, calls as f64 * 1e3 / covered_ms.max(1_000) as f64))
+    }
+}
+
+/// By bucket and key.
+static KEYS: LazyLock<Mutex<Counts<(String, String)>>> = LazyLock::new(Counts::new);
+static CLIENTS: LazyLock<Mutex<Counts<ClientKey>>> = LazyLock::new(Counts::new);
+
+fn locked<K>(counts: &Mutex<Counts<K>>) -> MutexGuard<'_, Counts<K>> {
+    counts.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Counts a sample. An empty key is none.
+pub(super) fn count(client: ClientKey, key: String, calls: u64) {
+    let now_ms = runtime::now().mono_ms;
+    if !key.is_empty() {
+        locked(&KEYS).add((client.bucket.clone(), key), calls, now_ms);
+    }
+    locked(&CLIENTS).add(client, calls, now_ms);
+}
+
+pub(super) fn keys() -> impl Iterator<Item = BusyKey> {
+    let rates = locked(&KEYS).rates(runtime::now().mono_ms);
+    rates.map(|((bucket, key), calls_per_second)| BusyKey { bucket, key, calls_per_second })
+}
+
+pub(super) fn clients() -> impl Iterator<Item = BusyClient> {
+    let rates = locked(&CLIENTS).rates(runtime::now().mono_ms);
+    rates.map(|(ClientKey { host, name, identity, protocol, bucket }, calls_per_second)| BusyClient {
+        host: host.to_string(),
+        name,
+        identity,
+        protocol: protocol.to_owned(),
+        bucket,
+        calls_per_second,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_key_is_found_among_a_million_others_from_few_samples() {
+        let (mut sampler, mut counts, mut samples) = (Sampler::NEW, Counts::new().into_inner().unwrap(), 0);
+        // 100,000 calls a second for 20 s. Every tenth is on key 0.
+        for call in 1..=2_000_000_u64 {
+            if let Some(drawn) = sampler.draw(1, || call / 100) {
+                counts.add(if call % 10 == 0 { 0 } else { call }, drawn.calls, call / 100);
+                samples += 1;
+                assert!(counts.current.len() <= COUNTS_MAX);
+            }
+        }
+        let (key, rate) = counts.rates(20_000).max_by(|one, other| one.1.total_cmp(&other.1)).unwrap();
+        assert!(key == 0 && (8_500.0..11_500.0).contains(&rate), "{key}: {rate}");
+        assert!(samples < 10_000, "{samples}");
+        assert_eq!(counts.rates(20_000 + 2 * PERIOD_MS).count(), 0);
+    }
+}

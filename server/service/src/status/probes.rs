@@ -1,0 +1,76 @@
+//! The answers to probes, with the parameters and the checks of etcd. They need no credentials, and read only
+//! what the node has published, so that a busy node answers in time.
+
+use drey_core::Error;
+use drey_io::Readiness;
+
+use crate::Backend;
+
+/// A question of a supervisor or a load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// `/livez`: the process answers.
+    Live,
+    /// `/readyz`: it can serve.
+    Ready,
+    /// `/health`: it can serve, and has space for writes.
+    Health,
+}
+
+/// The checks that a probe leaves out.
+#[derive(Clone, Debug, Default)]
+pub struct Exclusions {
+    /// Names of checks or alarms. As in etcd, unknown ones are ignored.
+    pub names: Vec<String>,
+    /// The node need not have a leader.
+    pub is_serializable: bool,
+}
+
+/// The alarm of a node whose disk is below its reserve.
+pub const NO_SPACE: &str = "NOSPACE";
+
+const LEADER_CHECK: &str = "linearizable_read";
+
+impl Probe {
+    /// Returns the names of its checks in etcd. Only that for a leader can fail here: a damaged node stops or
+    /// repairs itself, and a learner forwards all calls.
+    pub fn checks(self) -> &'static [&'static str] {
+        match self {
+            Probe::Live => &["serializable_read"],
+            Probe::Ready => &["data_corruption", "serializable_read", LEADER_CHECK, "non_learner"],
+            Probe::Health => &[],
+        }
+    }
+
+    /// Returns the exclusions that leave only one check, if the probe has it.
+    pub fn only(self, check: &str) -> Option<Exclusions> {
+        let others = self.checks().iter().filter(|other| **other != check).map(|other| (*other).to_owned());
+        self.checks().contains(&check).then(|| Exclusions { names: others.collect(), is_serializable: false })
+    }
+
+    /// Fails with the reason if the node does not pass.
+    pub fn run(self, backend: &impl Backend, exclusions: &Exclusions) -> Result<(), Error> {
+        let is_excluded = |check: &str| exclusions.names.iter().any(|name| name == check);
+        if self == Probe::Health && !is_excluded(NO_SPACE) && lacks_space(backend) {
+            return Err(Error::NotReady(format!("ALARM {NO_SPACE}: the free disk space is below --min-free-disk")));
+        }
+        let needs_leader = match self {
+            Probe::Live => false,
+            Probe::Ready => !is_excluded(LEADER_CHECK),
+            Probe::Health => !exclusions.is_serializable,
+        };
+        let why = match backend.readiness() {
+            _ if !needs_leader => return Ok(()),
+            Readiness { cluster: true, buckets: true, .. } => return Ok(()),
+            Readiness { is_catching_up: true, .. } => "this node is still copying what was written while it was away",
+            Readiness { cluster: true, .. } => "some buckets have no majority of members that this node can reach",
+            _ => "the cluster has no majority of members that this node can reach",
+        };
+        Err(Error::NotReady(why.to_owned()))
+    }
+}
+
+/// Returns whether the node's disk is below its reserve.
+pub fn lacks_space(backend: &impl Backend) -> bool {
+    backend.node().is_ok_and(drey_io::internal::is_below_disk_reserve)
+}

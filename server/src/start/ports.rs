@@ -1,0 +1,30 @@
+//! Opens the further ports of a node.
+
+use std::net::SocketAddr;
+
+use drey_cli::StartArgs;
+use drey_cli::internal::{FailoverArgs, metrics_port};
+use drey_io::Node;
+use drey_io::listener::{BindError, BoundListener, Listener};
+
+/// Returns their listeners. They have the host of `--listen`, because that decides whether the node serves
+/// clients without a token.
+pub(super) fn open(node: &Node, args: &StartArgs) -> Result<Vec<Listener>, String> {
+    let failover = FailoverArgs::of(args);
+    let ports = [
+        ("--sentinel-port", failover.sentinel_port),
+        ("--redis-cluster-port", failover.cluster_port),
+        ("--metrics-port", metrics_port(args)),
+    ];
+    let mut listeners = Vec::new();
+    for (option, port) in ports {
+        let Some((port, main)) = port.zip(node.address()) else { continue };
+        let bound = BoundListener::bind(SocketAddr::new(main.ip(), port)).map_err(|error| match error {
+            BindError::AddressInUse(address) => format!("the address {address} is in use: choose another {option}"),
+            error => error.to_string(),
+        })?;
+        let listener = drey_io::internal::accept(bound, &node.handle());
+        listeners.push(listener.map_err(|error| format!("cannot accept connections on {option}: {error}"))?);
+    }
+    Ok(listeners)
+}

@@ -1,0 +1,46 @@
+//! Tests the findings that take no time to cause, and who sees them. `.ci/acceptance/findings` causes all kinds.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::node::TIMEOUT;
+use crate::support::command_line::Home;
+use crate::support::processes::Cluster;
+
+/// Returns the findings of a kind, without those that a busy machine may cause.
+fn of_kind(cluster: &Value, kind: &str) -> Vec<Value> {
+    cluster["findings"].as_array().unwrap().iter().filter(|finding| finding["kind"] == kind).cloned().collect()
+}
+
+#[test]
+fn a_bucket_near_its_maximum_is_named_to_those_who_may_see_it_until_it_shrinks() {
+    let (home, cluster) = (Home::new(), Cluster::start());
+    let drey = |line: &str| home.drey(&format!("--server {} --timeout 20s {line}", cluster.address(0)));
+    let until = |count: usize| {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let found = of_kind(&drey("--token-file root cluster").done().json(), "near_quota");
+            if found.len() == count {
+                return found;
+            }
+            assert!(Instant::now() < deadline, "{found:?}\n{}", cluster.logs());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    };
+    cluster.wait_until_listening(0);
+    drey("create shop --max-bytes 1000").done();
+    drey(&format!("set shop k {}", "v".repeat(950))).done();
+    home.write("root", drey("token create root --admin --output text").out);
+    home.write("other", drey("--token-file root token create other --grant other:admin --output text").out);
+
+    let found = until(1);
+    assert_eq!(found[0]["bucket"], "shop");
+    assert!(found[0]["evidence"].as_str().unwrap().contains("951 B of 1000 B"), "{found:?}");
+    assert!(!drey("--token-file other cluster").done().text().contains("shop"));
+    assert_eq!(drey("--token-file root cluster --strict --except no_backup").code, Some(3));
+    assert!(drey("--token-file root cluster --output text").done().text().contains("\n  try: delete keys"));
+
+    drey("--token-file root delete shop k").done();
+    until(0);
+}
