@@ -69,6 +69,8 @@ pub struct Overlay {
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
+    /// Whether a task of the round has said that a key lives for ever.
+    has_persisted: bool,
     /// The format of the cluster.
     pub(super) format: u16,
     full_bucket: Option<FullBucket>,
@@ -192,6 +194,7 @@ impl Overlay {
         let Some(before) = self.entry(key)?.cloned() else { return Ok(false) };
         let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
         let entry = Some(Entry { ttl_ms, ..before });
+        self.has_persisted |= ttl_ms.is_none();
         self.write(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
         Ok(true)
     }
@@ -293,6 +296,11 @@ impl Overlay {
 
     fn default_ttl_ms(&self) -> Option<u64> {
         self.source.as_ref()?.default_ttl_ms()
+    }
+
+    /// Returns the bucket's default time to live, or 0 for none, if the writes would be others with another one.
+    pub(super) fn assumed_default_ttl_ms(&self) -> Option<u64> {
+        self.default_ttl_ms().or(self.has_persisted.then_some(0))
     }
 
     pub(super) fn take_reads(&mut self) -> Reads {

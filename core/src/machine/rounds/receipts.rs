@@ -5,6 +5,7 @@
 //! format u8 = 2 | count u16 | count x (write id 3 x u64 | has reply u8 | length u32 | reply) | command
 //! ```
 //! From format 17 on, a [`Link`] can precede them: `3 u8 | number u64 | predecessor u64`, where 0 is none.
+//! So can the bucket's default time to live, behind the link: `4 u8 | milliseconds u64`, where 0 is none.
 
 use bytes::{BufMut, Bytes};
 
@@ -23,6 +24,8 @@ use crate::operation::{OpResult, WriteId};
 const FORMAT: u8 = 2;
 const LINK: u8 = 3;
 const LINK_BYTES: usize = 1 + 2 * 8;
+const DEFAULT_TTL: u8 = 4;
+const DEFAULT_TTL_BYTES: usize = 1 + 8;
 /// The length of a receipt without its reply.
 pub(crate) const RECEIPT_HEADER_BYTES: usize = 3 * 8 + 1 + 4;
 
@@ -40,20 +43,23 @@ pub(crate) struct Receipt {
 pub(crate) struct Receipts {
     pub list: Vec<Receipt>,
     pub link: Option<Link>,
+    /// The bucket's default that its writes rely on, with 0 for none. The round fails if the bucket has been
+    /// replaced by one with another default, which comparisons of missing keys would not notice.
+    pub default_ttl_ms: Option<u64>,
 }
 
 /// Those of a write that is no round.
-pub(crate) const NO_RECEIPTS: &Receipts = &Receipts { list: Vec::new(), link: None };
+pub(crate) const NO_RECEIPTS: &Receipts = &Receipts { list: Vec::new(), link: None, default_ttl_ms: None };
 
 impl Receipts {
     pub(crate) fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.link.is_none()
+        self.list.is_empty() && self.link.is_none() && self.default_ttl_ms.is_none()
     }
 
     pub(crate) fn encoded_len(&self) -> usize {
         let bytes = |receipt: &Receipt| RECEIPT_HEADER_BYTES + receipt.reply.as_ref().map_or(0, Bytes::len);
         let of_list = if self.list.is_empty() { 0 } else { 3 + self.list.iter().map(bytes).sum::<usize>() };
-        of_list + self.link.map_or(0, |_| LINK_BYTES)
+        of_list + self.link.map_or(0, |_| LINK_BYTES) + self.default_ttl_ms.map_or(0, |_| DEFAULT_TTL_BYTES)
     }
 
     pub(in crate::machine) fn encode(&self, out: &mut Vec<u8>) {
@@ -61,6 +67,10 @@ impl Receipts {
             out.put_u8(LINK);
             out.put_u64_le(number);
             out.put_u64_le(predecessor.unwrap_or_default());
+        }
+        if let Some(default_ttl_ms) = self.default_ttl_ms {
+            out.put_u8(DEFAULT_TTL);
+            out.put_u64_le(default_ttl_ms);
         }
         if !self.list.is_empty() {
             out.put_u8(FORMAT);
@@ -78,13 +88,18 @@ impl Receipts {
     /// Returns the receipts in front of a command, and the bytes of that command.
     pub(in crate::machine) fn split_off(
         mut bytes: Bytes,
-        may_have_link: bool,
+        has_format_17: bool,
     ) -> Result<(Receipts, Bytes), DecodeError> {
         let mut receipts = Receipts::default();
-        if may_have_link && bytes.first() == Some(&LINK) {
+        if has_format_17 && bytes.first() == Some(&LINK) {
             let mut input = Cursor::new(bytes.slice(1..));
             let (number, predecessor) = (input.u64()?, input.u64()?);
             receipts.link = Some(Link { number, predecessor: (predecessor > 0).then_some(predecessor) });
+            bytes = input.into_rest();
+        }
+        if has_format_17 && bytes.first() == Some(&DEFAULT_TTL) {
+            let mut input = Cursor::new(bytes.slice(1..));
+            receipts.default_ttl_ms = Some(input.u64()?);
             bytes = input.into_rest();
         }
         if bytes.first() != Some(&FORMAT) {
@@ -113,14 +128,17 @@ impl Applier<'_> {
     /// Applies the transaction of a round, and keeps its receipts. If an id is not new, the
     /// transaction fails, and has a result with the position of each such receipt.
     pub(in crate::machine) fn apply_round(&mut self, command: &mut Command, receipts: &Receipts) -> Answer {
-        let (entry, Receipts { list: receipts, link }) = (self.applied_entry(), receipts);
+        let (entry, Receipts { list: receipts, link, default_ttl_ms }) = (self.applied_entry(), receipts);
         let mut results = Vec::new();
         for (position, Receipt { id, .. }) in receipts.iter().enumerate() {
             if !matches!(self.machine.sessions.look_up(*id, entry, &mut self.writes), Lookup::New) {
                 results.push(OpResult { affected: position as u64, ..OpResult::default() });
             }
         }
-        if !results.is_empty() || !self.follow_predecessor(*link, &mut command.write)? {
+        let is_replaced = default_ttl_ms.is_some_and(|assumed| {
+            self.machine.bucket(&command.bucket).is_ok_and(|bucket| bucket.default_ttl_ms.unwrap_or(0) != assumed)
+        });
+        if !results.is_empty() || is_replaced || !self.follow_predecessor(*link, &mut command.write)? {
             return Ok(Ok(Reply::Txn { succeeded: false, version: self.machine.version(), results }));
         }
         let answer = self.apply_command(command)?;

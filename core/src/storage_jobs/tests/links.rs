@@ -10,10 +10,14 @@ use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// Applies a round that writes a key if that has a version. Returns whether it succeeds.
 fn applies(worker: &mut StorageWorker<MemoryStore>, term: u64, link: (u64, Option<u64>), expected: Version) -> bool {
+    let link = Some(Link { number: link.0, predecessor: link.1 });
+    applies_with(worker, term, Receipts { link, ..Receipts::default() }, expected)
+}
+
+fn applies_with(worker: &mut StorageWorker<MemoryStore>, term: u64, receipts: Receipts, expected: Version) -> bool {
     let (compare, put) =
         ((key("k"), Condition::VersionIs(expected)), BatchOp::Put { key: key("k"), value: "v".into(), ttl_ms: None });
     let write = Write::Txn { compare: vec![compare], success: vec![put], failure: Vec::new() };
-    let receipts = Receipts { list: Vec::new(), link: Some(Link { number: link.0, predecessor: link.1 }) };
     let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
     builder.push_with_receipts(&Command { write, ..create("default") }.into(), &receipts);
     let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
@@ -44,4 +48,12 @@ fn a_restart_and_a_snapshot_keep_the_predecessor() {
     for replica in [&mut restarted, &mut copied] {
         assert!(applies(replica, 1, (2, Some(1)), OF_PREDECESSOR));
     }
+}
+
+#[test]
+fn a_round_fails_in_a_bucket_with_another_default_time_to_live() {
+    let worker = &mut worker(MemoryStore::new());
+    let assuming = |default_ttl_ms| Receipts { default_ttl_ms: Some(default_ttl_ms), ..Receipts::default() };
+    assert!(!applies_with(worker, 1, assuming(3_000), Version(0)), "although its comparison holds");
+    assert!(applies_with(worker, 1, assuming(0), Version(0)));
 }
