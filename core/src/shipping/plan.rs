@@ -65,12 +65,18 @@ impl Inventory {
     pub fn plan_at(&self, time_ms: u64) -> Result<Plan, Unreachable> {
         let mut missing = None;
         for (&id, timeline) in self.timelines.iter().rev() {
-            let Some(base) = timeline.complete_bases().rfind(|base| base.first_ms(id) <= time_ms) else {
+            let bases = || timeline.complete_bases().filter(|base| base.first_ms(id) <= time_ms);
+            let plan_from = |base| self.plan_from(id, base, |at| at.time_ms > time_ms);
+            let Some(plan) = bases().next_back().map(plan_from) else {
                 missing = missing.or_else(|| self.missing_part(id, timeline).filter(|_| id <= time_ms));
                 continue;
             };
-            let plan = self.plan_from(id, base, |at| at.time_ms > time_ms);
             if time_ms <= plan.until_ms {
+                return Ok(Plan { missing: None, ..plan });
+            }
+            // After a disk was rolled back, the base with the highest index can be from an abandoned history.
+            let latest = bases().max_by_key(|base| base.written_ms).map(plan_from);
+            if let Some(plan) = latest.filter(|plan| time_ms <= plan.until_ms) {
                 return Ok(Plan { missing: None, ..plan });
             }
             missing = missing.or(plan.missing.filter(|_| time_ms <= self.end_ms(id)));

@@ -88,13 +88,15 @@ impl Backups {
         let plan = self.rng.pick(&plans);
         let (base, _) = self.restore(&self.store.present, group, plan, Until::TimeMs(0))?;
         let (end, _) = self.restore(&self.store.present, group, plan, Until::End)?;
-        let known: Vec<Position> =
-            self.states.range((group, base.min(end))..=(group, end)).map(|((_, at), _)| *at).collect();
+        let timeline = plan.objects[0].split('/').nth(1).and_then(|timeline| timeline.parse().ok());
+        let epoch = self.epochs[&(group, timeline.expect("the name of an object has its timeline"))];
+        let known = self.states.range((group, epoch, base.min(end))..=(group, epoch, end));
+        let known: Vec<Position> = known.map(|((.., at), _)| *at).collect();
         for _ in 0..known.len().min(3) {
             let index = self.rng.pick(&known).index;
             let (position, hash) = self.restore(&self.store.present, group, plan, Until::Index(index))?;
             // After a disk was rolled back, an index can have had another entry.
-            let expected = self.states.get(&(group, position));
+            let expected = self.states.get(&(group, epoch, position));
             ensure(position.index == index && expected.is_none_or(|expected| *expected == hash), SAME_STATE, || {
                 format!("group {group} up to {index}: {position:?} from {:?}", plan.objects)
             })?;

@@ -39,8 +39,10 @@ pub(crate) struct Backups {
     outage_until_ms: u64,
     /// The latest time that retention has taken for the present.
     surveyed_ms: u64,
-    /// Hashes of states that leaders had.
-    states: BTreeMap<(GroupId, Position), u64>,
+    /// Hashes of states that leaders had, by their epoch: a recovery from a lost quorum uses positions again.
+    states: BTreeMap<(GroupId, u64, Position), u64>,
+    /// The epoch of each timeline.
+    epochs: BTreeMap<(GroupId, u64), u64>,
     /// The wall time at which a leader was first seen with a position.
     applied_ms: BTreeMap<(GroupId, Position), u64>,
     /// The groups whose backup has caught up after the faults.
@@ -69,6 +71,7 @@ impl Backups {
             outage_until_ms: 0,
             surveyed_ms: 0,
             states: BTreeMap::new(),
+            epochs: BTreeMap::new(),
             applied_ms: BTreeMap::new(),
             complete: BTreeSet::new(),
             rng,
@@ -157,9 +160,11 @@ impl Backups {
         }
         if self.rng.chance(150) {
             let (position, hash) = leader.process.state_for_backups(group);
-            self.states.insert((group, position), hash);
+            self.states.insert((group, leader.epoch(), position), hash);
         }
-        known().clone()
+        let progress = known().clone();
+        self.epochs.extend(progress.current.map(|tip| ((group, tip.timeline), progress.epoch)));
+        progress
     }
 }
 

@@ -12,7 +12,7 @@ use drey_core::system::{Grant, Identity, Permission, SystemWrite};
 use drey_core::{Error, NodeId, Version};
 
 use super::cached_replies::keyed;
-use super::client::{Answer, DrillClient, Stop, broken, empty_range, ensure, key, prefix, put};
+use super::client::{Answer, DrillClient, Stop, broken, empty_range, ensure, is_leaderless, key, prefix, put};
 
 /// Each mistake is refused with the right error, and changes nothing.
 pub(super) fn invalid_requests(client: &mut DrillClient<'_>) -> Result<(), Stop> {
@@ -73,6 +73,9 @@ fn rare_watches(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let watches = [(&empty, 1), (&other, 2), (&empty, 3), (&elsewhere, 4), (&empty, 5)];
     let ids = watches.map(|(watch, seconds)| client.send_within(watch.clone(), seconds * 1_000));
     let answers = client.receive(&ids)?;
+    if answers.iter().any(is_leaderless) {
+        return Err(Stop::Interrupted);
+    }
     let is_quiet = |answer: &Answer| matches!(answer, Ok(Reply::Changes(read)) if read.changes.is_empty());
     ensure("a watch without changes ends quietly", answers.iter().all(is_quiet), answers)
 }

@@ -33,6 +33,9 @@ pub(super) fn two_snapshots(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let (begun_ms, before) = (client.world.now_ms(), terms(client.world));
     client.world.start(&[follower]);
     filled?;
+    if GROUPS.into_iter().any(|group| client.world.leader_host(group) != Some(leader)) {
+        return Err(Stop::Interrupted);
+    }
     // Two thirds of all bytes may have arrived by then.
     let together_ms = 2 * CONCURRENT_BYTES as u64 * 1_000 / bytes_per_second;
     client.world.run_until(|world| world.now_ms() >= begun_ms + together_ms)?;
