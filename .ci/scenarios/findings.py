@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import pathlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from cluster import PROGRAM, Node, free_ports
+from delaying_proxy import DelayingProxy
 from harness import check, note, run_scenario
 from operated_nodes import Operated, until
 
@@ -108,6 +110,18 @@ def lagging_member(start: Start) -> None:
         ends(nodes, "lagging_member")
 
 
+def slow_link(start: Start) -> None:
+    nodes = start(3)
+    proxy = DelayingProxy(nodes.nodes[2].address)
+    nodes.cluster.members = nodes.cluster.members.replace(nodes.nodes[2].address, proxy.address)
+    nodes.nodes[2].options += ["--advertise", proxy.address]
+    nodes.start()
+    proxy.delay_s = 0.15
+    sees(nodes, "slow_link", {f"the link between {name} and n3 is slow" for name in ("n1", "n2")}, "summary")
+    proxy.delay_s = 0
+    ends(nodes, "slow_link")
+
+
 def copies(nodes: Operated) -> list[dict[str, int]]:
     return list(json.loads(nodes.drey("node"))["copies"])
 
@@ -177,7 +191,8 @@ def uncompacted_history(start: Start) -> None:
         nodes.drey(f"create {name} --history {keep}")
         for number in range(20):
             nodes.drey(f"set {name} k -", data=bytes([number]) * MIB)
-    nodes.configure(nodes.nodes[0], MORE_THAN_ANY_DISK)
+    # No room is left, but a node accepts removals down to a quarter of its reserve.
+    nodes.configure(nodes.nodes[0], f"min-free-disk = '{shutil.disk_usage(nodes.directory).free * 2 // MIB}MiB'")
     sees(nodes, "uncompacted_history", {"endless"}, "bucket")
     nodes.drey("history endless --keep 1h")
     ends(nodes, "uncompacted_history")
@@ -217,7 +232,7 @@ def late_backup(start: Start) -> None:
         ends(nodes, "late_backup")
 
 
-TESTS = [load, slow_disk, lagging_member, stalled_copy, little_disk, little_memory, near_quota,
+TESTS = [load, slow_disk, lagging_member, slow_link, stalled_copy, little_disk, little_memory, near_quota,
          uncompacted_history, certificate_ends, late_backup]
 
 

@@ -112,6 +112,7 @@ pub mod internal {
         Change, ChangeKind, Changes, Command, Content, Entry, Operation, Page, ReadOp, Reply, Request, Write,
     };
     pub use crate::output::{Effects, Output};
+    pub use crate::raft::marks::{mark_heartbeat, take_heartbeat_mark};
     pub use crate::released::Reason;
     pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;

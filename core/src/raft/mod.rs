@@ -22,6 +22,7 @@ mod fixtures;
 mod followers;
 mod log_in_memory;
 mod lost_entries;
+pub(crate) mod marks;
 mod message;
 mod node;
 mod outdated_candidates;

@@ -2,16 +2,16 @@
 //! response. It includes the network and both executors, but no disk.
 //!
 //! Only one heartbeat for each peer is timed at a time, so the cost does not grow with the number
-//! of groups.
+//! of groups. It has a mark, because a slow link still has the responses to earlier ones on their way.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::{Body, Envelope};
+use drey_core::NodeId;
+use drey_core::internal::{Body, Envelope, mark_heartbeat, take_heartbeat_mark};
 use drey_core::raft::MessageKind;
-use drey_core::{GroupId, NodeId};
 
 use super::{ExecutorMetrics, Histogram};
 
@@ -23,38 +23,43 @@ const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
     peers: RefCell<BTreeMap<NodeId, PeerTimer>>,
+    last_mark: Cell<u32>,
 }
 
 #[derive(Debug)]
 struct PeerTimer {
-    heartbeat: Option<(GroupId, Instant)>,
+    heartbeat: Option<(u32, Instant)>,
     durations: Arc<Histogram>,
 }
 
 impl RoundTrips {
-    /// Starts to time a message to a peer, if it is a heartbeat.
-    pub(crate) fn sent(&self, to: NodeId, envelope: &Envelope, metrics: &ExecutorMetrics) {
-        if !is(envelope, MessageKind::Heartbeat) {
+    /// Starts to time a message that is about to be sent to a peer, if it is a heartbeat.
+    pub(crate) fn start(&self, to: NodeId, envelope: &mut Envelope, metrics: &ExecutorMetrics) {
+        let Body::Raft(message) = &mut envelope.body else { return };
+        if message.kind() != MessageKind::Heartbeat {
             return;
         }
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(to).or_insert_with(|| PeerTimer { heartbeat: None, durations: metrics.add_peer(to) });
         if peer.heartbeat.is_none_or(|(_, sent)| sent.elapsed() >= GIVEN_UP_AFTER) {
-            peer.heartbeat = Some((envelope.group, Instant::now()));
+            self.last_mark.set(self.last_mark.get().wrapping_add(1));
+            mark_heartbeat(message, self.last_mark.get());
+            peer.heartbeat = Some((self.last_mark.get(), Instant::now()));
         }
     }
 
     /// Records the round trip, if a message from a peer is the response to the timed heartbeat.
-    pub(crate) fn received(&self, from: NodeId, envelope: &Envelope) {
-        if is(envelope, MessageKind::HeartbeatResponse)
+    pub(crate) fn received(&self, from: NodeId, envelope: &mut Envelope) {
+        if let Body::Raft(message) = &mut envelope.body
+            && let Some(mark) = take_heartbeat_mark(message)
             && let Some(peer) = self.peers.borrow_mut().get_mut(&from)
-            && let Some((_, sent)) = peer.heartbeat.take_if(|(group, _)| *group == envelope.group)
+            && let Some((_, sent)) = peer.heartbeat.take_if(|(timed, _)| *timed == mark)
         {
             peer.durations.record(sent.elapsed());
         }
     }
 
-    /// Ignores the timed heartbeat, because the link to the peer was lost.
+    /// Ignores the timed heartbeat, because it was not sent, or the link to the peer was lost.
     pub(crate) fn lost(&self, peer: NodeId) {
         if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
             peer.heartbeat = None;
@@ -66,8 +71,4 @@ impl RoundTrips {
         self.peers.borrow_mut().remove(&peer);
         metrics.remove_peer(peer);
     }
-}
-
-fn is(envelope: &Envelope, kind: MessageKind) -> bool {
-    matches!(&envelope.body, Body::Raft(message) if message.kind() == kind)
 }

@@ -68,11 +68,11 @@ impl Effects for ShardEffects {
                     link.forward(envelope, &self.handle.node.shared);
                 }
             }
-            Output::Send(peer, envelope) => {
-                if let Some(link) = self.links.get(&peer)
-                    && link.send(&envelope, Urgency::Now, &self.handle.node.shared)
-                {
-                    self.handle.round_trips.sent(peer, &envelope, &self.handle.metrics);
+            Output::Send(peer, mut envelope) => {
+                let Some(link) = self.links.get(&peer) else { return };
+                self.handle.round_trips.start(peer, &mut envelope, &self.handle.metrics);
+                if !link.send(&envelope, Urgency::Now, &self.handle.node.shared) {
+                    self.handle.round_trips.lost(peer);
                 }
             }
             Output::Storage(job) => self.storage.push(job),

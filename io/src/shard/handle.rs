@@ -276,8 +276,8 @@ impl ShardHandle {
     }
 
     /// Adds a peer's message to the next turn.
-    pub(crate) fn receive(&self, from: NodeId, envelope: Envelope) {
-        self.round_trips.received(from, &envelope);
+    pub(crate) fn receive(&self, from: NodeId, mut envelope: Envelope) {
+        self.round_trips.received(from, &mut envelope);
         self.push(Input::Message(from, envelope));
     }
 

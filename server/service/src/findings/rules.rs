@@ -10,6 +10,7 @@ use drey_core::internal::{CopyStage, CopyStatus};
 use drey_core::limits::HISTORY_MS_MAX;
 use drey_core::operation::GroupStatus;
 use drey_core::{DiskSpaceLevel, GroupId, LogIndex, NodeId};
+use drey_io::Role;
 
 use super::sample::{Sample, Samples};
 use crate::text::duration::format as format_time;
@@ -18,10 +19,11 @@ use crate::text::numbers::{format_bytes, format_count, format_quantity};
 type Rule = fn(&Samples) -> Vec<Finding>;
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 10] = [
+const RULES: [(&str, Rule); 11] = [
     ("little_disk", little_disk),
     ("slow_disk", slow_disk),
     ("little_memory", little_memory),
+    ("slow_link", slow_links),
     ("stalled_copy", stalled_copies),
     ("lagging_member", lagging_members),
     ("near_quota", buckets_near_quota),
@@ -45,14 +47,14 @@ pub const FINDING_KINDS: [&str; RULES.len()] = {
 /// The most findings of one rule. There may be thousands of buckets.
 const FINDINGS_PER_RULE_MAX: usize = 20;
 
-/// A sync above this is slow.
+/// A sync or a round trip above this is slow.
 const SLOW: Duration = Duration::from_millis(100);
 /// Durations are judged over the shortest period that is this long and has so many of them.
 const PERIOD_MS_MIN: u64 = 5_000;
 const DURATIONS_MIN: u64 = 5;
 /// A sync that takes this long hangs.
 const HANGS_MS: u64 = 5_000;
-/// Any disk carries this much. The time that it needs for its data is no sign of a fault.
+/// Any disk or link carries this much. The time that it needs for its data is no sign of a fault.
 const BYTES_PER_S_MIN: u64 = 10 << 20;
 /// A member lags if it lacks writes of this age.
 const LAG_MS: u64 = 10_000;
@@ -85,7 +87,7 @@ fn roughly(ms: u64) -> String {
     format_time(if ms < 2_000 { ms } else { ms / 1_000 * 1_000 })
 }
 
-/// Returns the time that the slowest sound disk needs for the writes since a sample.
+/// Returns the time that the slowest sound disk or link needs for the writes since a sample.
 fn time_for_data(now: &Sample, then: &Sample) -> Duration {
     Duration::from_millis(now.log_bytes().saturating_sub(then.log_bytes()) / (BYTES_PER_S_MIN / 1_000))
 }
@@ -143,6 +145,30 @@ fn little_memory(samples: &Samples) -> Vec<Finding> {
     let (name, used, budget) = (&status.name, format_bytes(status.memory_bytes), format_bytes(*memory_budget_bytes));
     let next = format!("give {name} more memory, and raise its --memory if that is set");
     vec![of_member(name, format!("{name} has little memory"), format!("it uses {used} of its {budget}"), next)]
+}
+
+fn slow_links(samples: &Samples) -> Vec<Finding> {
+    let now = &samples.latest;
+    let own = &now.status.name;
+    let of_peer = |peer: &drey_core::system::Member| {
+        // A read replica may be far away on purpose, and heartbeats wait behind a copy.
+        let is_exempt = now.status.role(peer) == Role::ReadReplica || now.copies.iter().any(|copy| copy.to == peer.id);
+        if is_exempt || !now.status.is_reachable(peer.id) {
+            return None;
+        }
+        let since = |then: &Sample| Some(now.round_trips.get(&peer.id)?.since(then.round_trips.get(&peer.id)?));
+        let mut periods = samples.older_than(PERIOD_MS_MIN).filter_map(|then| Some((then, since(then)?)));
+        let (then, trips) = periods.find(|(_, trips)| trips.count() >= DURATIONS_MIN)?;
+        let is_busy = time_for_data(now, then).as_millis() as u64 > samples.age_ms(then) / 2;
+        if is_busy || trips.quantile(0.1) <= SLOW {
+            return None;
+        }
+        let (name, mean) = (&peer.name, roughly(trips.total.as_millis() as u64 / trips.count()));
+        let summary = format!("the link between {} and {} is slow", own.min(name), own.max(name));
+        let evidence = format!("{name} answered the heartbeats of {own} after {mean} on average");
+        Some(of_member(name, summary, evidence, "check the network between them (`ping`), and the processors of both"))
+    };
+    now.status.members.iter().filter_map(of_peer).collect()
 }
 
 fn group_in(sample: &Sample, id: GroupId) -> Option<&GroupStatus> {

@@ -1,13 +1,13 @@
 //! The state of a node at one moment, as far as the rules need it. Taking it reads nothing from the disk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use drey_core::Error;
 use drey_core::internal::{CopyStatus, Operation, ReadOp, Reply};
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, HistoryInfo, ReadMode};
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::{Error, NodeId};
 use drey_io::calls::Ask;
 use drey_io::internal::{LogProgress, certificate_end, log_progress};
 use drey_io::metrics::Durations;
@@ -26,6 +26,7 @@ pub(super) struct Sample {
     pub(super) log_syncs: Durations,
     /// By shard.
     pub(super) log_writes: Vec<LogProgress>,
+    pub(super) round_trips: BTreeMap<NodeId, Durations>,
     pub(super) copies: Vec<CopyStatus>,
     pub(super) memory_budget_bytes: u64,
     pub(super) certificate_end_ms: Option<u64>,
@@ -47,6 +48,7 @@ impl Sample {
             wall_ms: now.wall_ms,
             log_syncs: measured.log_syncs,
             log_writes: log_progress(node),
+            round_trips: measured.round_trips,
             copies: node.copies(),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),

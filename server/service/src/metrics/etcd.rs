@@ -73,6 +73,8 @@ impl Snapshot {
     fn etcd_network(&self, out: &mut Writer<'_>) -> fmt::Result {
         let (bytes, traffic) = (Some(&Unit::Bytes), &self.peer_traffic);
         let to = |id: drey_core::NodeId| label("To", format!("{:x}", id.0));
+        let round_trips = self.measured.round_trips.iter().map(|(id, durations)| (to(*id), durations));
+        out.histograms("etcd_network_peer_round_trip_time", "As `drey_peer_round_trip_seconds`.", round_trips)?;
         let peers = self.status.members.iter().filter(|member| member.id != self.status.node);
         let failures = peers.map(|peer| (to(peer.id), traffic.failures.get(&peer.id).copied().unwrap_or_default()));
         let help = "How often the link to a member broke, or could not be opened.";
