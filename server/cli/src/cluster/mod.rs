@@ -90,6 +90,9 @@ pub struct LeaveArgs {
 pub struct RemoveArgs {
     /// Name of the member
     name: String,
+    /// Succeed if there is no such member
+    #[arg(long)]
+    if_member: bool,
 }
 
 /// Arguments of `drey transfer`.
@@ -145,6 +148,12 @@ pub(crate) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(
     let what = format!("cannot remove {}", args.name);
     let status = status(context, &what).await?;
     let answer = context.client.remove(request).await;
+    if args.if_member && answer.as_ref().is_err_and(|error| error.code == Code::NotFound) {
+        if context.output.is_json() {
+            return Ok(context.output.json(&MemberLine { id: 0, name: &args.name, state: "absent" })?);
+        }
+        return Ok(context.output.line(&format!("{} is no member", args.name))?);
+    }
     let answer = answer.map_err(|error| {
         Failure::of_call(&what, &error, |code| match code {
             Code::InvalidArgument => context.suggest("cluster"),

@@ -1,0 +1,149 @@
+"""A control plane for the chart, and what an operator does with a release of it."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+from cluster import PROGRAM
+from etcd_peer import start_etcd
+from harness import Failed
+from kubelet import PODS_MAX, Kubelet
+from kubelet_pod import Object, Pod, read_secret
+from kubernetes_plane import CORE, TOKEN, ApiServer, create_credentials, name_of, spawn, until
+from network import Network
+
+CHART = "deploy/helm/drey"
+CLAIMS = f"{CORE}/persistentvolumeclaims"
+STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/drey"
+CONTROLLERS = ["statefulset", "job", "disruption", "endpointslice", "garbage-collector", "serviceaccount",
+               "persistentvolumeclaim-protection"]
+COMMAND_WITHIN_S = 330
+
+
+def run(*command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command, env=os.environ | variables, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+                          timeout=COMMAND_WITHIN_S)
+
+
+def output_of(done: subprocess.CompletedProcess[str]) -> str:
+    if done.returncode:
+        raise Failed(f"{str(done.args)[-200:]} ended with {done.returncode}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def pod_names(count: int) -> list[str]:
+    return [f"drey-{ordinal}" for ordinal in range(count)]
+
+
+class Release:
+    """The release `drey`, which is not installed at first."""
+
+    def __init__(self, cleanup: ExitStack, directory: Path) -> None:
+        self.directory = directory
+        network = Network([f"p{number}" for number in range(PODS_MAX)])
+        cleanup.callback(network.remove)
+        network.make()
+        create_credentials(directory)
+        etcd = start_etcd(cleanup, directory)
+        self.api = ApiServer(cleanup, directory, "apiserver", f"--etcd-servers={etcd.url}")
+        self.api.until_ready()
+        self.api.call("PATCH", CORE, {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
+        self.kubeconfig = directory / "kubeconfig"
+        self.kubeconfig.touch(0o600)
+        server = {"server": self.api.url, "certificate-authority": self.api.certificate}
+        self.kubeconfig.write_text(json.dumps({
+            "clusters": [{"name": "test", "cluster": server}], "users": [{"name": "test", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}], "current-context": "test"}))
+        # The other controllers would evict the pods of a machine that sends no heartbeats.
+        spawn(cleanup, directory / "controllers.log", [
+            "kube-controller-manager", f"--kubeconfig={self.kubeconfig}", "--secure-port=0", "--leader-elect=false",
+            f"--controllers={','.join(f'{name}-controller' for name in CONTROLLERS)}"])
+        until("the controllers run", lambda: self.api.get(f"{CORE}/serviceaccounts/default"))
+        self.kubelet = Kubelet(cleanup, directory, self.api, network)
+
+    def try_helm(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return run("helm", *words, KUBECONFIG=str(self.kubeconfig), KUBECACHEDIR=str(self.directory / "cache"),
+                   HELM_NAMESPACE="default")
+
+    def helm(self, *words: str) -> str:
+        return output_of(self.try_helm(*words))
+
+    def try_install(self, *values: str) -> subprocess.CompletedProcess[str]:
+        return self.try_helm("install", "drey", CHART, "--set", ",".join(["image.repository=drey", *values]))
+
+    def install(self, *values: str) -> str:
+        return output_of(self.try_install(*values))
+
+    def try_scale(self, replicas: int, *options: str) -> subprocess.CompletedProcess[str]:
+        return self.try_helm("upgrade", "drey", CHART, "--reuse-values", f"--set=replicas={replicas}", *options)
+
+    def scale(self, replicas: int, *options: str) -> None:
+        output_of(self.try_scale(replicas, *options))
+        self.until_size(replicas)
+
+    def revision(self) -> int:
+        return json.loads(self.helm("status", "drey", "--output=json"))["version"]
+
+    def uninstall(self) -> None:
+        self.helm("uninstall", "drey")
+        until("all nodes have gone", lambda: not self.nodes())
+
+    def nodes(self) -> dict[str, Pod]:
+        """Returns the pods by their names, without those of hooks."""
+        return {pod.name: pod for pod in list(self.kubelet.pods.values()) if pod.spec["restartPolicy"] == "Always"}
+
+    def pod(self, name: str) -> Pod:
+        return until(f"{name} exists", lambda: self.kubelet.pod(name))
+
+    def try_exec(self, *words: str, pod: str = "drey-0") -> subprocess.CompletedProcess[str]:
+        """Runs drey like `kubectl exec`."""
+        found = self.pod(pod)
+        return run(*found.command(found.container, list(words)))
+
+    def exec(self, *words: str, pod: str = "drey-0") -> str:
+        return output_of(self.try_exec(*words, pod=pod))
+
+    def try_client(self, *words: str, token: str) -> subprocess.CompletedProcess[str]:
+        """Runs drey outside of the cluster, without its secret."""
+        return run(PROGRAM, "--server", f"{self.pod('drey-0').address}:9000", *words, DREY_TOKEN=token)
+
+    def status(self) -> Object:
+        return json.loads(self.exec("cluster"))
+
+    def members(self) -> dict[str, int]:
+        """Returns the ids of the members by their names."""
+        return {member["name"]: member["id"] for member in self.status()["members"]}
+
+    def claims(self) -> list[str]:
+        return sorted(name for name in map(name_of, self.api.get(CLAIMS)["items"]) if name.startswith("data-"))
+
+    def delete_claims(self) -> None:
+        for claim in self.claims():
+            self.api.call("DELETE", f"{CLAIMS}/{claim}")
+        until("all claims have gone", lambda: not self.claims())
+
+    def replace_volume(self, name: str) -> None:
+        """Gives a pod an empty volume, as the manual describes."""
+        former = self.pod(name).uid
+        self.api.call("DELETE", f"{CLAIMS}/data-{name}")
+        self.api.call("DELETE", f"{CORE}/pods/{name}")
+        until(f"{name} is a new pod", lambda: self.pod(name).uid != former)
+
+    def secrets(self) -> dict[str, str]:
+        return read_secret(self.api, "drey-cluster") | read_secret(self.api, "drey-admin")
+
+    def until_size(self, count: int) -> None:
+        """Waits until exactly the first `count` pods run, are ready, vote and have claims."""
+        names = pod_names(count)
+
+        def has_size() -> bool:
+            pods = self.nodes()
+            if sorted(pods) != names or not all(pod.is_ready for pod in pods.values()):
+                return False
+            if self.claims() != [f"data-{name}" for name in names]:
+                return False
+            return self.try_exec("cluster", "--check").returncode == 0 and sorted(self.members()) == names
+
+        until(f"the cluster is healthy with {count} members", has_size)

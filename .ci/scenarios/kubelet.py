@@ -1,0 +1,112 @@
+"""Stands in for the scheduler, the kubelet and the DNS of Kubernetes, in the namespace `default`."""
+
+import threading
+import traceback
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+from harness import check
+from kubelet_pod import Object, Pod
+from kubernetes_plane import CORE, ApiServer, Refused, name_of
+from network import Network
+
+MACHINE = "machine"
+PODS_MAX = 12
+POLL_INTERVAL_S = 0.2
+HOSTS_BYTES = 4096
+SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
+
+
+class Kubelet:
+    """Runs all pods of an API server, on a thread of its own."""
+
+    def __init__(self, cleanup: ExitStack, directory: Path, api: ApiServer, network: Network) -> None:
+        self.directory = directory
+        self.api = api
+        self.network = network
+        # A new pod takes the address that has been free for longest, so a pod that returns has another.
+        self.free_places = list(network.names)
+        self.places: dict[str, str] = {}
+        self.pods: dict[str, Pod] = {}
+        self.reported: dict[str, Object] = {}
+        # Pods with these names stay pending.
+        self.unschedulable: set[str] = set()
+        self.before_termination: Callable[[Pod], None] = lambda _pod: None
+        self.stopping = threading.Event()
+        (directory / "hosts").touch()
+        api.create("/api/v1/nodes", MACHINE)
+        self.thread = threading.Thread(target=self.run)
+        self.thread.start()
+        cleanup.callback(self.stop)
+
+    def pod(self, name: str) -> Pod | None:
+        return next((pod for pod in list(self.pods.values()) if pod.name == name), None)
+
+    def stop(self) -> None:
+        self.stopping.set()
+        self.thread.join()
+        for pod in self.pods.values():
+            pod.kill()
+
+    def run(self) -> None:
+        try:
+            while not self.stopping.wait(POLL_INTERVAL_S):
+                self.synchronize()
+        except Exception:
+            check(False, f"the kubelet has ended: {traceback.format_exc()}")
+
+    def synchronize(self) -> None:
+        items = self.api.get(f"{CORE}/pods")["items"]
+        for uid in self.pods.keys() - {item["metadata"]["uid"] for item in items}:
+            self.pods.pop(uid).kill()
+            self.free_places.append(self.places.pop(uid))
+        self.publish_names()
+        for item in items:
+            try:
+                self.advance(item)
+            except Refused as error:
+                # An object that the pod needs is still missing, or the pod has just gone.
+                if error.code not in (404, 409):
+                    raise
+
+    def advance(self, item: Object) -> None:
+        uid = item["metadata"]["uid"]
+        path = f"{CORE}/pods/{name_of(item)}"
+        is_deleted = "deletionTimestamp" in item["metadata"]
+        if "nodeName" not in item["spec"]:
+            if name_of(item) not in self.unschedulable and not is_deleted:
+                self.api.create(f"{path}/binding", name_of(item), target={"name": MACHINE})
+            return
+        pod = self.pods.get(uid)
+        if not is_deleted:
+            pod = pod or self.admit(item)
+            pod.advance()
+        elif pod and pod.kill_at is None:
+            self.before_termination(pod)
+        has_ended = is_deleted and (pod is None or pod.terminate())
+        if pod and pod.status() != self.reported.get(uid):
+            self.api.call("PATCH", f"{path}/status", {"metadata": {"uid": uid}, "status": pod.status()})
+            self.reported[uid] = pod.status()
+        if has_ended:
+            self.api.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
+
+    def admit(self, item: Object) -> Pod:
+        place = self.free_places[0]
+        pod = Pod(self.api, self.directory, item, self.network.hosts[place], self.network.command(place))
+        self.places[pod.uid] = self.free_places.pop(0)
+        self.pods[pod.uid] = pod
+        return pod
+
+    def publish_names(self) -> None:
+        """Writes the hosts file of all containers. A service's name leads straight to its pods."""
+        lines = ["127.0.0.1 localhost"]
+        for part in self.api.get(SLICES)["items"]:
+            service = f"{part['metadata']['labels']['kubernetes.io/service-name']}.default.svc"
+            for endpoint in part["endpoints"] or []:
+                if endpoint["conditions"]["ready"]:
+                    name = f"{endpoint['hostname']}.{service}.cluster.local" if "hostname" in endpoint else service
+                    lines.append(f"{endpoint['addresses'][0]} {name}")
+        # One write of a fixed length, so that no reader finds the file empty.
+        with (self.directory / "hosts").open("r+") as hosts:
+            hosts.write("\n".join(lines).ljust(HOSTS_BYTES, "\n"))

@@ -1,0 +1,227 @@
+"""Runs a pod of drey's image as processes, with the commands, variables, mounts and probes of its spec.
+
+A container has its own network and root directory, and the pod's user. Its root has the machine's
+libraries in place of the image's. Limits of resources, seccomp and capabilities do not apply.
+"""
+
+import base64
+import os
+import re
+import shlex
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from cluster import PROGRAM
+from harness import Failed
+from kubernetes_plane import CALL_ERRORS, CORE, ApiServer, Refused, name_of
+
+Object = dict[str, Any]
+
+# Kubernetes waits ten seconds or more.
+RESTART_AFTER_S = 1
+BYTES_OF_UNIT = {"Mi": 2**20, "Gi": 2**30}
+SYSTEM_DIRECTORIES = ["/usr", "/bin", "/lib", "/lib64", "/dev", "/proc", "/sys"]
+
+
+def find(api: ApiServer, path: str) -> Object | None:
+    try:
+        return api.get(path)
+    except Refused as error:
+        if error.code != 404:
+            raise
+        return None
+
+
+def read_secret(api: ApiServer, name: str) -> dict[str, str]:
+    return {key: base64.b64decode(value).decode() for key, value in api.get(f"{CORE}/secrets/{name}")["data"].items()}
+
+
+def image_environment() -> dict[str, str]:
+    (line,) = re.findall(r"^ENV (.*)", Path("deploy/Dockerfile").read_text(), re.MULTILINE)
+    return dict(word.split("=", 1) for word in line.split())
+
+
+def expand(text: str, variables: dict[str, str]) -> str:
+    return re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), text)
+
+
+def claim_directory(directory: Path, claim: Object) -> Path:
+    """Returns the volume of a claim. A new claim with an earlier name gets a new one."""
+    return directory / f"volume-{claim['metadata']['uid']}"
+
+
+class Pod:
+    """A pod with one container, after any number of init containers."""
+
+    def __init__(self, api: ApiServer, directory: Path, item: Object, address: str, enter_network: list[str]) -> None:
+        self.api = api
+        self.directory = directory
+        self.name = name_of(item)
+        self.uid = item["metadata"]["uid"]
+        self.spec = item["spec"]
+        self.address = address
+        self.enter_network = enter_network
+        (self.container,) = self.spec["containers"]
+        self.remaining = [*self.spec.get("initContainers", []), self.container]
+        self.volumes = {volume["name"]: self.prepare(volume) for volume in self.spec["volumes"]}
+        self.process: subprocess.Popen[bytes] | None = None
+        self.phase = "Running"
+        self.is_ready = False
+        self.has_started = False
+        self.liveness_failures = 0
+        self.next_probe: dict[str, float] = {}
+        self.exit_codes: list[int] = []
+        self.next_start = 0.0
+        self.kill_at: float | None = None
+
+    def prepare(self, volume: Object) -> Path:
+        """Returns a directory with the content of a volume, which belongs to root and to `fsGroup`."""
+        group = self.spec["securityContext"]["fsGroup"]
+        if "secret" in volume:
+            path = Path(tempfile.mkdtemp(dir=self.directory))
+            for key, value in read_secret(self.api, volume["secret"]["secretName"]).items():
+                (path / key).write_text(value)
+                (path / key).chmod(volume["secret"]["defaultMode"])
+                os.chown(path / key, 0, group)
+        else:
+            claim = self.api.get(f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
+            path = claim_directory(self.directory, claim)
+            path.mkdir(exist_ok=True)
+        os.chown(path, 0, group)
+        path.chmod(0o2775)
+        return path
+
+    def environment(self, container: Object) -> dict[str, str]:
+        variables = image_environment()
+        for source in container.get("envFrom", []):
+            if "secretRef" in source:
+                variables |= read_secret(self.api, source["secretRef"]["name"])
+            elif found := find(self.api, f"{CORE}/configmaps/{source['configMapRef']['name']}"):
+                variables |= found["data"]
+            elif not source["configMapRef"].get("optional"):
+                raise Refused(404, f"{self.name} lacks {source}")
+        for variable in container["env"]:
+            match variable:
+                case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
+                    value = self.name
+                case {"valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1"}}}:
+                    limit = container["resources"]["limits"]["memory"]
+                    value = str(int(limit[:-2]) * BYTES_OF_UNIT[limit[-2:]])
+                case {"value": text}:
+                    value = expand(text, variables)
+                case _:
+                    raise Failed(f"this kubelet does not know {variable}")
+            variables[variable["name"]] = value
+        return variables
+
+    def command(self, container: Object, arguments: list[str]) -> list[str]:
+        """Returns a command that runs drey in a container, and that is replaced by it."""
+        root = tempfile.mkdtemp(dir=self.directory)
+        mounts = [(Path(path), path, "rbind") for path in SYSTEM_DIRECTORIES if Path(path).exists()]
+        mounts += [(Path(PROGRAM), "/image/drey", "bind,ro"), (self.directory / "hosts", "/etc/hosts", "bind,ro")]
+        for mount in container["volumeMounts"]:
+            options = "bind,ro" if mount.get("readOnly") else "bind"
+            mounts.append((self.volumes[mount["name"]], mount["mountPath"], options))
+        # The user cannot write to this root directory. The mounts end with the process.
+        steps = [["mount", "-t", "tmpfs", "-o", "mode=755", "root", root]]
+        for source, inside, options in mounts:
+            create = ["mkdir", "-p"] if source.is_dir() else ["install", "-D", "/dev/null"]
+            steps.append([*create, root + inside])
+            steps.append(["mount", "-o", options, str(source), root + inside])
+        variables = self.environment(container)
+        user = self.spec["securityContext"]
+        steps.append(["exec", "chroot", f"--userspec={user['runAsUser']}:{user['runAsGroup']}",
+                      f"--groups={user['fsGroup']}", root, "env", "-i", *map("=".join, variables.items()),
+                      "/image/drey", *(expand(word, variables) for word in arguments)])
+        return [*self.enter_network, "unshare", "--mount", "sh", "-ec", "\n".join(map(shlex.join, steps))]
+
+    def advance(self) -> None:
+        """Starts, restarts or probes the current container."""
+        if self.phase != "Running":
+            return
+        if self.process is None:
+            if time.monotonic() >= self.next_start:
+                self.start(self.remaining[0])
+        elif (code := self.process.poll()) is not None:
+            self.note_exit(code)
+        elif "readinessProbe" in self.remaining[0]:
+            self.probe(self.process)
+
+    def start(self, container: Object) -> None:
+        command = self.command(container, container["args"])
+        with (self.directory / f"{self.name}.log").open("ab") as log:
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def note_exit(self, code: int) -> None:
+        self.exit_codes.append(code)
+        self.process = None
+        self.is_ready = False
+        self.has_started = False
+        self.liveness_failures = 0
+        policy = self.spec["restartPolicy"]
+        if code == 0 and len(self.remaining) > 1:
+            self.remaining.pop(0)
+        elif code == 0 and policy != "Always":
+            self.phase = "Succeeded"
+        elif policy == "Never":
+            self.phase = "Failed"
+        else:
+            self.next_start = time.monotonic() + RESTART_AFTER_S
+
+    def probe(self, process: subprocess.Popen[bytes]) -> None:
+        if not self.has_started:
+            self.has_started = self.is_due("startupProbe") and self.passes("startupProbe")
+            return
+        if self.is_due("readinessProbe"):
+            self.is_ready = self.passes("readinessProbe")
+        if self.is_due("livenessProbe"):
+            self.liveness_failures = 0 if self.passes("livenessProbe") else self.liveness_failures + 1
+            if self.liveness_failures >= self.container["livenessProbe"]["failureThreshold"]:
+                process.kill()
+
+    def is_due(self, kind: str) -> bool:
+        if time.monotonic() < self.next_probe.get(kind, 0):
+            return False
+        self.next_probe[kind] = time.monotonic() + self.container[kind]["periodSeconds"]
+        return True
+
+    def passes(self, kind: str) -> bool:
+        probe = self.container[kind]
+        request = probe["httpGet"]
+        try:
+            self.fetch(request["port"], request["path"], request["scheme"].lower(), probe["timeoutSeconds"])
+        except CALL_ERRORS:
+            return False
+        return True
+
+    def fetch(self, port: str, path: str, scheme: str = "http", timeout_s: int = 10) -> str:
+        (number,) = (one["containerPort"] for one in self.container["ports"] if one["name"] == port)
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"{scheme}://{self.address}:{number}{path}", timeout=timeout_s) as response:
+            return response.read().decode()
+
+    def terminate(self) -> bool:
+        """Asks the container to stop, kills it after the grace period, and returns whether it has ended."""
+        self.is_ready = False
+        if self.process is None or self.process.poll() is not None:
+            self.phase = "Failed" if self.phase == "Running" else self.phase
+            return True
+        if self.kill_at is None:
+            self.kill_at = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+            self.process.terminate()
+        elif time.monotonic() > self.kill_at:
+            self.process.kill()
+        return False
+
+    def kill(self) -> None:
+        if process := self.process:
+            process.kill()
+            process.wait()
+
+    def status(self) -> Object:
+        return {"phase": self.phase, "podIP": self.address, "podIPs": [{"ip": self.address}],
+                "conditions": [{"type": "Ready", "status": str(self.is_ready)}]}

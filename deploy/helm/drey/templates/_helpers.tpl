@@ -1,0 +1,137 @@
+{{/* The name of the stateful set and of the service for clients. All other names begin with it. */}}
+{{- define "drey.name" -}}
+{{ .Release.Name }}{{ if not (contains "drey" .Release.Name) }}-drey{{ end }}
+{{- end }}
+
+{{- define "drey.labels" -}}
+app.kubernetes.io/name: drey
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Selects the nodes, without the pods of hooks. */}}
+{{- define "drey.nodeLabels" -}}
+{{ include "drey.labels" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{/* What follows a pod's name in its host name. Clients in other namespaces are sent there, too. */}}
+{{- define "drey.domain" -}}
+{{ include "drey.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The addresses of the first three nodes, which are members at every size. */}}
+{{- define "drey.seeds" -}}
+{{- range $ordinal := until 3 -}}
+{{ if $ordinal }},{{ end }}{{ include "drey.name" $ }}-{{ $ordinal }}.{{ include "drey.domain" $ }}:9000
+{{- end }}
+{{- end }}
+
+{{- define "drey.clusterSecret" -}}
+{{ .Values.clusterSecret.existingSecret | default (printf "%s-cluster" (include "drey.name" .)) }}
+{{- end }}
+
+{{- define "drey.adminSecret" -}}
+{{ .Values.adminToken.existingSecret | default (printf "%s-admin" (include "drey.name" .)) }}
+{{- end }}
+
+{{/* The ports for clients, as a map from name to number. */}}
+{{- define "drey.clientPorts" -}}
+drey: 9000
+{{- with .Values.redis.sentinel.port }}
+sentinel: {{ . }}
+{{- end }}
+{{- with .Values.redis.cluster.port }}
+redis-cluster: {{ . }}
+{{- end }}
+{{- end }}
+
+{{/* The names of the pods that have a claim at present, as a JSON list. Empty without a server. */}}
+{{- define "drey.claimedPods" -}}
+{{- $pods := list }}
+{{- range $ordinal := until 7 }}
+{{- $pod := printf "%s-%d" (include "drey.name" $) $ordinal }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s" $pod) }}
+{{- $pods = append $pods $pod }}
+{{- end }}
+{{- end }}
+{{- toJson $pods }}
+{{- end }}
+
+{{/* The names of the pods beyond `replicas`, whether they exist or not, as a JSON list. The last is first. */}}
+{{- define "drey.surplusPods" -}}
+{{- $pods := list }}
+{{- range $ordinal := untilStep (int .Values.replicas) 7 1 }}
+{{- $pods = prepend $pods (printf "%s-%d" (include "drey.name" $) $ordinal) }}
+{{- end }}
+{{- toJson $pods }}
+{{- end }}
+
+{{/* The fields that the pods of nodes and of hooks share. */}}
+{{- define "drey.pod" -}}
+automountServiceAccountToken: false
+# The links of a service named drey would be variables that begin with DREY_.
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $.Values $field }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "drey.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The pod of a hook, which runs `commands` one after the other as an administrator. Each has a name and args. */}}
+{{- define "drey.hookPod" -}}
+metadata:
+  labels:
+    {{- include "drey.labels" .root | nindent 4 }}
+    app.kubernetes.io/component: hook
+spec:
+  restartPolicy: {{ .restartPolicy }}
+  {{- include "drey.pod" .root | nindent 2 }}
+  {{- range $field, $commands := dict "initContainers" (initial .commands) "containers" (list (last .commands)) }}
+  {{- with $commands }}
+  {{ $field }}:
+    {{- range . }}
+    - name: {{ .name }}
+      {{- include "drey.container" $.root | nindent 6 }}
+      args: {{ toJson .args }}
+      env:
+        - {name: DREY_SERVER, value: {{ include "drey.seeds" $.root | quote }}}
+        - {name: DREY_CLUSTER_SECRET_FILE, value: /run/secrets/drey/cluster/secret}
+        - {name: DREY_TIMEOUT, value: 20s}
+      resources:
+        requests: {cpu: 10m, memory: 128Mi}
+        limits: {memory: 128Mi}
+      volumeMounts: [{name: cluster, mountPath: /run/secrets/drey/cluster, readOnly: true}]
+    {{- end }}
+  {{- end }}
+  {{- end }}
+  volumes:
+    - name: cluster
+      secret: {secretName: {{ include "drey.clusterSecret" .root | quote }}, defaultMode: 0440}
+{{- end }}
+
+{{- define "drey.claim" -}}
+accessModes: [ReadWriteOnce]
+resources: {requests: {storage: {{ .Values.storage.size }}}}
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+{{- end }}

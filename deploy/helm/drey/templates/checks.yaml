@@ -1,0 +1,46 @@
+{{- /* Refuses what values.schema.json cannot see, or could not explain. */}}
+{{- $name := include "drey.name" . }}
+
+{{- if not .Values.image.repository }}
+{{- fail "image.repository is missing: add --set image.repository=REGISTRY/drey" }}
+{{- end }}
+{{- if gt (len $name) 52 }}
+{{- fail (printf "the name %s has more than the 52 characters of a stateful set: shorten that of the release" $name) }}
+{{- end }}
+{{- if and .Values.tls.clientCertificates (not .Values.tls.existingSecret) }}
+{{- fail "tls.clientCertificates needs tls.existingSecret" }}
+{{- end }}
+{{- if and (eq .Values.backup.to "/backup") (not .Values.backup.existingClaim) }}
+{{- fail "backup.to=/backup needs backup.existingClaim, a volume that all nodes share" }}
+{{- end }}
+{{- if and .Values.metrics.podMonitor.enabled (not .Values.metrics.port) }}
+{{- fail "metrics.podMonitor needs metrics.port" }}
+{{- end }}
+{{- range $key := list "sentinel" "cluster" }}
+{{- $listener := get $.Values.redis $key }}
+{{- if and $listener.advertise (not $listener.port) }}
+{{- fail (printf "redis.%s.advertise needs redis.%s.port" $key $key) }}
+{{- end }}
+{{- end }}
+
+{{- $ports := compact (list 9000 (int .Values.metrics.port) (int .Values.redis.sentinel.port) (int .Values.redis.cluster.port)) }}
+{{- if ne (len $ports) (len (uniq $ports)) }}
+{{- fail "metrics.port, redis.sentinel.port and redis.cluster.port must differ from each other, and from 9000" }}
+{{- end }}
+
+{{- $own := "^(name|listen|advertise|(data|log)-dir|initial-members|join|replace-lost|non-voting|recover|memory|metrics-port|(cluster-secret|admin-token|tls|redis|sentinel).*)$" }}
+{{- range $setting, $_ := .Values.settings }}
+{{- if regexMatch $own $setting }}
+{{- fail (printf "settings.%s is not allowed: the chart decides it, from its other values" $setting) }}
+{{- end }}
+{{- end }}
+
+{{- if .Release.IsInstall }}
+{{- $claimed := include "drey.claimedPods" . | fromJsonArray }}
+{{- range $pod := include "drey.surplusPods" . | fromJsonArray }}
+{{- if has $pod $claimed }}
+{{- $replicas := add1 (splitList "-" $pod | last) }}
+{{- fail (printf "the claim data-%s is left from a cluster with more members: install with replicas=%d, and scale down afterwards" $pod $replicas) }}
+{{- end }}
+{{- end }}
+{{- end }}

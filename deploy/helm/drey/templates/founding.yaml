@@ -1,0 +1,68 @@
+{{- /*
+A node reads two ConfigMaps when it starts. NAME-founders lets the first pods found a cluster. Once
+they have, a hook creates NAME-founded, which overrides it: from then on, a pod without data can
+only join. Helm leaves the objects of hooks alone, so that one outlives rollbacks and the release.
+*/}}
+{{- $name := include "drey.name" . }}
+{{- $isFounded := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founded" $name) }}
+{{- $startsAnew := and .Release.IsInstall (not (include "drey.claimedPods" . | fromJsonArray)) }}
+{{- $founders := list }}
+{{- range $ordinal := until (int .Values.replicas) }}
+{{- $founders = append $founders (printf "%s-%d=%s-%d.%s:9000" $name $ordinal $name $ordinal (include "drey.domain" $)) }}
+{{- end }}
+{{- $present := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founders" $name) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founders
+  labels: {{- include "drey.labels" . | nindent 4 }}
+data:
+  # All founders need the same list, so it does not follow `replicas`.
+  DREY_INITIAL_MEMBERS: {{ dig "data" "DREY_INITIAL_MEMBERS" (join "," $founders) $present | quote }}
+  {{- with .Values.settings.groups }}
+  DREY_GROUPS: {{ quote . }}
+  {{- end }}
+
+{{- if and $isFounded $startsAnew }}
+---
+# The volumes of the earlier cluster are gone. This hook only deletes the object of its name.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founded
+  annotations:
+    helm.sh/hook: pre-install
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{- if or (not $isFounded) $startsAnew }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-founding
+  labels: {{- include "drey.labels" . | nindent 4 }}
+  annotations:
+    # An upgrade may mend an installation that failed.
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 20
+  {{- $wait := dict "name" "wait" "args" (list "cluster" "--check") }}
+  template: {{- include "drey.hookPod" (dict "root" . "restartPolicy" "OnFailure" "commands" (list $wait)) | nindent 4 }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founded
+  labels: {{- include "drey.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "2"
+data:
+  # An empty variable counts as unset.
+  DREY_INITIAL_MEMBERS: ""
+  DREY_GROUPS: ""
+  DREY_JOIN: {{ include "drey.seeds" . | quote }}
+{{- end }}

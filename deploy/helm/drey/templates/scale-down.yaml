@@ -1,0 +1,61 @@
+{{- /*
+Removes the members beyond `replicas` before their pods go, and deletes their claims afterwards,
+because no node can start from the data of a removed one. Each step can be repeated.
+
+An upgrade does this for the pods that have a claim, so that one which only mends a cluster needs no
+majority. A rollback runs the hooks that were rendered for its target, when nobody knew how large
+the cluster would become. So those cover all possible pods.
+*/}}
+{{- $name := include "drey.name" . }}
+{{- $claimed := include "drey.claimedPods" . | fromJsonArray }}
+{{- $surplus := include "drey.surplusPods" . | fromJsonArray }}
+{{- $leaving := list }}
+{{- range $surplus }}
+{{- if has . $claimed }}{{ $leaving = append $leaving . }}{{ end }}
+{{- end }}
+
+{{- range $event, $pods := dict "upgrade" $leaving "rollback" $surplus }}
+{{- $commands := list }}
+{{- range $pod := $pods }}
+{{- $commands = append $commands (dict "name" $pod "args" (list "remove" $pod "--if-member")) }}
+{{- end }}
+{{- /* The second Job is for a new pod that has joined between the first one and its own end. */}}
+{{- range $phase, $job := dict "pre" "remove" "post" "recheck" }}
+{{- if $commands }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-{{ $job }}
+  labels: {{- include "drey.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $phase }}-{{ $event }}
+    helm.sh/hook-weight: "-2"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  # The Job ends within Helm's default timeout, so that it removes nobody after Helm has given up.
+  activeDeadlineSeconds: 280
+  backoffLimit: 1
+  template: {{- include "drey.hookPod" (dict "root" $ "restartPolicy" "Never" "commands" $commands) | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- range $pod := $pods }}
+{{- $claim := include "drey.claim" $ | fromYaml }}
+{{- with lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s" $pod) }}
+{{- /* Helm may apply the hook to the claim while that still terminates, and a claim cannot shrink. */}}
+{{- $_ := set $claim "resources" .spec.resources }}
+{{- end }}
+---
+# This hook only deletes the object of its name. That needs no kubectl, and no rights for a pod.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-{{ $pod }}
+  annotations:
+    helm.sh/hook: post-{{ $event }}
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+spec: {{ toJson $claim }}
+{{- end }}
+{{- end }}

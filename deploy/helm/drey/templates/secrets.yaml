@@ -1,0 +1,19 @@
+{{- $name := include "drey.name" . }}
+{{- $cluster := dict "name" (printf "%s-cluster" $name) "key" "secret" "values" .Values.clusterSecret }}
+{{- $admin := dict "name" (printf "%s-admin" $name) "key" "token" "values" .Values.adminToken }}
+{{- range list $cluster $admin }}
+{{- if not .values.existingSecret }}
+{{- $present := lookup "v1" "Secret" $.Release.Namespace .name }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ .name }}
+  labels: {{- include "drey.labels" $ | nindent 4 }}
+  annotations:
+    # The volumes outlive the release, and their data has the hash of the token.
+    helm.sh/resource-policy: keep
+data:
+  {{ .key }}: {{ dig "data" .key (randAlphaNum 64 | b64enc) $present | quote }}
+{{- end }}
+{{- end }}

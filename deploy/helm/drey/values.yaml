@@ -1,0 +1,112 @@
+# The manual is docs/kubernetes.md in drey's repository.
+
+image:
+  # Required, such as registry.example.com/drey.
+  repository: ""
+  # Empty: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The number of members, from 3 to 7. Change it with `helm upgrade`, and not with `kubectl scale`.
+replicas: 3
+
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  # A node fits all its limits and caches into this memory.
+  limits: {memory: 2Gi}
+
+# The volume of each node. Kubernetes refuses to change these two values later.
+storage:
+  size: 20Gi
+  # Empty: the default class.
+  className: ""
+
+# Each `existingSecret` is the name of a Secret. Without one, the chart generates it once.
+clusterSecret:
+  # With the key `secret`.
+  existingSecret: ""
+adminToken:
+  # With the key `token`. Only a new cluster reads it.
+  existingSecret: ""
+
+tls:
+  # A Secret with `tls.crt` and `tls.key`. With it, clients need TLS. Members always use TLS.
+  existingSecret: ""
+  # Clients also need a certificate of the authority in that Secret's `ca.crt`.
+  clientCertificates: false
+
+# The service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+clusterDomain: cluster.local
+
+# Each `advertise` is the HOST:PORT to which Redis clients are sent. $(DREY_NAME) in it is the name
+# of the pod. Empty: the pod's name in the DNS of Kubernetes.
+redis:
+  advertise: ""
+  sentinel:
+    # The services that SENTINEL MASTERS lists. The main port answers as a Sentinel, too.
+    names: [mymaster]
+    # A further port that is only a Sentinel, such as 26379. 0: none.
+    port: 0
+    advertise: ""
+  cluster:
+    # A further port for clients of Redis Cluster, such as 7000. 0: none.
+    port: 0
+    advertise: ""
+
+backup:
+  # s3://BUCKET/FOLDER, /backup, or `none` to end the backup. Empty: the chart leaves it as it is.
+  to: ""
+  keep: 7d
+  # Public keys from `drey backup key`. Empty: as before. [none] ends the encryption.
+  encryptTo: []
+  # A claim that all nodes can write to (ReadWriteMany). They have it at /backup.
+  existingClaim: ""
+  # A Secret with the variables for S3, such as AWS_ACCESS_KEY_ID.
+  existingSecret: ""
+
+metrics:
+  # Serves /metrics without TLS and without a token. 0: no such port.
+  port: 9001
+  # These two need the Prometheus Operator, which selects them by their labels.
+  podMonitor: {enabled: false, interval: 15s, labels: {}}
+  prometheusRule: {enabled: false, labels: {}}
+
+# DoNotSchedule leaves a pod pending if it cannot be spread evenly. With ScheduleAnyway, spreading
+# is only a preference.
+spread:
+  zones: ScheduleAnyway
+  machines: ScheduleAnyway
+
+# Lets Kubernetes evict one pod at a time.
+disruptionBudget:
+  enabled: true
+
+# Fields that replace those of the chart's probes, such as {failureThreshold: 900}.
+probes:
+  startup: {}
+  liveness: {}
+  readiness: {}
+
+# Further options of `drey start`, such as {log-format: json, snapshot-rate: 256MiB}.
+settings: {}
+
+# An existing account for the nodes, such as one with a role for S3.
+serviceAccountName: ""
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
