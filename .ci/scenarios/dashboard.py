@@ -14,6 +14,7 @@ import urllib.error
 import urllib.request
 
 import browser
+import dashboard_data
 import pictures
 import resp
 import sample_data
@@ -253,7 +254,7 @@ def elements(user: User, node: Node) -> None:
     user.sees("list with 70 elements")
     user.press("Next")
     client.call("RPUSH", "jobs", "<i>last</i>")
-    expect(user.page.locator(".elements")).to_contain_text("<b>69</b>70<i>last</i>")
+    expect(user.page.locator(".elements")).to_contain_text("<b>69</b>EditRemove70<i>last</i>")
     user.sees("list with 71 elements")
     user.press("Delete")
     user.answer("Delete")
@@ -269,7 +270,7 @@ def dropped_bucket(chromium, node):
     user = User(chromium, node.address)
     user.open("#/data/brief?key=a%E2%80%AEb")
     expect(user.value()).to_have_text("old")
-    expect(user.page.get_by_role("treeitem")).to_have_text("a\\u202eb")
+    expect(user.page.get_by_role("treeitem").locator(".mono")).to_have_text("a\\u202eb")
     check(True, "a key cannot change the direction of its text")
     request(node, "v1/buckets/brief", "DELETE")
     expect(user.page.get_by_role("tree")).to_contain_text("brief")
@@ -525,6 +526,7 @@ def script(options):
         data(user, first)
         versions(user, first)
         elements(user, first)
+        dashboard_data.run(user, first)
         dropped_bucket(chromium, first)
         members(user, cluster, directory, cleanup)
         snapshots(user, first)

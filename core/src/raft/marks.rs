@@ -12,7 +12,7 @@ const READ_CONTEXT_BYTES: usize = size_of::<u128>();
 /// Adds a mark to a heartbeat.
 pub fn mark_heartbeat(heartbeat: &mut Message, mark: u32) {
     debug_assert!(heartbeat.kind() == MessageKind::Heartbeat);
-    heartbeat.0.context.extend_from_slice(&mark.to_le_bytes());
+    heartbeat.0.context = [&heartbeat.0.context[..], &mark.to_le_bytes()].concat().into();
 }
 
 /// Removes and returns the mark of a message, if it is the response to a marked heartbeat.
@@ -21,5 +21,5 @@ pub fn take_heartbeat_mark(message: &mut Message) -> Option<u32> {
         return None;
     }
     let context = &mut message.0.context;
-    Some(u32::from_le_bytes(context.split_off(context.len() - MARK_BYTES).try_into().ok()?))
+    Some(u32::from_le_bytes(context.split_off(context.len() - MARK_BYTES)[..].try_into().ok()?))
 }

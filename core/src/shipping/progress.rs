@@ -92,6 +92,11 @@ impl Progress {
         self.current.map(|tip| tip.position)
     }
 
+    /// Returns the current timeline, and the epoch in which it began.
+    pub fn timeline(&self) -> Option<(u64, u64)> {
+        self.current.map(|tip| (tip.timeline, self.epoch))
+    }
+
     /// Returns the time before which a restore has all writes.
     pub fn complete_ms(&self) -> Option<u64> {
         self.reaches.last().map(|reach| reach.until_ms)

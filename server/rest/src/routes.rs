@@ -14,8 +14,8 @@ use hyper::body::Incoming;
 use matchit::Router;
 
 use crate::calls::{
-    batches, buckets, cluster, collections, dashboard, history, keys, live, metrics, node, overview, probes, ranges,
-    simple, snapshots, tokens, watch,
+    batches, buckets, cluster, collections, dashboard, descriptions, history, keys, live, metrics, node, overview,
+    probes, ranges, simple, snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -100,6 +100,7 @@ modules! {
     Buckets: buckets;
     History: history;
     Collections: collections;
+    Descriptions: descriptions;
     Cluster: cluster;
     Snapshots: snapshots;
     Tokens: tokens;

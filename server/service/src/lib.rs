@@ -12,7 +12,8 @@
 //! - [`buckets`] creates, drops and lists buckets, and [`history`] reads their past. Programs with
 //!   an embedded node use the same code;
 //! - [`keyspace`] has the calls of etcd's clients, and [`rpc`] brings them from gRPC and REST;
-//! - [`collections`] has hashes, lists, sets, sorted sets, streams and bitmaps;
+//! - [`collections`] has hashes, lists, sets, sorted sets, streams and bitmaps, and [`element_edit`] changes one
+//!   of their elements;
 //! - [`tasks`] read, compute and then write, at their bucket's executor;
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
 //! - [`passwords`] turns a password into its token, and limits guesses;
@@ -22,6 +23,7 @@
 //!   its current log lines and calls;
 //! - `findings` says what is wrong with the node;
 //! - [`logging`] writes the node's log;
+//! - [`kubernetes`] makes the objects of Kubernetes readable, and [`protobuf`] reads their fields;
 //! - [`json`] and [`text`] have the forms of values that several interfaces share.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -35,11 +37,13 @@ mod caller;
 pub mod collections;
 mod connection;
 mod continuous_backup;
+mod element_edit;
 mod findings;
 pub mod identities;
 pub mod json;
 mod keys;
 pub mod keyspace;
+mod kubernetes;
 pub mod large_json;
 pub mod live;
 pub mod logging;
@@ -48,6 +52,8 @@ pub mod metrics;
 mod ownership;
 mod passwords;
 pub mod pattern;
+mod programs;
+mod protobuf;
 mod released;
 mod reload;
 pub mod rpc;
@@ -80,9 +86,20 @@ pub mod internal {
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
     pub use crate::collections::message_of_entry;
+    pub use crate::element_edit::{ElementEdit, edit_element};
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
     pub use crate::keys::{counts, kv, largest, scan, search, watch};
     pub use crate::live::records;
     pub use crate::metrics::rpc_counts::RpcCount;
     pub use crate::status::probes;
+
+    /// The messages of tasks.
+    pub mod programs {
+        pub use crate::programs::{Line, Program, Reply, Report, Wait, Watch};
+    }
+
+    /// The objects of Kubernetes, for people.
+    pub mod kubernetes {
+        pub use crate::kubernetes::{Field, Object, Secrets, changes};
+    }
 }

@@ -37,6 +37,8 @@ fn a_read_replica_serves_but_cannot_become_leader() {
 
     let (code, printed) = cluster.refused(0, &["remove", "n1"]);
     assert!(code == Some(5) && printed.contains("n1 is the only voter"), "{code:?}: {printed}");
+    assert_eq!(cluster.refused(0, &["remove", "n1", "--if-member"]).0, Some(5));
+    assert_eq!(cluster.command(0, &["remove", "n9", "--if-member"])["state"], "absent");
     let (code, printed) = cluster.refused(0, &["transfer", "n2"]);
     assert!(code == Some(5) && printed.contains("it is a read replica"), "{code:?}: {printed}");
 }

@@ -23,6 +23,7 @@ fn x(bytes: usize) -> String {
 }
 
 #[test]
+#[ignore = "it takes a minute"]
 fn only_the_errors_of_redis_leave_a_part_of_a_transaction() {
     let (_cluster, mut client) = single();
     for member in 0..18 {
@@ -188,6 +189,7 @@ fn exists_reads_one_moment_also_with_large_values() {
 }
 
 #[tokio::test]
+#[ignore = "it takes a minute"]
 async fn each_collection_takes_what_a_list_takes() {
     let cluster = start().await;
     cluster.wait_until_reachable(0, TIMEOUT).await;

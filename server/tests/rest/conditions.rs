@@ -31,7 +31,10 @@ fn calls(client: &mut Client) -> Vec<(String, String)> {
         let name = if path.starts_with("/dashboard") { "icon.svg" } else { "n1" };
         let path = path.replace("{bucket}", "fruits").replace("{key}", "apple").replace("{name}", name);
         // A bucket with history has no collections.
-        let path = path.replace("{id}", "first").replace("fruits/elements", "default/elements?key=basket");
+        let path = path
+            .replace("{id}", "first")
+            .replace("{check}", "serializable_read")
+            .replace("fruits/elements", "default/elements");
         for (method, call) in methods.as_object().unwrap() {
             let has = |name: &str| call["parameters"].as_array().unwrap().iter().any(|found| found["name"] == name);
             let wanted = [
@@ -39,7 +42,9 @@ fn calls(client: &mut Client) -> Vec<(String, String)> {
                 ("all", "?all=true"),
                 ("ttl", "?ttl=1h"),
                 ("to", "?to=now"),
+                ("position", "?key=basket"),
                 ("before", "?key=apple"),
+                ("show_secrets", "?key=apple"),
             ];
             let query = wanted.into_iter().find(|(name, _)| has(name)).map_or("", |(_, query)| query);
             calls.push((method.to_uppercase(), format!("{path}{query}")));

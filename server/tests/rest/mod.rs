@@ -2,6 +2,8 @@
 
 mod conditions;
 mod dashboard;
+mod descriptions;
+mod elements;
 mod history;
 mod keys;
 mod live;

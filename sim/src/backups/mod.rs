@@ -163,7 +163,7 @@ impl Backups {
             self.states.insert((group, leader.epoch(), position), hash);
         }
         let progress = known().clone();
-        self.epochs.extend(progress.current.map(|tip| ((group, tip.timeline), progress.epoch)));
+        self.epochs.extend(progress.timeline().map(|(timeline, epoch)| ((group, timeline), epoch)));
         progress
     }
 }

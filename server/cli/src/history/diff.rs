@@ -12,12 +12,14 @@ use clap::Args;
 use drey_client::proto::{Entry, KeyRange, Moment};
 use drey_client::{Bucket, Error, ReadMode, Scan};
 use drey_core::name::after_prefix;
+use drey_service::internal::kubernetes::Object;
 use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use drey_service::text::numbers::format_count;
 use serde::Serialize;
 
 use super::{failed, parse_moment, version_at};
+use crate::keys::object::{self, SecretsOption};
 use crate::keys::scan::{EntryLine, shortened};
 use crate::output::{Output, printable, shell_word};
 use crate::{Context, Failure};
@@ -27,6 +29,8 @@ const FETCHED_KEYS_MAX: u64 = 4_000;
 const FETCHED_BYTES_MAX: usize = 16 << 20;
 /// How much of two long values a terminal shows before their first difference.
 const CONTEXT_BYTES: usize = 20;
+/// How many changed fields of an object a terminal shows.
+const FIELDS_SHOWN_MAX: usize = 200;
 /// Expiry times that are closer count as equal, because replies only have the time that is left.
 const EXPIRY_ERROR_MS: u64 = 5_000;
 
@@ -52,6 +56,8 @@ pub(crate) struct DiffArgs {
     /// The later state
     #[arg(long, value_name = "WHEN", value_parser = parse_moment, default_value = "now")]
     until: Moment,
+    #[command(flatten)]
+    secrets: SecretsOption,
 }
 
 impl Selection {
@@ -81,13 +87,13 @@ pub(super) fn after(key: &[u8]) -> Bytes {
 }
 
 pub(super) async fn diff(context: &mut Context, args: DiffArgs) -> Result<(), Failure> {
-    let DiffArgs { selection, since, until } = args;
+    let DiffArgs { selection, since, until, secrets } = args;
     let since = version_at(context, &selection.bucket, since, ReadMode::Linearizable).await?;
     let until = version_at(context, &selection.bucket, until, ReadMode::Linearizable).await?;
     let (mut differences, mut counts) = (Differences::new(context, &selection, since, until)?, Counts::default());
     while let Some(difference) = differences.next(context).await? {
         counts.add(&difference);
-        difference.print(&mut context.output)?;
+        difference.print(&mut context.output, secrets)?;
     }
     if !context.output.is_json() {
         context.output.line(&format!("from version {since} to {until}: {counts}"))?;
@@ -103,7 +109,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    pub(super) fn print(&self, output: &mut Output) -> io::Result<()> {
+    pub(super) fn print(&self, output: &mut Output, secrets: SecretsOption) -> io::Result<()> {
         #[derive(Serialize)]
         struct Line<'a> {
             key: JsonBytes<'a>,
@@ -115,7 +121,12 @@ impl Difference {
             return output.json(&Line { key: JsonBytes(&self.key), before, after });
         }
         let both = self.before.as_ref().zip(self.after.as_ref());
-        let skipped = both.map_or(0, |(before, after)| skipped_bytes(&before.value, &after.value));
+        let values = both.map(|(before, after)| [&before.value[..], &after.value[..]]);
+        let has_object = output.is_terminal() && values.iter().flatten().any(|value| Object::of(value).is_some());
+        let skipped = match values {
+            Some([before, after]) if !has_object => skipped_bytes(before, after),
+            _ => 0,
+        };
         for (sign, entry) in [('-', &self.before), ('+', &self.after)] {
             let Some(Entry { value, ttl_ms, .. }) = entry else { continue };
             let value = match output.is_terminal() {
@@ -125,7 +136,10 @@ impl Difference {
             let expires = expiry_note(*ttl_ms);
             output.line(&format!("{sign} {}  {value}{expires}", printable(&self.key)))?;
         }
-        Ok(())
+        match values {
+            Some(values) if has_object => object::print_changes(output, values, secrets, FIELDS_SHOWN_MAX),
+            _ => Ok(()),
+        }
     }
 }
 

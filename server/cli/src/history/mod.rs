@@ -21,6 +21,7 @@ use serde::Serialize;
 
 use crate::buckets::protect;
 use crate::keys::key_path::KeyPath;
+use crate::keys::object::SecretsOption;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
 
@@ -104,6 +105,8 @@ pub(crate) struct HistoryArgs {
     /// Remove the bucket's history, and keep none from now on
     #[arg(long, conflicts_with_all = ["key", "keep"])]
     off: bool,
+    #[command(flatten)]
+    secrets: SecretsOption,
 }
 
 #[derive(Debug, Args)]
@@ -148,10 +151,10 @@ fn failed(context: &Context, verb: &str, bucket: &str, error: &Error) -> Failure
 }
 
 async fn history(context: &mut Context, args: HistoryArgs) -> Result<(), Failure> {
-    let HistoryArgs { bucket, key, since, until, limit, keep, off } = args;
+    let HistoryArgs { bucket, key, since, until, limit, keep, off, secrets } = args;
     if let Some(key) = key {
         let (key_path, limit) = (KeyPath { bucket, key: key.into_vec().into() }, limit.filter(|limit| *limit > 0));
-        return versions::list(context, &key_path, since, until, limit.unwrap_or(usize::MAX)).await;
+        return versions::list(context, &key_path, since, until, limit.unwrap_or(usize::MAX), secrets).await;
     }
     let history = if keep.is_some() || off {
         let changed = context.client.bucket(&bucket).set_history(keep.map(Duration::from_millis)).await;

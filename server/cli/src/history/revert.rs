@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::diff::{Counts, Difference, Differences, Selection};
 use super::writer::Writer;
 use super::{failed, parse_moment, version_at};
+use crate::keys::object::SecretsOption;
 use crate::output::{confirm, printable, shell_word};
 use crate::{Context, Exit, Failure};
 
@@ -30,6 +31,8 @@ pub(crate) struct RevertArgs {
     /// Do not ask
     #[arg(long, short, conflicts_with = "dry_run")]
     yes: bool,
+    #[command(flatten)]
+    secrets: SecretsOption,
 }
 
 /// The last line in JSON.
@@ -55,7 +58,7 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     let to_version = version_at(context, name, args.to, ReadMode::Linearizable).await?;
     let from_version = version_at(context, name, Moment::now(), ReadMode::Linearizable).await?;
     let differences = |context: &Context| Differences::new(context, &args.selection, from_version, to_version);
-    let (counts, expired) = preview(differences(context)?, context, args.dry_run).await?;
+    let (counts, expired) = preview(differences(context)?, context, args.dry_run, args.secrets).await?;
     let mut summary = Summary { bucket: name, from_version, to_version, counts, expired, written: false };
     if args.dry_run || counts.total() == 0 {
         return summary.print(
@@ -124,6 +127,7 @@ async fn preview(
     mut differences: Differences,
     context: &mut Context,
     shows_all: bool,
+    secrets: SecretsOption,
 ) -> Result<(Counts, u64), Failure> {
     let shown_max = if shows_all || context.output.is_json() { u64::MAX } else { SHOWN_MAX };
     let (mut counts, mut expired) = (Counts::default(), 0);
@@ -134,7 +138,7 @@ async fn preview(
         }
         counts.add(&difference);
         if counts.total() <= shown_max {
-            difference.print(&mut context.output)?;
+            difference.print(&mut context.output, secrets)?;
         }
     }
     if counts.total() > shown_max {

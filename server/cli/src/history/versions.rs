@@ -1,17 +1,23 @@
 //! `drey history BUCKET KEY`: lists the versions of a key.
 
+use bytes::Bytes;
 use drey_client::proto::event::Kind;
 use drey_client::proto::{Entry, KeyVersion, Moment, moment::At};
 use drey_client::{Code, ReadMode};
+use drey_service::internal::kubernetes::Object;
 use drey_service::text::moment::format_time;
 use serde::Serialize;
 
 use super::diff::expiry_note;
 use super::{failed, version_at};
 use crate::keys::key_path::KeyPath;
+use crate::keys::object::{self, SecretsOption};
 use crate::keys::scan::{EntryLine, shortened};
 use crate::output::{Output, printable, shell_word};
 use crate::{Context, Exit, Failure};
+
+/// How many changed fields of an object a terminal shows for each version.
+const FIELDS_SHOWN_MAX: usize = 20;
 
 pub(super) async fn list(
     context: &mut Context,
@@ -19,6 +25,7 @@ pub(super) async fn list(
     since: Option<Moment>,
     until: Option<Moment>,
     limit: usize,
+    secrets: SecretsOption,
 ) -> Result<(), Failure> {
     let (name, bucket) = (&key_path.bucket, context.client.bucket(&key_path.bucket));
     let last = version_at(context, name, until.unwrap_or(Moment::now()), ReadMode::Linearizable).await?;
@@ -31,11 +38,20 @@ pub(super) async fn list(
         },
     };
     let (mut before, mut count, width) = (last + 1, 0, last.to_string().len().max("VERSION".len()));
+    let shows_fields = context.output.is_terminal() && !context.output.is_json();
+    // The value in the last line, if it is an object. Its changes are known with the next, older version.
+    let mut newer: Option<Bytes> = None;
+    let mut print_changes = |output: &mut Output, older: &Bytes| {
+        let is_object = shows_fields && Object::of(older).is_some();
+        let Some(value) = std::mem::replace(&mut newer, is_object.then(|| older.clone())) else { return Ok(()) };
+        object::print_changes(output, [older, &value], secrets, FIELDS_SHOWN_MAX)
+    };
     loop {
         let page = bucket.key_history(key_path.key.clone(), Some(before)).await;
         let page = page.map_err(|error| failed(context, "read", name, &error))?;
         for version in &page.versions {
             let entry = Entry { key: key_path.key.clone(), ..version.entry.clone().unwrap_or_default() };
+            print_changes(&mut context.output, &entry.value)?;
             if count == limit || entry.version <= after {
                 return Ok(());
             }
@@ -52,7 +68,7 @@ pub(super) async fn list(
             return Err(Failure::new(Exit::NotFound, what, why, next));
         }
         if !page.more {
-            return Ok(());
+            return Ok(print_changes(&mut context.output, &Bytes::new())?);
         }
     }
 }

@@ -9,6 +9,7 @@ use drey_service::json::collections::JsonPart;
 use serde::Serialize;
 
 use super::key_path::KeyPath;
+use super::object;
 use crate::output::printable;
 use crate::{Context, Failure};
 
@@ -36,8 +37,13 @@ pub(crate) fn describe(collection: &Collection) -> String {
     if collection.event.is_empty() { summary } else { format!("{}: {summary}", printable(collection.event.as_bytes())) }
 }
 
-/// Returns the value of an entry, or a description of its collection.
+/// Like [`value_or_summary`] for a list on the screen, where an object of Kubernetes has only its name.
 pub(crate) fn shown_value(entry: &Entry) -> Bytes {
+    object::label(&entry.value).map_or_else(|| value_or_summary(entry), Bytes::from)
+}
+
+/// Returns the value of an entry, or a description of its collection.
+pub(crate) fn value_or_summary(entry: &Entry) -> Bytes {
     entry
         .collection
         .as_ref()

@@ -6,6 +6,7 @@ pub(crate) mod collection;
 pub(crate) mod delete;
 pub(crate) mod key_path;
 pub(crate) mod lock;
+pub(crate) mod object;
 pub(crate) mod scan;
 pub(crate) mod txn;
 pub(crate) mod watch;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_client::proto::{Condition, Entry, ExpireRequest, Moment, PutRequest};
 use drey_client::{Code, ReadMode};
+use drey_service::internal::kubernetes::Object;
 use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
@@ -27,6 +29,7 @@ use serde::Serialize;
 use crate::output::{printable, printable_lines, shell_word};
 use crate::{Context, Exit, Failure, history};
 use key_path::{KeyPath, Usage, set_without_bucket};
+use object::SecretsOption;
 use scan::EntryLine;
 
 /// The largest value that is read from stdin. The cluster's own limit is lower.
@@ -46,7 +49,8 @@ pub enum KeyCommand {
     Set(SetArgs),
     /// Print the value of a key, or the elements of a collection
     ///
-    /// The bucket is `default` if you omit it.
+    /// The bucket is `default` if you omit it. A terminal shows an object of Kubernetes by its fields, and a
+    /// pipe gets its bytes.
     #[command(override_usage = "drey get [OPTIONS] [BUCKET] <KEY>")]
     Get(GetArgs),
     /// Delete a key, or a range of keys
@@ -136,6 +140,8 @@ pub struct GetArgs {
     /// Read the state at a version, or at a time such as '10m ago'; the bucket must have history
     #[arg(long, value_name = "WHEN", value_parser = history::parse_moment)]
     at: Option<Moment>,
+    #[command(flatten)]
+    secrets: SecretsOption,
 }
 
 /// Arguments of `drey expire`.
@@ -217,6 +223,9 @@ pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Fail
     }
     if !context.output.is_terminal() {
         return Ok(context.output.bytes(&entry.value)?);
+    }
+    if let Some(object) = Object::of(&entry.value) {
+        return Ok(object::print(&mut context.output, &object, args.secrets)?);
     }
     context.output.bytes(printable_lines(entry.value.strip_suffix(b"\n").unwrap_or(&entry.value)).as_bytes())?;
     context.output.bytes(b"\n")?;

@@ -13,8 +13,9 @@ use drey_service::json::collections::JsonCollection;
 use drey_service::text::duration;
 use serde::Serialize;
 
-use super::collection::shown_value;
+use super::collection::value_or_summary;
 use super::key_path::{KeyPath, implied_bucket};
+use super::object;
 use crate::output::{Output, printable};
 use crate::{Context, Failure, history};
 
@@ -202,8 +203,8 @@ impl EntryLines {
             };
             let value = match (self.keys_only, output.is_terminal()) {
                 (true, _) => String::new(),
-                (false, true) => shortened(&shown_value(entry)),
-                (false, false) => printable(&shown_value(entry)),
+                (false, true) => shortened(&value_or_summary(entry)),
+                (false, false) => printable(&value_or_summary(entry)),
             };
             let ttl = entry.ttl_ms.map_or("-".to_owned(), duration::format);
             output.line(&format!("{key:<key_width$}  {:>10}  {ttl:>8}  {value}", entry.version))?;
@@ -212,8 +213,12 @@ impl EntryLines {
     }
 }
 
-/// Shortens a value that is too long for one line, and adds its length.
+/// Shortens a value that is too long for one line, and adds its length. Of an object of Kubernetes,
+/// which may be a Secret, only the name is left.
 pub(crate) fn shortened(value: &[u8]) -> String {
+    if let Some(label) = object::label(value) {
+        return label;
+    }
     // A character has at most four bytes.
     let text = printable(&value[..value.len().min(VALUE_WIDTH_MAX * 4)]);
     if text.chars().count() <= VALUE_WIDTH_MAX && value.len() <= VALUE_WIDTH_MAX * 4 {

@@ -15,7 +15,7 @@ use drey_service::json::collections::JsonCollection;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::collection::shown_value;
+use super::collection::value_or_summary;
 use super::key_path::implied_bucket;
 use super::scan::{EntryLine, shortened};
 use super::watch_exec::Runner;
@@ -108,8 +108,8 @@ impl<'a> ChangeLine<'a> {
             key: change.key().map(|key| JsonBytes(key)),
             value: entry.filter(|entry| entry.collection.is_none()).map(|entry| JsonBytes(&entry.value)),
             collection: entry.and_then(|entry| entry.collection.clone()).map(Into::into),
-            shown: entry.map(shown_value),
-            shown_previous: change.previous.as_ref().map(shown_value),
+            shown: entry.map(value_or_summary),
+            shown_previous: change.previous.as_ref().map(value_or_summary),
             version: change.version,
             ttl_ms: entry.and_then(|entry| entry.ttl_ms),
             previous: change.previous.as_ref().map(|entry| EntryLine::new(entry, false)),

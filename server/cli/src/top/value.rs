@@ -1,6 +1,7 @@
-//! Formats a value for the screen: as text, as JSON or as a hex dump.
+//! Formats a value for the screen: as text, as JSON, as a hex dump, or as an object of Kubernetes.
 
 use drey_core::printable::printable;
+use drey_service::internal::kubernetes::{Object, Secrets};
 use ratatui_core::text::Span;
 
 use super::json;
@@ -17,11 +18,26 @@ pub(super) enum ValueFormat {
     Text,
     Json,
     Hex,
+    /// The fields of an object of Kubernetes.
+    Object,
+    /// The fields of a Secret, with or without its data.
+    Secret(Secrets),
+    /// An object as JSON or as a hex dump, whichever fits.
+    Stored {
+        is_secret: bool,
+    },
 }
 
 impl ValueFormat {
     /// Returns the most readable format for a value.
     pub(super) fn detect(value: &[u8]) -> ValueFormat {
+        if let Some(object) = Object::of(value) {
+            return if object.is_secret() { ValueFormat::Secret(Secrets::Hidden) } else { ValueFormat::Object };
+        }
+        ValueFormat::detect_plain(value)
+    }
+
+    fn detect_plain(value: &[u8]) -> ValueFormat {
         let is_structure = matches!(value.trim_ascii().first(), Some(b'{' | b'['));
         let may_indent = is_structure && value.len() <= DETECTED_JSON_BYTES_MAX;
         let is_text = |text: &str| !text.chars().any(|c| c.is_control() && !c.is_ascii_whitespace());
@@ -38,6 +54,11 @@ impl ValueFormat {
             ValueFormat::Text => ValueFormat::Json,
             ValueFormat::Json => ValueFormat::Hex,
             ValueFormat::Hex => ValueFormat::Text,
+            ValueFormat::Object => ValueFormat::Stored { is_secret: false },
+            ValueFormat::Stored { is_secret: false } => ValueFormat::Object,
+            ValueFormat::Secret(Secrets::Hidden) => ValueFormat::Secret(Secrets::Shown),
+            ValueFormat::Secret(Secrets::Shown) => ValueFormat::Stored { is_secret: true },
+            ValueFormat::Stored { is_secret: true } => ValueFormat::Secret(Secrets::Hidden),
         }
     }
 
@@ -46,6 +67,9 @@ impl ValueFormat {
             ValueFormat::Text => "text",
             ValueFormat::Json => "JSON",
             ValueFormat::Hex => "hex",
+            ValueFormat::Object | ValueFormat::Secret(Secrets::Shown) => "fields",
+            ValueFormat::Secret(Secrets::Hidden) => "fields without data",
+            ValueFormat::Stored { .. } => "stored",
         }
     }
 }
@@ -59,7 +83,20 @@ pub(super) fn lines(value: &[u8], format: ValueFormat, width: usize) -> Vec<Stri
             None => vec!["This value is not JSON. Press v for another format.".to_owned()],
         },
         ValueFormat::Hex => value.chunks(BYTES_PER_LINE).zip(0..).map(|(bytes, line)| hex(bytes, line)).collect(),
+        ValueFormat::Object => object_lines(value, Secrets::Hidden, width),
+        ValueFormat::Secret(secrets) => object_lines(value, secrets, width),
+        ValueFormat::Stored { .. } => lines(value, ValueFormat::detect_plain(value), width),
     }
+}
+
+fn object_lines(value: &[u8], secrets: Secrets, width: usize) -> Vec<String> {
+    // The key may have got another value since the format was chosen.
+    let Some(object) = Object::of(value) else { return lines(value, ValueFormat::detect_plain(value), width) };
+    let mut fields = object.lines(secrets);
+    if object.is_secret() && secrets == Secrets::Hidden {
+        fields.insert(0, "# Press v to show what is hidden.".to_owned());
+    }
+    wrapped(&fields.join("\n"), width)
 }
 
 /// Formats a line like `hexdump -C`.
@@ -117,6 +154,14 @@ mod tests {
         let hex = lines(b"0123456789abcdef\n\xff", ValueFormat::Hex, 80);
         assert_eq!(hex[0], "00000000  30 31 32 33 34 35 36 37  38 39 61 62 63 64 65 66  |0123456789abcdef|");
         assert_eq!(hex[1], format!("00000010  {:<50}|..|", "0a ff"));
+    }
+
+    #[test]
+    fn a_secret_is_shown_only_after_a_key_press() {
+        let secret = br#"{"apiVersion":"v1","kind":"Secret","data":{"password":"hunter2"}}"#;
+        let formats = std::iter::successors(Some(ValueFormat::detect(secret)), |format| Some(format.next()));
+        let shows = formats.take(4).map(|format| lines(secret, format, 80).concat().contains("hunter2"));
+        assert_eq!(shows.collect::<Vec<_>>(), [false, true, true, false]);
     }
 
     #[test]

@@ -31,7 +31,6 @@ mod server;
 mod strings;
 mod subsequence;
 mod unsupported;
-mod wait;
 
 use std::sync::LazyLock;
 
@@ -51,12 +50,12 @@ use rustc_hash::FxHashMap;
 
 use crate::refusal::Refusal;
 use crate::value::Value;
+pub(crate) use drey_service::internal::programs::Wait;
 pub(crate) use invocation::{Invocation, invocation};
 pub(crate) use keys::{CopyOptions, type_of};
 pub(crate) use options::{integer, is};
 pub(crate) use server::time;
 pub(crate) use unsupported::refuse_unknown;
-pub(crate) use wait::Wait;
 
 /// The most arguments of a command that is not about keys, or that can block.
 const SMALL_ARGUMENTS_MAX: usize = 16 << 10;

@@ -18,10 +18,10 @@ use prost::Message;
 use super::batch::Batch;
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::extension::Redis;
-use crate::interpreter::program::{Line, Program, Reply, Report, Watch};
 use crate::interpreter::{extra_time, script};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
+use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
 
 /// The result of a blocking command's task.
 pub(crate) enum Attempt {

@@ -9,7 +9,6 @@
 
 mod context;
 mod listing;
-pub(crate) mod program;
 #[cfg(feature = "scripts")]
 pub(crate) mod script;
 #[cfg(not(feature = "scripts"))]
@@ -34,7 +33,7 @@ use crate::commands::{Action, Command, Stop, Wait, key};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
 pub(crate) use context::Context;
-use program::{Line, Program, Reply, Report, Watch};
+use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
 use script::Sources;
 use time_limit::TimeLimit;
 pub(crate) use time_limit::extra_time;

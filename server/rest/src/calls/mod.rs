@@ -5,6 +5,7 @@ pub(crate) mod buckets;
 pub(crate) mod cluster;
 pub(crate) mod collections;
 pub(crate) mod dashboard;
+pub(crate) mod descriptions;
 pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod live;

@@ -46,7 +46,7 @@ fn resolve(path: &str, import: &str) -> String {
 /// Returns the declared name in `async function name(`, `class Name` or `const NAME`.
 fn declared(declaration: &str) -> Option<&str> {
     let mut words = declaration.split(|one: char| !one.is_alphanumeric() && one != '_');
-    words.find(|word| !["async", "function", "class", "const"].contains(word))
+    words.find(|word| !["", "async", "function", "class", "const"].contains(word))
 }
 
 #[cfg(test)]

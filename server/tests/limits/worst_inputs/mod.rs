@@ -107,11 +107,8 @@ pub(super) fn walk(
 ) {
     let mut node = MeasuredNode::start();
     let target = Target { address: node.address.clone(), token: None, bucket: "worst".to_owned() };
-    let rows = rows(&target);
     let inputs = inputs();
-    let covered: BTreeSet<String> = inputs.iter().map(|input| input.row.clone()).collect();
-    assert_eq!(Vec::from_iter(rows.difference(&covered)), [""; 0], "these calls have no worst input");
-    assert_eq!(Vec::from_iter(covered.difference(&rows)), [""; 0], "these calls do not exist");
+    assert_covered(&rows(&target), &inputs);
     store(&target);
 
     let mut faults = String::new();
@@ -146,4 +143,11 @@ fn state(target: &Target) -> Vec<String> {
     let scans = buckets.map(|bucket| format!("GET /v1/buckets/{bucket}/keys?prefix=~none"));
     let lists = ["GET /v1/tokens", "GET /v1/members", "GET /v1/snapshots", "POST /v3/lease/leases"];
     scans.iter().map(String::as_str).chain(lists).map(|line| target.fetch(line)).collect()
+}
+
+/// Checks that each call has an input, and each input a call.
+fn assert_covered(rows: &BTreeSet<String>, inputs: &[Input]) {
+    let covered: BTreeSet<String> = inputs.iter().map(|input| input.row.clone()).collect();
+    assert_eq!(Vec::from_iter(rows.difference(&covered)), [""; 0], "these calls have no worst input");
+    assert_eq!(Vec::from_iter(covered.difference(rows)), [""; 0], "these calls do not exist");
 }

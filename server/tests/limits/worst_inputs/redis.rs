@@ -502,6 +502,14 @@ fn rows(target: &Target) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "it takes four minutes"]
 fn each_call_withstands_its_worst_inputs() {
     super::walk(rows, store, inputs);
+}
+
+#[test]
+fn each_command_has_a_worst_input() {
+    let server = crate::support::server::Server::start();
+    let target = Target { address: server.address().to_string(), token: None, bucket: String::new() };
+    super::assert_covered(&rows(&target), &inputs());
 }

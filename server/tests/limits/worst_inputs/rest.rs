@@ -104,7 +104,10 @@ fn of_large_keys(element: impl Fn(String) -> Value) -> Vec<Value> {
 }
 
 pub(super) fn inputs() -> Vec<Input> {
-    [keys(), ranges(), batches(), buckets(), cluster(), node(), nested_bodies()].into_iter().flatten().collect()
+    [keys(), ranges(), descriptions(), batches(), buckets(), cluster(), node(), nested_bodies()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn nested_bodies() -> Vec<Input> {
@@ -112,6 +115,7 @@ fn nested_bodies() -> Vec<Input> {
         ("PUT /kv/{key}", "value"),
         ("POST /v1/buckets/{bucket}/batch", "ops"),
         ("POST /v1/buckets/{bucket}/txn", "compare"),
+        ("POST /v1/buckets/{bucket}/elements", "after"),
         ("PUT /v1/buckets/{bucket}", "max_bytes"),
         ("PUT /v1/buckets/{bucket}/history", "keep_ms"),
         ("POST /join", "name"),
@@ -178,6 +182,14 @@ fn ranges() -> Vec<Input> {
             .after(|target| store_large(target, "gone")),
         to("GET /v1/buckets/{bucket}/elements").query(format!("key=list&limit={MAX}")).input("all elements"),
         to("GET /v1/buckets/{bucket}/elements").query(format!("key=list&position={MAX}")).input("the last position"),
+        to("POST /v1/buckets/{bucket}/elements")
+            .body(format!(r#"{{"after":[{}"#, r#""","#.repeat(REQUEST_BYTES / 3)))
+            .input("many strings")
+            .refused("at most"),
+        to("POST /v1/buckets/{bucket}/elements")
+            .body(json!({"key": "list", "type": "list", "position": MAX, "before": [endless()]}))
+            .input("an endless element at the last position")
+            .refused("maximum"),
         to("GET /v1/buckets/{bucket}/versions")
             .with_history()
             .query(format!("key=large/0&limit={MAX}"))
@@ -186,6 +198,21 @@ fn ranges() -> Vec<Input> {
             .with_history()
             .query("from={now}&previous=true&follow=false")
             .input("a large change"),
+    ]
+}
+
+fn descriptions() -> Vec<Input> {
+    let types = |count| to("GET /v1/buckets/{bucket}/types").query("key=large/0&".repeat(count));
+    let object = || to("GET /v1/buckets/{bucket}/object");
+    let names = format!(r#"{{"{}":"#, "n".repeat(300)).repeat(25);
+    let fields = format!("{names}[{}0]{}", "0,".repeat(VALUE_BYTES_MAX / 4), "}".repeat(25));
+    let widget = format!(r#"{{"apiVersion":"v1","kind":"Widget","metadata":{{"name":"w"}},"spec":{fields}}}"#);
+    vec![
+        types(100).input("large values"),
+        types(BATCH_OPS_MAX).input("many keys").refused("maximum"),
+        to("PUT /v1/buckets/{bucket}/keys/{key}").name("widget").body(widget).input("an object"),
+        object().query("key=widget").input("many fields with long paths"),
+        object().with_history().query(format!("key=large/0&version={MAX}")).input("the last version").refused("404"),
     ]
 }
 

@@ -10,7 +10,10 @@ const OTHER_NAME: usize = 51;
 
 pub(super) fn protection(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.bucket = client.name_in(client.group(), OTHER_NAME);
-    let other = client.create(None, None)?;
+    let other = client.create(None, Some(1 << 20))?;
+    let growing = client.succeeds(client.read(ExtendedRead::Growing.of(client.bucket.clone())))?;
+    let is_listed = matches!(&growing, Reply::Buckets(found) if found.iter().any(|it| it.name == other.name));
+    ensure("a group lists its buckets with a maximum size", is_listed, growing)?;
     client.use_new_bucket();
     client.create(None, None)?;
     client.apply([put("kept", "1"), put("old/1", "1")])?;

@@ -1,16 +1,19 @@
 // A bucket: its keys as a tree, and the open key. The link has the whole state:
 // `#/data/fruits?prefix=a&split=%2F&key=apple`.
 
+import { get } from "../parts/api.js";
 import { may } from "../parts/caller.js";
 import { Changes } from "../parts/changes.js";
 import { h, icon, notice, render, replace } from "../parts/dom.js";
 import { onKey } from "../parts/keyboard.js";
 import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
+import { findDeleted } from "./deleted.js";
 import { createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
 import { showEntry } from "./entry.js";
 import { decode, encode, encodeText, printable, textOf } from "./keys.js";
 import { commonDelimiter, DELIMITERS, isPattern } from "./ranges.js";
+import { revert } from "./revert.js";
 import { Tree } from "./tree.js";
 
 /** The pause between two refreshes of the keys, however often they change. */
@@ -80,7 +83,22 @@ export function showBucket(main, signal, bucket, query) {
     tree.refresh();
   };
   const mayWrite = may("write", bucket);
+  const revertAll = async () => {
+    if (isPattern(state.prefix)) return notice("Keys are reverted by their prefix, not by a pattern.");
+    await revert(bucket, state.prefix);
+  };
+  const historyTools = h("span", { class: "history-tools" });
+  const showHistoryTools = (described) =>
+    described.history &&
+    render(
+      historyTools,
+      h("button", { onclick: () => findDeleted(bucket, go) }, "Deleted keys"),
+      mayWrite && h("button", { onclick: revertAll }, "Revert"),
+    );
+  // The tree reports a bucket that cannot be read.
+  get(`v1/buckets/${encodeURIComponent(bucket)}`, { signal }).then(showHistoryTools, () => {});
   const tools = [
+    historyTools,
     mayWrite && h("button", { onclick: create }, "New key"),
     mayWrite && h("button", { onclick: removeAll }, "Delete keys"),
     may("admin", bucket) && h("button", { onclick: () => dropBucket(bucket) }, "Drop the bucket"),

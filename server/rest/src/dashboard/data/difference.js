@@ -59,14 +59,29 @@ function compare(before, after) {
 
 /** Creates the view of a change. A value that did not exist is null. */
 export function difference(before, after) {
-  const lines = before || after ? compare(...linesOf(before, after)) : [];
+  return view(before || after ? compare(...linesOf(before, after)) : []);
+}
+
+/** Like `difference`, if one of the two values is an object of Kubernetes. */
+export function fieldDifference(objects, values) {
+  // The digest of a hidden field is compared, but not shown. No line has a control character.
+  const withDigest = ({ line, digest }) => (digest ? `${line}\0${digest}` : line);
+  const linesAt = (at) => objects[at]?.fields.map(withDigest) ?? (values[at] ? linesOf(null, values[at])[1] : []);
+  const lines = compare(linesAt(0), linesAt(1));
+  const isObject = ({ name }) => objects[name === "del" ? 0 : 1];
+  const shown = lines.map((line) => (isObject(line) ? { ...line, text: line.text.split("\0")[0] } : line));
+  // Each line has its path, so it needs no context.
+  return view(shown, 0, "No field that is shown has changed.");
+}
+
+function view(lines, context = CONTEXT_LINES, unchanged = "No value has changed.") {
   const isChanged = ({ name }) => name !== "span";
-  if (!lines.some(isChanged)) return h("p", { class: "note" }, "No value has changed.");
+  if (!lines.some(isChanged)) return h("p", { class: "note" }, unchanged);
   const shown = [];
   let skipped = 0;
   const noteSkipped = () => skipped && shown.push(h("span", { class: "soft" }, `… ${counted(skipped, "line")}`));
   for (const [at, { name, text }] of lines.entries()) {
-    const nearby = lines.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1);
+    const nearby = lines.slice(Math.max(at - context, 0), at + context + 1);
     if (shown.length >= LINES_SHOWN_MAX || !nearby.some(isChanged)) {
       skipped++;
       continue;

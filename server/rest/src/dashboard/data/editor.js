@@ -10,7 +10,7 @@ import { FORMATS } from "./formats.js";
  * Creates a form for the value of `entry`. Calls `done` with the new version, or without one if the
  * value was not changed.
  */
-export function editor({ bucket, key, entry, format, done }) {
+export function editor({ bucket, key, entry, format, objects, done }) {
   let { version } = entry;
   const form = FORMATS[format].edit(entry.value) === null ? FORMATS.hex : FORMATS[format];
   const text = h("textarea", { rows: 14, "aria-label": `Value as ${form.label}`, spellcheck: "false" });
@@ -26,12 +26,17 @@ export function editor({ bucket, key, entry, format, done }) {
     } catch (error) {
       render(
         errorBox,
-        error instanceof Conflict ? conflict(error.current) : h("p", { class: "problem" }, errorMessage(error)),
+        error instanceof Conflict ? await conflict(error.current) : h("p", { class: "problem" }, errorMessage(error)),
       );
     }
   };
-  const conflict = (current) => {
-    const theirs = current && (form.show(current.value) ?? FORMATS.hex.show(current.value));
+  const shown = async (current) => {
+    if (!current.value) return "(a collection)";
+    const object = await objects.of(current).catch(() => ({ text: "(cannot be shown)" }));
+    return object?.text ?? form.show(current.value) ?? FORMATS.hex.show(current.value);
+  };
+  const conflict = async (current) => {
+    const theirs = current && (await shown(current));
     const overwrite = () => {
       version = current?.version ?? 0;
       save();

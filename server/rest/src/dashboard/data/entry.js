@@ -11,8 +11,9 @@ import { repeat } from "../parts/repeat.js";
 import { editor } from "./editor.js";
 import { collectionFacts, showElements } from "./elements.js";
 import { expire, read, remove } from "./entries.js";
-import { bestFormat, FORMATS } from "./formats.js";
+import { bestFormat, dump, FORMATS } from "./formats.js";
 import { printable } from "./keys.js";
+import { coloredFields, Objects } from "./objects.js";
 import { colored, download } from "./value.js";
 import { showVersions } from "./versions.js";
 
@@ -22,26 +23,41 @@ const PAUSE_MS = 300;
 /** Browsers become slow with more characters than this. */
 const SHOWN_MAX = 64 << 10;
 
+/** A hex dump has half as many bytes in a line if it is narrower than this. */
+const WIDE_DUMP_PX = 620;
+
 /** Shows a key until the signal aborts. Calls `deleted` when the user has deleted the key. */
 export function showEntry(container, { bucket, key, deleted, signal }) {
   const facts = h("p", { class: "note facts" });
   const content = h("div");
   const actions = h("span", { class: "end" });
   const versions = h("div", { class: "versions" });
-  const refreshVersions = showVersions(versions, { bucket, key, signal });
+  const decodeAgain = async (shown) => {
+    shown.object = await objects.of(shown);
+    if (entry === shown && !isEditing) show();
+  };
+  const onToggle = () => {
+    if (entry?.object) decodeAgain(entry).catch((error) => showError(content, error));
+    refreshVersions();
+  };
+  const objects = new Objects({ bucket, key, signal, onToggle });
+  const refreshVersions = showVersions(versions, { bucket, key, objects, signal });
   const refreshElements = showElements(content, { bucket, key, signal });
   let entry;
   let format = null;
   let isEditing = false;
   let showsAll = false;
+  let isNarrow = false;
 
   const load = async () => {
     const state = await read(bucket, key, { keysOnly: true, signal });
     if (entry === undefined || state?.version !== entry?.version) {
       const isFirst = entry === undefined;
-      entry = state && (await read(bucket, key, { signal }));
+      const found = state && (await read(bucket, key, { signal }));
+      entry = found && { ...found, object: await objects.of(found) };
       if (isEditing) return;
-      format ??= entry?.value && bestFormat(entry.value);
+      if (format === "object" && !entry?.object) format = null;
+      format ??= entry?.object ? "object" : entry?.value && bestFormat(entry.value);
       await show();
       if (!isFirst) flash(content);
     } else if (entry) {
@@ -61,6 +77,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
 
   const showFacts = () => {
     const parts = entry && [
+      ...(entry.object ? [entry.object.title] : []),
       `version ${entry.version}`,
       entry.collection ? collectionFacts(entry.collection) : bytes(entry.value.length),
       entry.expires_ms ? `expires in ${duration(entry.expires_ms - Date.now())}` : "does not expire",
@@ -72,10 +89,15 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     isEditing = false;
     render(actions, entry && may("write", bucket) && buttons());
     if (!entry) return render(content, h("p", { class: "empty" }, "This key does not exist, or not any more."));
-    if (entry.collection) return refreshElements();
+    if (entry.collection) return refreshElements(entry.collection);
     const part = showsAll ? entry.value : entry.value.subarray(0, SHOWN_MAX);
     // Text and JSON need the whole value.
-    const texts = { ...inFormats(entry.value, "text", "json"), ...inFormats(part, "hex") };
+    const isHidden = objects.hides(entry.object);
+    if (isHidden) format = "object";
+    const asStored = () => ({ ...inFormats(entry.value, "text", "json"), hex: dump(part, isNarrow ? 8 : undefined) });
+    const texts = { object: entry.object?.text, ...(isHidden ? { text: null, json: null, hex: null } : asStored()) };
+    const isHex = format === "hex" || texts[format] === null;
+    const color = { json: colored, object: coloredFields }[isHex ? "hex" : format];
     const text = texts[format] ?? texts.hex;
     const shown = showsAll ? text : text.slice(0, SHOWN_MAX);
     const rest = () => {
@@ -88,13 +110,16 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
         "div",
         { class: "value-tools" },
         formats(texts),
-        copyButton((format !== "hex" ? texts.text : null) ?? FORMATS.hex.edit(entry.value), "the value"),
+        entry.object?.is_secret && objects.button(),
+        format === "object"
+          ? copyButton(text, "the fields")
+          : copyButton((format !== "hex" ? texts.text : null) ?? FORMATS.hex.edit(entry.value), "the value"),
         h("button", { class: "small", onclick: () => download(key, entry.value) }, "Download"),
       ),
       h(
         "pre",
-        { tabindex: 0, "aria-label": "Value" },
-        (format === "json" && texts.json !== null ? colored(shown) : shown) || h("span", { class: "soft" }, "(empty)"),
+        { class: isHex && "dump", tabindex: 0, "aria-label": "Value" },
+        (color ? color(shown) : shown) || h("span", { class: "soft" }, "(empty)"),
       ),
       !showsAll &&
         text.length > SHOWN_MAX &&
@@ -112,7 +137,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     h(
       "div",
       { class: "choice", role: "group", "aria-label": "Show the value as" },
-      Object.entries(FORMATS).map(([name, { label }]) => {
+      Object.entries({ ...(entry.object && { object: { label: "Fields" } }), ...FORMATS }).map(([name, { label }]) => {
         const choose = () => {
           format = name;
           show();
@@ -123,7 +148,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     );
 
   const edit = () => {
-    if (!entry?.value || isEditing) return;
+    if (!entry?.value || isEditing || objects.hides(entry.object)) return;
     isEditing = true;
     const done = async (version) => {
       if (version) notice("Saved");
@@ -132,7 +157,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       await load();
     };
     render(actions);
-    replace(content, editor({ bucket, key, entry, format, done }));
+    const edited = format === "object" ? bestFormat(entry.value) : format;
+    replace(content, editor({ bucket, key, entry, format: edited, objects, done }));
   };
 
   // Both dialogs act on the version that the user saw, although the view behind them is updated.
@@ -175,7 +201,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     });
 
   const buttons = () => [
-    !entry.collection && h("button", { class: "small", onclick: edit }, "Edit"),
+    !entry.collection && !objects.hides(entry.object) && h("button", { class: "small", onclick: edit }, "Edit"),
     h("button", { class: "small", onclick: () => changeTtl(entry) }, "Time to live"),
     h("button", { class: "small", onclick: () => ask(entry) }, "Delete"),
   ];
@@ -186,6 +212,13 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     h("div", { class: "body" }, facts, content, versions),
   );
   if (may("write", bucket)) onKey("e", "Edit the value", edit, { signal });
+  const widths = new ResizeObserver(() => {
+    const wasNarrow = isNarrow;
+    isNarrow = facts.clientWidth < WIDE_DUMP_PX;
+    if (isNarrow !== wasNarrow && entry?.value && !isEditing) show();
+  });
+  widths.observe(facts);
+  signal.addEventListener("abort", () => widths.disconnect());
   const changes = new Changes(bucket, { start: key, end: `${key}%00` });
   let isFirst = true;
   repeat(signal, PAUSE_MS, async () => {

@@ -38,16 +38,16 @@ function hasCrlf(bytes) {
 }
 
 /** Formats a hex dump: the offset, the bytes, and the printable characters. */
-function dump(bytes) {
+export function dump(bytes, perLine = BYTES_PER_LINE) {
   const lines = [];
-  for (let offset = 0; offset < bytes.length; offset += BYTES_PER_LINE) {
-    const line = Array.from(bytes.subarray(offset, offset + BYTES_PER_LINE));
+  for (let offset = 0; offset < bytes.length; offset += perLine) {
+    const line = Array.from(bytes.subarray(offset, offset + perLine));
     const characters = line.map((byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : "·")).join("");
     lines.push(
       `${offset.toString(16).padStart(6, "0")}  ${line
         .map(hex)
         .join(" ")
-        .padEnd(3 * BYTES_PER_LINE - 1)}  ${characters}`,
+        .padEnd(3 * perLine - 1)}  ${characters}`,
     );
   }
   return lines.join("\n");

@@ -33,7 +33,7 @@ export async function level(bucket, prefix, delimiter, limit, signal) {
       const key = encode(bytesOf(entry.key));
       const end = mark ? key.indexOf(mark, prefix.length) : -1;
       const folder = end < 0 ? null : key.slice(0, end + mark.length);
-      if (folder === null) nodes.push({ key, ttl_ms: entry.ttl_ms });
+      if (folder === null) nodes.push({ ...entry, key });
       else if (nodes.at(-1)?.folder !== folder) nodes.push({ folder });
     }
     if (!next) break;
@@ -55,7 +55,7 @@ export async function matches(bucket, pattern, limit, signal) {
   let next;
   do {
     const found = await page(bucket, { match: raw(pattern), limit: limit + 1 - nodes.length, next }, signal);
-    nodes.push(...found.entries.map(({ key, ttl_ms }) => ({ key: encode(bytesOf(key)), ttl_ms })));
+    nodes.push(...found.entries.map((entry) => ({ ...entry, key: encode(bytesOf(entry.key)) })));
     next = found.next;
   } while (next && nodes.length <= limit);
   return { nodes: nodes.slice(0, limit), hasMore: nodes.length > limit };

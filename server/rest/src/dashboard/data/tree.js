@@ -1,9 +1,10 @@
 // The keys of a bucket as a tree. A folder is loaded when it is opened.
 
 import { h, icon, render } from "../parts/dom.js";
-import { count, duration } from "../parts/format.js";
+import { count } from "../parts/format.js";
 import { encodeText, printable } from "./keys.js";
 import { countMatches, isPattern, level, matches } from "./ranges.js";
+import { Types } from "./types.js";
 
 const SHOWN_FIRST = 100;
 
@@ -18,6 +19,7 @@ export class Tree {
 
   constructor({ bucket, select, signal }) {
     Object.assign(this, { bucket, select, signal });
+    this.types = new Types({ bucket, signal, onLoad: () => this.#open.has(this.root) && this.#show() });
     this.element = h("div", {
       class: "tree",
       role: "tree",
@@ -92,6 +94,7 @@ export class Tree {
 
   #show() {
     const rows = this.#rows();
+    this.types.load(rows);
     const none = isPattern(this.root) ? "No key matches." : "No key begins like this. *part* finds a part of a name.";
     if (!rows.some((row) => row.id === this.#current)) this.#current = rows[0]?.id;
     render(
@@ -103,7 +106,7 @@ export class Tree {
   }
 
   #row(row) {
-    const { id, folder, key, more, depth, from, ttl_ms } = row;
+    const { id, folder, key, more, depth, from } = row;
     const isOpen = folder && this.#open.has(folder);
     const name = more === undefined ? printable(id.slice(from.length)) || "(the prefix itself)" : "Show more";
     return h(
@@ -119,8 +122,8 @@ export class Tree {
         onclick: () => this.#act(row),
       },
       folder ? icon(isOpen ? "down" : "right") : h("i"),
-      h("span", { class: more === undefined ? "mono" : "soft" }, name),
-      ttl_ms && h("span", { class: "note" }, duration(ttl_ms)),
+      h("span", { class: more === undefined ? "mono" : "soft", title: name }, name),
+      key && this.types.cells(row),
     );
   }
 

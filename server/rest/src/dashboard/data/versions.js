@@ -6,24 +6,25 @@ import { dialog } from "../parts/dialog.js";
 import { h, notice, render } from "../parts/dom.js";
 import { bytes, moment, time } from "../parts/format.js";
 import { errorMessage } from "../parts/problem.js";
-import { difference } from "./difference.js";
 import { read, write } from "./entries.js";
 import { bytesOf } from "./keys.js";
 
 const PAGE_VERSIONS = 10;
-const REMOVALS = { delete: "deleted", expire: "expired", clear: "deleted with all keys" };
+export const REMOVALS = { delete: "deleted", expire: "expired", clear: "deleted with all keys" };
 
 const storedValue = (version) => (version?.kind === "put" ? bytesOf(version.value) : null);
+const stored = (version) => version && { version: version.version, value: storedValue(version) };
 const timeOf = ({ time_ms }) => (time_ms ? `${moment(time_ms).split(",")[0]}, ${time(time_ms)}` : "before the history");
 
 /** Returns a function that shows the versions in the container, and after that updates them. */
-export function showVersions(container, { bucket, key, signal }) {
+export function showVersions(container, { bucket, key, objects, signal }) {
   const path = `v1/buckets/${encodeURIComponent(bucket)}`;
   /** For each page before this one, its last version. */
   const pages = [];
   let hasHistory;
   let versions = [];
   let opened;
+  let turns = 0;
 
   const load = async () => {
     hasHistory ??= Boolean((await get(path, { signal })).history);
@@ -38,7 +39,7 @@ export function showVersions(container, { bucket, key, signal }) {
       more = page.more;
     }
     versions = found;
-    show();
+    await show();
   };
   const refresh = () => load().catch((error) => hasHistory && render(container, h("p", { class: "note" }, errorMessage(error))));
 
@@ -51,7 +52,7 @@ export function showVersions(container, { bucket, key, signal }) {
       label: "Restore",
       prepare: async (_, signal) => {
         current = await read(bucket, key, { signal });
-        render(preview, difference(current?.value ?? null, storedValue(version)));
+        render(preview, await objects.difference(current, stored(version), { hasButton: false }));
         return true;
       },
       action: async () => {
@@ -61,9 +62,10 @@ export function showVersions(container, { bucket, key, signal }) {
     });
   };
 
-  const item = (version, at) => {
+  /** `change` is the view of what the version has changed, if it is open. */
+  const item = (version, at, change) => {
     const value = storedValue(version);
-    const isOpen = opened === undefined ? at === 0 : opened === version.version;
+    const isOpen = Boolean(change);
     const toggle = () => {
       opened = isOpen ? null : version.version;
       show();
@@ -82,7 +84,7 @@ export function showVersions(container, { bucket, key, signal }) {
         h("span", { class: "soft" }, value ? bytes(value.length) : REMOVALS[version.kind]),
       ),
       state ? h("span", { class: "note" }, state) : value && may("write", bucket) && h("button", restores, "Restore"),
-      isOpen && difference(storedValue(versions[at + 1]), value),
+      change,
     );
   };
 
@@ -94,13 +96,21 @@ export function showVersions(container, { bucket, key, signal }) {
     return h("button", { class: "small", onclick }, label);
   };
 
-  const show = () =>
+  const show = async () => {
+    const turn = ++turns;
+    const open = opened === undefined ? 0 : versions.findIndex(({ version }) => version === opened);
+    const failed = (error) => h("p", { class: "note" }, errorMessage(error));
+    const change =
+      versions[open] && (await objects.difference(stored(versions[open + 1]), stored(versions[open])).catch(failed));
+    if (turn !== turns) return;
+    const items = versions.slice(0, PAGE_VERSIONS).map((version, at) => item(version, at, at === open && change));
     render(
       container,
-      versions.length > 0 && [h("h3", {}, "Versions"), h("ol", {}, versions.slice(0, PAGE_VERSIONS).map(item))],
+      versions.length > 0 && [h("h3", {}, "Versions"), h("ol", {}, items)],
       pages.length > 0 && pageButton("Newer", () => pages.pop()),
       versions.length > PAGE_VERSIONS && pageButton("Older", () => pages.push(versions[PAGE_VERSIONS - 1].version)),
     );
+  };
 
   return refresh;
 }

@@ -1,16 +1,19 @@
-//! The messages between the node of a client and the executor, which may be of another version.
+//! The messages of a [task](crate::tasks), whose program is commands of Redis. They travel between the node of a
+//! client and the executor, which may be of another version.
+
+#![allow(missing_docs)]
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_service::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
+use drey_core::collection::Kind;
 use prost::Message;
 
-use crate::commands::Wait;
+use crate::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
 
 /// Commands of one client.
 #[derive(Message)]
-pub(crate) struct Program {
+pub struct Program {
     #[prost(message, repeated, tag = "1")]
     pub lines: Vec<Line>,
     #[prost(message, repeated, tag = "2")]
@@ -49,14 +52,14 @@ pub(crate) struct Program {
 
 impl Program {
     /// Returns the time limit of each script.
-    pub(super) fn script_time_limit(&self) -> Duration {
+    pub fn script_time_limit(&self) -> Duration {
         self.script_time_limit_ms.map_or(SCRIPT_TIME_DEFAULT, Duration::from_millis).min(SCRIPT_TIME_MAX)
     }
 }
 
 /// A command.
 #[derive(Message)]
-pub(crate) struct Line {
+pub struct Line {
     #[prost(bytes = "bytes", tag = "1")]
     pub name: Bytes,
     #[prost(bytes = "bytes", repeated, tag = "2")]
@@ -67,7 +70,7 @@ pub(crate) struct Line {
 }
 
 #[derive(Message)]
-pub(crate) struct Watch {
+pub struct Watch {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(uint64, tag = "2")]
@@ -76,7 +79,7 @@ pub(crate) struct Watch {
 
 /// The result of a program. If it has no replies, another field says why.
 #[derive(Message)]
-pub(crate) struct Report {
+pub struct Report {
     #[prost(message, repeated, tag = "1")]
     pub replies: Vec<Reply>,
     #[prost(bool, tag = "2")]
@@ -99,7 +102,7 @@ pub(crate) struct Report {
 }
 
 #[derive(Message)]
-pub(crate) struct Reply {
+pub struct Reply {
     /// In the client's version of the protocol.
     #[prost(bytes = "bytes", tag = "1")]
     pub encoded: Bytes,
@@ -109,4 +112,26 @@ pub(crate) struct Reply {
     /// The same, for sharded channels.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub published_to_shards: Vec<Bytes>,
+}
+
+/// What a blocked command waits for.
+#[derive(Clone, Message)]
+pub struct Wait {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: Vec<Bytes>,
+    /// The name of the type that it needs there.
+    #[prost(string, tag = "2")]
+    pub kind: String,
+    /// 0: it waits for ever.
+    #[prost(uint64, tag = "3")]
+    pub timeout_ms: u64,
+    /// These replace as many of its own in later attempts.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub last_arguments: Vec<Bytes>,
+}
+
+impl Wait {
+    pub fn new(keys: &[Bytes], kind: Kind, timeout_ms: u64) -> Wait {
+        Wait { keys: keys.to_vec(), kind: kind.name().to_owned(), timeout_ms, last_arguments: Vec::new() }
+    }
 }
