@@ -186,7 +186,9 @@ def revert(user, node):
     user.press("Close", user.dialog())
     expected = {"changed": "good", "contested": "theirs", "deleted": "good", "same": "good"}
     expected["secret"] = secret(b"hunter1").decode()
-    check(values(node, "setup") == expected, "a revert keeps what somebody has changed since its preview")
+    found = values(node, "setup")
+    print(found)
+    check(found == expected, "a revert keeps what somebody has changed since its preview")
 
 
 def run(user, node):

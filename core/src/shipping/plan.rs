@@ -5,6 +5,9 @@ use super::names::{BaseName, Content, SegmentName};
 use super::{Inventory, Position};
 use crate::codec::codec;
 
+/// A plan looks behind so many bases that do not lead to its time. Each look walks through the segments.
+const ABANDONED_BASES_MAX: usize = 8;
+
 /// A period, with both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span {
@@ -74,9 +77,9 @@ impl Inventory {
             if time_ms <= plan.until_ms {
                 return Ok(Plan { missing: None, ..plan });
             }
-            // After a disk was rolled back, the base with the highest index can be from an abandoned history.
-            let latest = bases().max_by_key(|base| base.written_ms).map(plan_from);
-            if let Some(plan) = latest.filter(|plan| time_ms <= plan.until_ms) {
+            // After a disk was rolled back, the last bases can be from an abandoned history.
+            let mut earlier = bases().rev().skip(1).take(ABANDONED_BASES_MAX).map(plan_from);
+            if let Some(plan) = earlier.find(|plan| time_ms <= plan.until_ms) {
                 return Ok(Plan { missing: None, ..plan });
             }
             missing = missing.or(plan.missing.filter(|_| time_ms <= self.end_ms(id)));
@@ -169,7 +172,9 @@ impl Inventory {
 
     /// Returns the time before which a position has all writes.
     fn until_ms(&self, id: u64, at: Position) -> u64 {
-        let reach = self.reach(id).filter(|reach| reach.tip.position.index <= at.index);
+        // After a rollback, a position with a lower term belongs to the abandoned history.
+        let has_tip = |Position { index, term, .. }| index <= at.index && term <= at.term;
+        let reach = self.reach(id).filter(|reach| has_tip(reach.tip.position));
         at.time_ms.max(reach.map_or(0, |reach| reach.until_ms))
     }
 

@@ -1,27 +1,42 @@
 //! Changes one element of a collection, on the condition that nobody else has changed that element.
 //!
-//! Only [tasks](crate::tasks) change collections, and their programs are commands of Redis. An edit does
-//! what a client of Redis would do: `WATCH` the key, read the element, and write in a transaction. It
-//! begins again if the collection has changed meanwhile.
+//! Only [tasks](crate::tasks) change collections, and their programs are commands of Redis. A script compares
+//! the element and writes it in one task, so the changes of other elements do not matter.
 
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use drey_core::Error;
 use drey_core::collection::{Element, Kind};
 use drey_core::internal::Entry;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
-use drey_core::{Error, Version};
 use prost::Message as _;
+use sha1::{Digest, Sha1};
 
 use crate::Call;
 use crate::keys::kv;
-use crate::programs::{Line, Program, Report, Watch};
+use crate::programs::{Line, Program, Report};
 
-const ATTEMPTS_MAX: usize = 20;
-/// What a reply has beside the element in it.
-const REPLY_FRAME_BYTES: usize = 1 << 10;
+/// The replies are numbers, ids and errors.
+const REPLY_BYTES: usize = 1 << 10;
+
+/// Its arguments are the read with its argument, the expected reply, and the write with its arguments.
+const CHECKED_WRITE: &str = "
+local key, place, expected, write = KEYS[1], ARGV[2], ARGV[3], ARGV[4]
+local found = redis.call(ARGV[1], key, place)
+-- One score can be written in several ways.
+local score = found and ARGV[1] == 'ZSCORE' and tonumber(found)
+if found ~= expected and not (score and score == tonumber(expected)) then return 0 end
+-- HSET ends the time to live of a field.
+local deadline = write == 'HSET' and redis.call('HPEXPIRETIME', key, 'FIELDS', 1, place)[1] or 0
+-- A list removes by value, so the element first gets one that no other has.
+if write == 'LREM' then redis.call('LSET', key, place, ARGV[6]) end
+redis.call(write, key, unpack(ARGV, 5))
+if deadline > 0 then redis.call('HPEXPIREAT', key, string.format('%.0f', deadline), 'FIELDS', 1, place) end
+return 1
+";
 
 /// Adds, changes or removes an element.
 #[derive(Debug)]
@@ -38,94 +53,67 @@ pub struct ElementEdit {
     pub position: Option<u64>,
 }
 
-/// A command's name, and its arguments after the key.
-type Command = (&'static str, Vec<Bytes>);
-
-/// The commands of an edit.
-#[derive(Clone)]
-enum Plan {
-    /// This command overwrites nothing. If it has no effect, it replies with 0.
-    Single(Command),
-    /// The writes count only if the read has this reply.
-    Checked { read: Command, expected: Bytes, writes: Vec<Command> },
-}
-
 /// Applies an edit. Returns false if the element or the type of the key is not as expected.
 pub async fn edit_element(call: &Call, bucket: &BucketName, edit: &ElementEdit) -> Result<bool, Error> {
     call.require(Permission::Write, bucket, "txn")?;
-    let plan = edit.plan()?;
-    let transaction = Transaction { call, bucket, key: &edit.key };
-    for _ in 0..ATTEMPTS_MAX {
-        let entry = kv::find(call, ReadMode::Linearizable, bucket.clone(), edit.key.clone()).await?;
-        let has_kind = |entry: &Entry| entry.collection().is_some_and(|summary| summary.kind == edit.kind);
-        let Some(Entry { version, .. }) = entry.filter(has_kind) else { return Ok(false) };
-        let (read, expected, mut writes) = match plan.clone() {
-            Plan::Single(command) => {
-                let replies = transaction.run(None, &[command], 0).await?;
-                return Ok(matches!(replies, Ending::Replies(replies) if replies[0] != Some("0".into())));
-            }
-            Plan::Checked { read, expected, writes } => (read, expected, writes),
-        };
-        // `HSET` ends the time to live of a field.
-        let field = match (edit.kind, edit.after.as_deref()) {
-            (Kind::Hash, Some([field, _])) => Some(field),
-            _ => None,
-        };
-        let of_field = |field: &Bytes| vec!["FIELDS".into(), "1".into(), field.clone()];
-        let reads: Vec<_> = [read].into_iter().chain(field.map(|field| ("HPEXPIRETIME", of_field(field)))).collect();
-        let Ending::Replies(replies) = transaction.run(None, &reads, expected.len()).await? else { return Ok(false) };
-        if !edit.is_expected(&replies[0], &expected) {
-            return Ok(false);
-        }
-        if let Some((field, deadline_ms)) = field.zip(replies.get(1).and_then(Option::as_ref))
-            && !deadline_ms.starts_with(b"-")
-        {
-            writes.push(("HPEXPIREAT", [vec![deadline_ms.clone()], of_field(field)].concat()));
-        }
-        if let Ending::Replies(_) = transaction.run(Some(version), &writes, 0).await? {
-            return Ok(true);
-        }
+    let line = edit.command()?;
+    let entry = kv::find(call, ReadMode::Linearizable, bucket.clone(), edit.key.clone()).await?;
+    if entry.as_ref().and_then(Entry::collection).is_none_or(|summary| summary.kind != edit.kind) {
+        return Ok(false);
     }
-    Err(Error::Overloaded("the collection changes too often, so nothing was written: try again".to_owned()))
+    let program = Program {
+        sources: Vec::from_iter((line.name == "EVALSHA").then(|| CHECKED_WRITE.into())),
+        lines: vec![line],
+        is_transaction: true,
+        reply_bytes_max: call.reserve_task_reply(REPLY_BYTES).await?,
+        ..Program::default()
+    };
+    let report = call.execute(bucket, Some(edit.key.clone()), program.encode_to_vec().into(), None).await?;
+    let Report { replies, limit, .. } = Report::decode(report).map_err(|_| unreadable())?;
+    if let Some(limit) = limit {
+        return Err(Error::Refused(message_of(limit.as_bytes())));
+    }
+    match replies.first().ok_or_else(unreadable)?.encoded.trim_ascii_end() {
+        [b'-', text @ ..] => Err(Error::invalid(message_of(text))),
+        reply => Ok(reply != b":0"),
+    }
 }
 
 impl ElementEdit {
-    fn plan(&self) -> Result<Plan, Error> {
-        let single = |name, arguments: &[Bytes]| Ok(Plan::Single((name, arguments.to_vec())));
-        let checked = |(name, argument): (_, &Bytes), expected: &Bytes, writes| {
-            Ok(Plan::Checked { read: (name, vec![argument.clone()]), expected: expected.clone(), writes })
+    /// Returns the command of the edit. If that has no effect, it replies with 0.
+    fn command(&self) -> Result<Line, Error> {
+        let line = |name: &'static str, arguments| Ok(Line { name: name.into(), arguments, refusal: None });
+        let key = self.key.as_bytes();
+        let single = |name, arguments: &[Bytes]| line(name, [key].into_iter().chain(arguments).cloned().collect());
+        let checked = |(read, place): (&'static str, &Bytes), expected: &Bytes, write: &'static str, rest: &[Bytes]| {
+            let script = format!("{:x}", Sha1::digest(CHECKED_WRITE)).into();
+            let first = [script, "1".into(), key.clone(), read.into(), place.clone(), expected.clone(), write.into()];
+            line("EVALSHA", [&first, rest].concat())
         };
         match (self.kind, self.before.as_deref(), self.after.as_deref()) {
             (Kind::Hash, None, Some(pair @ [_, _])) => single("HSETNX", pair),
             (Kind::Hash, Some([field, old]), Some(pair @ [same, _])) if field == same => {
-                checked(("HGET", field), old, vec![("HSET", pair.to_vec())])
+                checked(("HGET", field), old, "HSET", pair)
             }
-            (Kind::Hash, Some([field, old]), None) => {
-                checked(("HGET", field), old, vec![("HDEL", vec![field.clone()])])
-            }
+            (Kind::Hash, Some(pair @ [field, old]), None) => checked(("HGET", field), old, "HDEL", &pair[..1]),
             (Kind::Set, None, Some(member @ [_])) => single("SADD", member),
             (Kind::Set, Some(member @ [_]), None) => single("SREM", member),
             (Kind::SortedSet, None, Some([member, score])) => {
-                single("ZADD", &["NX".into(), score.clone(), member.clone()])
+                single("ZADD", &["NX".into(), checked_score(score)?, member.clone()])
             }
             (Kind::SortedSet, Some([member, old]), Some([same, score])) if member == same => {
-                checked(("ZSCORE", member), old, vec![("ZADD", vec![score.clone(), member.clone()])])
+                checked(("ZSCORE", member), old, "ZADD", &[checked_score(score)?, member.clone()])
             }
-            (Kind::SortedSet, Some([member, old]), None) => {
-                checked(("ZSCORE", member), old, vec![("ZREM", vec![member.clone()])])
-            }
-            (Kind::List, None, Some(value @ [_])) => single("RPUSH", value),
+            (Kind::SortedSet, Some(pair @ [member, old]), None) => checked(("ZSCORE", member), old, "ZREM", &pair[..1]),
+            (Kind::List, None, Some(value @ [_])) if self.position.is_none() => single("RPUSH", value),
             (Kind::List, Some([old]), Some([value])) => {
                 let index = self.index()?;
-                checked(("LINDEX", &index), old, vec![("LSET", vec![index.clone(), value.clone()])])
+                checked(("LINDEX", &index), old, "LSET", &[index.clone(), value.clone()])
             }
             (Kind::List, Some([old]), None) => {
-                // Redis removes by value, so the element first gets one that no other has.
                 let index = self.index()?;
-                let unique = RandomState::new().hash_one(&index);
-                let mark = Bytes::from(format!("removed by drey {unique:016x}"));
-                let writes = vec![("LSET", vec![index.clone(), mark.clone()]), ("LREM", vec!["1".into(), mark])];
-                checked(("LINDEX", &index), old, writes)
+                let mark = format!("removed by drey {:016x}", RandomState::new().hash_one(&index));
+                checked(("LINDEX", &index), old, "LREM", &["1".into(), mark.into()])
             }
             (Kind::Stream, None, Some(entry @ [id, _, _, ..])) if id == "*" && entry.len() % 2 == 1 => {
                 single("XADD", entry)
@@ -139,88 +127,21 @@ impl ElementEdit {
         let position = self.position.ok_or_else(|| Error::invalid("an element of a list needs its position"))?;
         Ok(position.min(i64::MAX.cast_unsigned()).to_string().into())
     }
+}
 
-    fn is_expected(&self, found: &Reply, expected: &Bytes) -> bool {
-        let score = |text: &[u8]| str::from_utf8(text).ok()?.parse::<f64>().ok();
-        match found {
-            // One score can be written in several ways.
-            Some(found) if self.kind == Kind::SortedSet => score(found) == score(expected),
-            found => found.as_ref() == Some(expected),
-        }
-    }
+fn checked_score(score: &Bytes) -> Result<Bytes, Error> {
+    let is_number = str::from_utf8(score).is_ok_and(|text| text.parse::<f64>().is_ok_and(|score| !score.is_nan()));
+    if is_number { Ok(score.clone()) } else { Err(Error::invalid("a score must be a float, such as 2.5")) }
 }
 
 fn usage(kind: Kind) -> &'static str {
     match kind {
         Kind::Hash => "an element of a hash is a field and a value, and only its value can change",
-        Kind::List => "an element of a list is one value",
+        Kind::List => "an element of a list is one value, and a new one has no position: it is added at the end",
         Kind::Set => "an element of a set is one member, which can be added or removed",
         Kind::SortedSet => "an element of a sorted set is a member and a score, and only its score can change",
         Kind::Stream => "an entry of a stream is added as `*` with pairs of field and value, and removed by its id",
         _ => "the elements of this type cannot be edited",
-    }
-}
-
-/// The string or the number in a reply, unless that is null.
-type Reply = Option<Bytes>;
-
-enum Ending {
-    /// One for each command.
-    Replies(Vec<Reply>),
-    /// The watched key has changed, or a reply is larger than expected.
-    Surprised,
-}
-
-/// Runs commands on one key atomically.
-struct Transaction<'a> {
-    call: &'a Call,
-    bucket: &'a BucketName,
-    key: &'a Key,
-}
-
-impl Transaction<'_> {
-    async fn run(&self, watched: Option<Version>, commands: &[Command], reply_bytes: usize) -> Result<Ending, Error> {
-        let reply_bytes_max = self.call.reserve_task_reply(reply_bytes + REPLY_FRAME_BYTES).await?;
-        let program = self.program(watched, commands, reply_bytes_max);
-        let report = self.call.execute(self.bucket, Some(self.key.clone()), program, None).await?;
-        let report = Report::decode(report).map_err(|_| unreadable())?;
-        if report.has_watched_changed || report.excess_reply_bytes > 0 {
-            return Ok(Ending::Surprised);
-        }
-        if let Some(limit) = report.limit {
-            return Err(Error::Refused(message_of(limit.as_bytes())));
-        }
-        if report.replies.len() != commands.len() {
-            return Err(unreadable());
-        }
-        report.replies.iter().map(|reply| parse(&reply.encoded)).collect::<Result<_, _>>().map(Ending::Replies)
-    }
-
-    fn program(&self, watched: Option<Version>, commands: &[Command], reply_bytes_max: u64) -> Bytes {
-        let key = self.key.as_bytes();
-        let line = |(name, arguments): &Command| Line {
-            name: Bytes::from_static(name.as_bytes()),
-            arguments: [key].into_iter().chain(arguments).cloned().collect(),
-            refusal: None,
-        };
-        let watched = Vec::from_iter(watched.map(|Version(version)| Watch { key: key.clone(), version }));
-        let lines = commands.iter().map(line).collect();
-        Program { lines, watched, is_transaction: true, reply_bytes_max, ..Program::default() }.encode_to_vec().into()
-    }
-}
-
-/// Parses a reply in RESP2. An array must have one element.
-fn parse(encoded: &[u8]) -> Result<Reply, Error> {
-    let encoded = encoded.strip_prefix(b"*1\r\n").unwrap_or(encoded);
-    match encoded.strip_suffix(b"\r\n").ok_or_else(unreadable)? {
-        b"$-1" => Ok(None),
-        [b'+' | b':', text @ ..] => Ok(Some(Bytes::copy_from_slice(text))),
-        [b'$', rest @ ..] => {
-            let text = rest.splitn(2, |byte| *byte == b'\n').nth(1).ok_or_else(unreadable)?;
-            Ok(Some(Bytes::copy_from_slice(text)))
-        }
-        [b'-', text @ ..] => Err(Error::invalid(message_of(text))),
-        _ => Err(unreadable()),
     }
 }
 

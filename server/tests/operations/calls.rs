@@ -79,7 +79,7 @@ fn the_calls_and_clients_of_all_nodes_are_seen_by_their_tenant_alone() {
 
     let slow_log = shop.request("SLOWLOG GET -1");
     assert!(
-        slow_log.contains("EVAL (21 bytes) (1 bytes) slow-key (15 bytes) 127.") && slow_log.contains(" report"),
+        slow_log.contains("EVAL (21 bytes) (1 byte) slow-key (15 bytes) 127.") && slow_log.contains(" report"),
         "{slow_log}"
     );
     let calls: serde_json::Value = serde_json::from_str(&tenants.drey("shop", "calls --limit 128")).unwrap();

@@ -23,7 +23,8 @@ fn prepare(server: &Server) -> (Client, Redis) {
 
 fn edit(kind: &str, before: &str, after: &str) -> String {
     let row = |row: &str| if row.is_empty() { Value::Null } else { json!(row.split(' ').collect::<Vec<_>>()) };
-    json!({"key": kind, "type": kind, "before": row(before), "after": row(after), "position": 2}).to_string()
+    let position = (!before.is_empty()).then_some(2);
+    json!({"key": kind, "type": kind, "before": row(before), "after": row(after), "position": position}).to_string()
 }
 
 #[test]
@@ -76,6 +77,7 @@ fn bad_edits_are_refused() {
         (edit("set", "", ""), "one member"),
         (edit("zset", "b 2", "b many"), "float"),
         (edit("stream", "", "NOMKSTREAM f v"), "`*`"),
+        (json!({"key": "list", "type": "list", "after": ["x"], "position": 0}).to_string(), "at the end"),
         (edit("bitmap", "", "0 a"), "cannot be edited"),
         (edit("tree", "", "a"), "one of"),
         (json!({"key": "list", "type": "list", "before": ["x"]}).to_string(), "position"),
@@ -86,4 +88,21 @@ fn bad_edits_are_refused() {
         let body = json!({"key": key, "type": "set", "after": ["a"]}).to_string();
         assert_eq!(client.request(EDIT, "", body).json(200)["succeeded"], false);
     }
+}
+
+#[test]
+fn writes_to_other_elements_do_not_hinder_an_edit() {
+    let server = Server::start();
+    let (mut client, mut redis) = prepare(&server);
+    std::thread::scope(|scope| {
+        let edits = scope.spawn(move || {
+            for number in 1..10 {
+                let body = edit("hash", &format!("a {number}"), &format!("a {}", number + 1));
+                assert_eq!(client.request(EDIT, "", body).json(200)["succeeded"], true);
+            }
+        });
+        while !edits.is_finished() {
+            redis.request("HINCRBY hash b 1");
+        }
+    });
 }

@@ -168,7 +168,16 @@ impl Overlay {
         let entry = |ViewHead { head, .. }: &ViewHead| {
             Entry::of_collection(key.as_bytes().clone(), &head.summary(), Version(0), ttl_ms)
         };
-        self.write(key, Pending { entry: head.as_ref().map(entry), head, value_changed: false, ttl_changed: false });
+        self.write(
+            key,
+            Pending {
+                entry: head.as_ref().map(entry),
+                head,
+                value_changed: false,
+                ttl_changed: false,
+                has_default_ttl: false,
+            },
+        );
     }
 
     fn push_step(&mut self, step: Step) {

@@ -95,6 +95,8 @@ struct Pending {
     head: Option<ViewHead>,
     value_changed: bool,
     ttl_changed: bool,
+    /// Its time to live is the default of the bucket in which the write is applied.
+    has_default_ttl: bool,
 }
 
 impl Pending {
@@ -172,9 +174,12 @@ impl Overlay {
 
     /// Sets a key. Without a time to live, it gets the bucket's default.
     pub fn put(&mut self, key: &Key, value: Bytes, ttl_ms: Option<u64>) {
-        let ttl_ms = ttl_ms.or_else(|| self.default_ttl_ms());
+        let (has_default_ttl, ttl_ms) = (ttl_ms.is_none(), ttl_ms.or_else(|| self.default_ttl_ms()));
         let entry = Entry::plain(key.as_bytes().clone(), value, Version(0), ttl_ms);
-        self.write(key, Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true });
+        self.write(
+            key,
+            Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true, has_default_ttl },
+        );
     }
 
     /// Sets a key. If it exists, it keeps its time to live.
@@ -183,9 +188,10 @@ impl Overlay {
             self.put(key, value, None);
             return Ok(());
         };
-        let ttl_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.ttl_changed);
+        let of_ttl = |pending: &Pending| (pending.ttl_changed, pending.has_default_ttl);
+        let (ttl_changed, has_default_ttl) = self.pending.by_key.get(key).map(of_ttl).unwrap_or_default();
         let entry = Some(Entry { value, content: Content::Value, ..before });
-        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed });
+        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl });
         Ok(())
     }
 
@@ -195,7 +201,10 @@ impl Overlay {
         let value_changed = self.pending.by_key.get(key).is_some_and(|pending| pending.value_changed);
         let entry = Some(Entry { ttl_ms, ..before });
         self.has_persisted |= ttl_ms.is_none();
-        self.write(key, Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true });
+        self.write(
+            key,
+            Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true, has_default_ttl: false },
+        );
         Ok(true)
     }
 
@@ -203,7 +212,10 @@ impl Overlay {
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let existed = self.entry(key)?.is_some();
         if existed {
-            self.write(key, Pending { entry: None, head: None, value_changed: true, ttl_changed: true });
+            self.write(
+                key,
+                Pending { entry: None, head: None, value_changed: true, ttl_changed: true, has_default_ttl: false },
+            );
         }
         Ok(existed)
     }
@@ -274,7 +286,7 @@ impl Overlay {
     }
 
     fn operations_on(&self, key: &Key, pending: &Pending) -> impl Iterator<Item = BatchOp> + use<> {
-        let (key, Pending { entry, value_changed, ttl_changed, .. }) = (key.clone(), pending);
+        let (key, Pending { entry, value_changed, ttl_changed, has_default_ttl, .. }) = (key.clone(), pending);
         let operation = match entry {
             _ if !value_changed && !ttl_changed => None,
             // A key that was never in the bucket needs no deletion.
@@ -282,11 +294,13 @@ impl Overlay {
             None => Some(BatchOp::Delete { key }),
             Some(Entry { value, .. }) if !ttl_changed => Some(BatchOp::Replace { key, value: value.clone() }),
             Some(Entry { ttl_ms, .. }) if !value_changed => Some(BatchOp::Expire { key, ttl_ms: *ttl_ms }),
-            Some(Entry { value, ttl_ms, .. }) => Some(BatchOp::Put { key, value: value.clone(), ttl_ms: *ttl_ms }),
+            Some(Entry { value, ttl_ms, .. }) => {
+                Some(BatchOp::Put { key, value: value.clone(), ttl_ms: ttl_ms.filter(|_| !has_default_ttl) })
+            }
         };
         // A put cannot say that its key lives for ever.
         let persist = match &operation {
-            Some(BatchOp::Put { key, ttl_ms: None, .. }) if self.default_ttl_ms().is_some() => {
+            Some(BatchOp::Put { key, ttl_ms: None, .. }) if !has_default_ttl && self.default_ttl_ms().is_some() => {
                 Some(BatchOp::Expire { key: key.clone(), ttl_ms: None })
             }
             _ => None,

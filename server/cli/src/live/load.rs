@@ -15,13 +15,13 @@ use crate::output::printable;
 use crate::output::progress::Progress;
 use crate::{Context, Failure};
 
-/// The commands that find what loads a cluster.
+// A doc comment would replace the first line of the program's help.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LoadCommand {
     /// Show the slowest calls, and the busiest keys and clients
     ///
     /// The calls are those of the last hour that took 10ms or more, on all nodes. The rates are estimates for the last
-    /// minute. A token sees only the buckets that it may read. Values and passwords are never shown.
+    /// minute. A token sees only the buckets that it may read. Passwords and written values are never shown.
     Calls(CallsArgs),
     /// Find the largest keys of a bucket
     ///
@@ -95,7 +95,8 @@ async fn calls(context: &mut Context, CallsArgs { bucket, member, limit }: Calls
     let header = ["CALLS/S", "BUCKET", "PROTOCOL", "BUSIEST CLIENTS"];
     show(context, &header, clients.collect(), "No client made a call in the last minute.")?;
     if !missing.is_empty() {
-        context.output.line(&format!("\nNo answer from {}.", printable(missing.join(", ").as_bytes())))?;
+        context.output.line("")?;
+        context.output.line(&format!("No answer from {}.", printable(missing.join(", ").as_bytes())))?;
     }
     Ok(())
 }
@@ -132,7 +133,10 @@ async fn largest(context: &mut Context, LargestArgs { bucket, limit }: LargestAr
     let found = largest_keys(&context.client, &bucket, limit, |examined| progress.set(examined)).await;
     progress.finish();
     let what = format!("cannot read bucket `{}`", printable(bucket.as_bytes()));
-    let (keys, examined) = found.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
+    let next = |code| {
+        if code == drey_client::Code::BucketNotFound { context.suggest("ls") } else { context.suggest_for(code) }
+    };
+    let (keys, examined) = found.map_err(|error| Failure::of_call(what, &error, next))?;
     if context.output.is_json() {
         return Ok(keys.iter().try_for_each(|key| context.output.json(&KeySizeView::from(key)))?);
     }

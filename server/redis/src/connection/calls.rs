@@ -3,13 +3,13 @@
 
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
+use drey_core::operation::Owner;
 use drey_io::runtime;
 use drey_service::Call;
 use drey_service::internal::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};
@@ -26,11 +26,13 @@ use crate::value::{Protocol, Value};
 const ENTRIES_DEFAULT: usize = 10;
 /// The most clients of a node that run `MONITOR`. Each costs every node some work.
 const MONITORS_MAX: usize = 16;
+const MONITORS_OF_IDENTITY_MAX: usize = MONITORS_MAX / 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most processes whose positions are kept. Each start of a node adds one.
 const POSITIONS_MAX: usize = 256;
 
-static MONITORS: AtomicUsize = AtomicUsize::new(0);
+/// The owner of each monitor.
+static MONITORS: Mutex<Vec<Owner>> = Mutex::new(Vec::new());
 
 /// Tells this process from those of other nodes, and from its node's earlier ones.
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
@@ -105,17 +107,25 @@ pub(crate) async fn slow_log(call: &Call, subcommand: &Bytes, arguments: &[Bytes
 
 /// A client that runs `MONITOR`.
 pub(crate) struct Monitor {
+    owner: Owner,
     positions: Vec<Position>,
 }
 
 impl Monitor {
+    fn with_place(owner: Owner) -> Result<Monitor, Error> {
+        let mut owners = MONITORS.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = owners.iter().filter(|other| **other == owner).count();
+        if owners.len() >= MONITORS_MAX || own >= MONITORS_OF_IDENTITY_MAX {
+            let why = format!("{} clients of this node run MONITOR already, and {own} of them are yours", owners.len());
+            return Err(Error::Overloaded(why));
+        }
+        owners.push(owner);
+        Ok(Monitor { owner, positions: Vec::new() })
+    }
+
     /// All nodes in reach keep their calls when this returns.
     pub(crate) async fn begin(call: &Call) -> Result<Monitor, Error> {
-        let has_place = MONITORS.fetch_add(1, Relaxed) < MONITORS_MAX;
-        let mut monitor = Monitor { positions: Vec::new() };
-        if !has_place {
-            return Err(Error::Overloaded(format!("{MONITORS_MAX} clients of this node run MONITOR already")));
-        }
+        let mut monitor = Monitor::with_place(call.owner())?;
         monitor.poll(call).await?;
         Ok(monitor)
     }
@@ -148,7 +158,10 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        MONITORS.fetch_sub(1, Relaxed);
+        let mut owners = MONITORS.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(place) = owners.iter().position(|owner| *owner == self.owner) {
+            owners.swap_remove(place);
+        }
     }
 }
 

@@ -328,7 +328,10 @@ impl Client {
 
 /// Returns the name of a client or its library. Fails if Redis would not accept it.
 pub(crate) fn checked_name(name: &Bytes) -> Result<String, Refusal> {
-    let is_allowed = name.iter().all(u8::is_ascii_graphic) && name.len() <= NAME_BYTES_MAX;
+    if name.len() > NAME_BYTES_MAX {
+        return Err(Refusal::error(format_args!("Client names can have at most {NAME_BYTES_MAX} bytes.")));
+    }
+    let is_allowed = name.iter().all(u8::is_ascii_graphic);
     match std::str::from_utf8(name) {
         Ok(name) if is_allowed => Ok(name.to_owned()),
         _ => Err(Refusal::new("ERR Client names cannot contain spaces, newlines or special characters.")),

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_service::internal::records::{Commands, printable_key};
+use drey_service::text::numbers::format_quantity;
 
 use super::clients::Registration;
 use crate::commands::{Action, Command, Invocation, invocation, is};
@@ -33,7 +34,8 @@ impl Commands for Sent<'_> {
             // Its operation knows the first key.
             Ok(Invocation { command, .. }) if command.name == "EXEC" => None,
             Ok(Invocation { command, arguments }) => {
-                Some(command.keys(arguments).next().map_or(&[][..], |key| &key[..]))
+                let is_refused = matches!(command.action, Action::Script) && !has_its_keys(arguments);
+                Some(command.keys(arguments).next().filter(|_| !is_refused).map_or(&[][..], |key| &key[..]))
             }
             Err(_) => Some(&[]),
         }
@@ -74,7 +76,16 @@ fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<Str
     let shows_first = command.syntax.contains("subcommand")
         || command.calls_function()
         || matches!(command.name, "EVALSHA" | "EVALSHA_RO" | "PUBLISH" | "SPUBLISH");
-    let keys: Vec<&Bytes> = command.keys(arguments).take(ARGUMENTS_MAX).collect();
+    let keys_max = match command.name {
+        // Its target can be in another bucket.
+        "COPY" if arguments.len() > 2 => 1,
+        // With a wrong number of keys, the values would count as keys.
+        _ if matches!(command.action, Action::Script) && !has_its_keys(arguments) => 0,
+        _ => ARGUMENTS_MAX,
+    };
+    let keys: Vec<&Bytes> = command.keys(arguments).take(keys_max).collect();
+    // A value that looks like an option comes before the options.
+    let required = command.syntax.split(' ').take_while(|word| word.starts_with(char::is_lowercase)).count();
     let is_option = |word: &[u8]| {
         let mut names = command.syntax.split(|character: char| !character.is_ascii_alphanumeric());
         names.any(|name| name.starts_with(|first: char| first.is_ascii_uppercase()) && is(word, name))
@@ -86,14 +97,20 @@ fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<Str
             break;
         }
         let is_key = keys.iter().any(|key| std::ptr::eq(*key, argument));
-        let text = match shows_all || is_key || (shows_first && place == 0) || is_option(argument) {
-            true => printable_key(argument),
-            false => format!("({} bytes)", argument.len()),
-        };
+        let text =
+            match shows_all || is_key || (shows_first && place == 0) || (place >= required && is_option(argument)) {
+                true => printable_key(argument),
+                false => format!("({})", format_quantity(argument.len() as u64, "byte")),
+            };
         bytes += text.len();
         shown.push(text);
     }
     shown
+}
+
+fn has_its_keys(of_script: &[Bytes]) -> bool {
+    let count = of_script.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
+    count.is_some_and(|count| count <= of_script.len() - 2)
 }
 
 #[cfg(test)]
@@ -110,7 +127,10 @@ mod tests {
         assert_eq!(shown("LRANGE jobs 0 -1"), "jobs 0 -1");
         assert_eq!(shown("SET pin pin ex 60"), "pin (3 bytes) ex (2 bytes)");
         assert_eq!(shown("MSET a secret b secret"), "a (6 bytes) b (6 bytes)");
-        assert_eq!(shown("EVAL_RO secret 1 k secret"), "(6 bytes) (1 bytes) k (6 bytes)");
+        assert_eq!(shown("EVAL_RO secret 1 k secret"), "(6 bytes) (1 byte) k (6 bytes)");
+        assert_eq!(shown("EVAL return 5 secret"), "(6 bytes) (1 byte) (6 bytes)");
+        assert_eq!(shown("SET k nx nx"), "k (2 bytes) nx");
+        assert_eq!(shown("COPY k secret DB 2"), "k (6 bytes) DB (1 byte)");
         assert_eq!(shown("CONFIG SET requirepass secret"), "SET (11 bytes) (6 bytes)");
         assert_eq!(shown("AUTH app secret") + &shown("HELLO 3 AUTH app secret"), "");
         assert_eq!(shown("GET \x1b[2J\r\n"), "\\u{1b}[2J\\r\\n");

@@ -18,8 +18,7 @@ const JSON_BYTES_MAX: usize = 4 << 20;
 struct Heading {
     api_version: String,
     kind: String,
-    #[serde(default)]
-    metadata: Names,
+    metadata: Option<Names>,
 }
 
 #[derive(Default, Deserialize)]
@@ -33,6 +32,7 @@ pub(super) fn object(value: &[u8]) -> Option<Object<'_>> {
         return None;
     }
     let Heading { api_version, kind, metadata } = serde_json::from_slice(value).ok()?;
+    let metadata = metadata.unwrap_or_default();
     let has_name = metadata.name.is_some();
     let object = Object {
         api_version: name_of(api_version.as_bytes()),

@@ -79,8 +79,16 @@ impl Ended<'_> {
 
 impl<B: Backend> Call<B> {
     pub(super) fn record(&self, ended: &Ended<'_>) {
+        // The tenants of a bucket see its records, so only `drey tail` shows the refused call of a stranger.
+        let is_stranger = |bucket: &BucketName| !self.caller().may_see(&self.backend().access(), bucket.as_str());
+        let drawn = busiest::draw(ended.commands.count());
+        let is_slow = ended.took >= slowest::SLOW_CALL && !ended.waits();
+        if drawn.is_none() && !is_slow && !monitor::is_wanted() && !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
+            return;
+        }
+        let is_shown_to_tenants = !ended.bucket().is_some_and(is_stranger);
         let count = ended.commands.count();
-        if let Some(drawn) = busiest::draw(count) {
+        if let Some(drawn) = drawn.filter(|_| is_shown_to_tenants) {
             let client = busiest::ClientKey {
                 host: self.caller().address().ip(),
                 name: ended.commands.client_name(),
@@ -90,10 +98,10 @@ impl<B: Backend> Call<B> {
             };
             busiest::count(client, printable_key(ended.key(drawn.place)), drawn.calls);
         }
-        if ended.took >= slowest::SLOW_CALL && !ended.waits() {
+        if is_slow && is_shown_to_tenants {
             slowest::offer(ended.took, || ServedCall { sync_us: self.sync_us(ended), ..self.describe(ended, 0) });
         }
-        if monitor::is_wanted() {
+        if monitor::is_wanted() && is_shown_to_tenants {
             monitor::add((0..count).map(|place| self.describe(ended, place)));
         }
         if CALLS_ARE_WATCHED.load(Ordering::Relaxed) {

@@ -188,8 +188,7 @@ fn ranges() -> Vec<Input> {
             .refused("at most"),
         to("POST /v1/buckets/{bucket}/elements")
             .body(json!({"key": "list", "type": "list", "position": MAX, "before": [endless()]}))
-            .input("an endless element at the last position")
-            .refused("maximum"),
+            .input("an endless element at the last position"),
         to("GET /v1/buckets/{bucket}/versions")
             .with_history()
             .query(format!("key=large/0&limit={MAX}"))
