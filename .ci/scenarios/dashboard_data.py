@@ -1,5 +1,6 @@
 """The dashboard's checks on objects of Kubernetes, collections and histories. dashboard.py runs them."""
 
+import base64
 import json
 import urllib.request
 
@@ -103,6 +104,8 @@ def collections(user, node):
     expect(table).to_contain_text("nameGrace")
     user.press("Add")
     user.answer("Add", field="city", value="London")
+    # The new row moves the others.
+    expect(table).to_contain_text("cityLondon")
     user.press("Remove name")
     user.answer("Remove")
     expect(table.locator("tbody td:first-child")).to_have_text(["<i>age</i>", "city"])
@@ -185,10 +188,8 @@ def revert(user, node):
     expect(user.dialog()).to_contain_text("Somebody has changed 1 key meanwhile, such as contested")
     user.press("Close", user.dialog())
     expected = {"changed": "good", "contested": "theirs", "deleted": "good", "same": "good"}
-    expected["secret"] = secret(b"hunter1").decode()
-    found = values(node, "setup")
-    print(found)
-    check(found == expected, "a revert keeps what somebody has changed since its preview")
+    expected["secret"] = {"base64": base64.b64encode(secret(b"hunter1")).decode()}
+    check(values(node, "setup") == expected, "a revert keeps what somebody has changed since its preview")
 
 
 def run(user, node):

@@ -114,7 +114,9 @@ export function showElements(container, { bucket, key, signal }) {
     const cellsOf = (tag, cells) => columns.map((_, at) => h(tag, {}, cells[at] ?? ""));
     const row = (element) => {
       const cells = elementCells(type, element.strings, element.position);
-      return h("tr", {}, cellsOf("td", cells), mayEdit && rowButtons(collection, element, cells));
+      // A button that has the focus stays with its element when others come or go.
+      const id = type === "list" ? cells[0] : JSON.stringify(element.strings[0]);
+      return h("tr", { "data-key": id }, cellsOf("td", cells), mayEdit && rowButtons(collection, element, cells));
     };
     const groupRow = (strings) => h("tr", {}, cellsOf("td", elementCells(type, strings)));
     const table = (label, header, body) =>
