@@ -63,8 +63,8 @@ class Writer:
 
 
 def has_keys(release: Release, pod: str, keys: set[str]) -> bool:
-    """Returns whether the pod's own copy has these keys."""
-    lines = release.exec("scan", "default", "--local", pod=pod).splitlines()
+    """Returns whether the pod serves these keys."""
+    lines = release.exec("scan", "default", pod=pod).splitlines()
     return keys <= {json.loads(line)["key"] for line in lines}
 
 

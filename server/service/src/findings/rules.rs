@@ -183,7 +183,7 @@ fn name_of(sample: &Sample, id: NodeId) -> Option<&str> {
     sample.status.members.iter().find(|member| member.id == id).map(|member| member.name.as_str())
 }
 
-/// A copy that waits for its turn or is being installed shows no progress, and is not judged.
+/// A copy that waits for its turn or is being installed shows no progress. It is judged only if its receiver is gone.
 fn stalled_copies(samples: &Samples) -> Vec<Finding> {
     let (now, Some(span)) = (&samples.latest, samples.span(STALLED_MS)) else { return Vec::new() };
     let position = |sample: &Sample, of: &CopyStatus| {
@@ -191,8 +191,8 @@ fn stalled_copies(samples: &Samples) -> Vec<Finding> {
         Some((copy.stage, copy.snapshot_bytes, matched(group_in(sample, of.group)?, of.to)))
     };
     let of_copy = |copy: &CopyStatus| {
-        let is_judged =
-            copy.from == now.status.node && matches!(copy.stage, CopyStage::Snapshot | CopyStage::CatchingUp);
+        let shows_progress = matches!(copy.stage, CopyStage::Snapshot | CopyStage::CatchingUp);
+        let is_judged = copy.from == now.status.node && (shows_progress || !now.status.is_reachable(copy.to));
         if !is_judged || span.iter().any(|then| position(then, copy) != position(now, copy)) {
             return None;
         }
