@@ -280,7 +280,7 @@ def test_options(release: Release) -> None:
 
     backup = claim_directory(release.directory, release.api.get(f"{CLAIMS}/shared"))
     until("the backup is up to date", lambda: release.try_exec("backup", "status").returncode == 0)
-    release.exec("backup", "restore", "/backup", "default=restored", "--scratch=/data/scratch")
+    release.exec("backup", "restore", "/backup", "default=restored", "--scratch=/data")
     is_restored = release.exec("get", "restored", "greeting") == "hello"
     check(any(backup.iterdir()) and is_restored, "the backup in the shared volume restores a key")
 
