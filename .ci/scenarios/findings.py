@@ -135,7 +135,7 @@ def stalled_copy(start: Start) -> None:
     nodes.configure(first, "snapshot-rate = '1MiB'")
     second = Node("n2", f"127.0.0.1:{free_ports(1)[0]}", nodes.directory / "joined", nodes.directory / "n2.log")
     nodes.nodes.append(second)
-    second.start("", "--join", first.address)
+    second.start("", "--join", first.address, "--non-voting")  # A frozen voter would end the majority.
     until("the copy begins", lambda: any(copy["snapshot_bytes"] > MIB for copy in copies(nodes)))
     second.process.send_signal(signal.SIGSTOP)
     sees(nodes, "stalled_copy", {"n2"})

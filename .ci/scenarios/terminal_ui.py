@@ -253,7 +253,7 @@ def test_event_views(top):
     top.until_text("message", "group", "drey_io")
     top.press("escape", "escape")
     top.go("calls", "calls")
-    top.until(lambda lines: any(" put " in line and " ms" in line for line in lines), "shows calls")
+    top.until(lambda lines: any(" SET " in line and " ms" in line for line in lines), "shows calls")
     top.save("calls")
     before = top.terminal.text()
     top.terminal.read(1)

@@ -188,7 +188,8 @@ fn stalled_copies(samples: &Samples) -> Vec<Finding> {
     let (now, Some(span)) = (&samples.latest, samples.span(STALLED_MS)) else { return Vec::new() };
     let position = |sample: &Sample, of: &CopyStatus| {
         let copy = sample.copies.iter().find(|copy| (copy.group, copy.to) == (of.group, of.to))?;
-        Some((copy.stage, copy.snapshot_bytes, matched(group_in(sample, of.group)?, of.to)))
+        let waits_for_turn = copy.stage == CopyStage::Waiting && sample.status.is_reachable(of.to);
+        Some((waits_for_turn, copy.snapshot_bytes, matched(group_in(sample, of.group)?, of.to)))
     };
     let of_copy = |copy: &CopyStatus| {
         let shows_progress = matches!(copy.stage, CopyStage::Snapshot | CopyStage::CatchingUp);
