@@ -81,8 +81,15 @@ pub(crate) struct Queued {
     pub attempt: u64,
     /// The node that gets the outcome: the origin, or a relay.
     pub sender: NodeId,
-    /// Whether it gets a round of its own, because a shared one was refused.
-    pub is_alone: bool,
+    /// How many of its rounds were refused.
+    pub refusals: u8,
+}
+
+impl Queued {
+    /// After a refusal, each task gets a round of its own, so that only those fail that cause it.
+    fn is_alone(&self) -> bool {
+        self.refusals > 0
+    }
 }
 
 /// Tasks of one bucket that are ready to run.
@@ -126,6 +133,8 @@ pub(crate) struct RoundWrite {
     pub receipts: Receipts,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
+    /// Whether its view shows a bucket that is below its maximum size, and may have reached it since.
+    pub is_below_bound: bool,
     /// When the first of the compared keys expires.
     pub first_expiry_ms: Option<u64>,
     /// The time with which its entry must be stamped, if the round has run ahead.
@@ -175,8 +184,9 @@ impl Round {
         let (predecessor, memory_bytes) = (former.as_ref().map(|it| it.number), interpreter.task_memory_bytes());
         let source =
             Source::new(view, group, executor.bucket.clone(), moment, memory_bytes, former.unwrap_or_default());
+        let write = RoundWrite { is_below_bound: source.is_below_bound(), ..RoundWrite::default() };
         let mut overlay = Overlay::on(source, waiters, format);
-        let (ran, write, failure, waiters, woken, effects) = Default::default();
+        let (ran, failure, waiters, woken, effects) = Default::default();
         let mut round =
             FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken, predecessor, effects };
         let bytes = round.run_tasks(size, &mut overlay, interpreter).map_err(|error| round.failure = Some(error));
@@ -207,7 +217,7 @@ impl FinishedRound {
         let reply_bytes_max = if has_pieces { TASK_REPLY_BYTES_MAX } else { small_limits::TASK_REPLY_BYTES_MAX };
         while let Some(queued) = self.rest.pop() {
             let is_first = self.ran.is_empty();
-            if queued.is_alone && !is_first {
+            if queued.is_alone() && !is_first {
                 self.rest.put_back(queued.task.owner, queued);
                 break;
             }
@@ -254,7 +264,7 @@ impl FinishedRound {
             write.first_expiry_ms = write.first_expiry_ms.into_iter().chain(reads.first_expiry_ms).min();
             write.bytes += bytes;
             read_bytes += reads.bytes;
-            let is_last = !fits || queued.is_alone || read_bytes > READ_BYTES_ENOUGH;
+            let is_last = !fits || queued.is_alone() || read_bytes > READ_BYTES_ENOUGH;
             self.ran.push((queued, outcome));
             if is_last || self.ran.len() >= size.0 || !interpreter.has_time() {
                 break;

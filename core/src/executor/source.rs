@@ -203,12 +203,21 @@ impl Source {
         &self.shared.meter
     }
 
-    /// Returns the size of the bucket, if that is full and has no history.
-    pub(super) fn full_bucket(&self) -> Option<FullBucket> {
+    /// Returns the size of the bucket and its maximum, if it has one and no history.
+    fn size_and_bound(&self) -> Option<(u64, u64)> {
         let catalog = self.view.catalog(self.group).ok()?;
         let max_bytes = catalog.bucket(&self.bucket).ok()?.max_bytes?;
         let bytes = catalog.bounded_size(&self.bucket)?;
-        (bytes >= max_bytes && !catalog.has_history(&self.bucket)).then_some(FullBucket { max_bytes, bytes })
+        (!catalog.has_history(&self.bucket)).then_some((bytes, max_bytes))
+    }
+
+    pub(super) fn full_bucket(&self) -> Option<FullBucket> {
+        let (bytes, max_bytes) = self.size_and_bound()?;
+        (bytes >= max_bytes).then_some(FullBucket { max_bytes, bytes })
+    }
+
+    pub(super) fn is_below_bound(&self) -> bool {
+        self.size_and_bound().is_some_and(|(bytes, max_bytes)| bytes < max_bytes)
     }
 
     pub(super) fn take_reads(&mut self) -> Reads {

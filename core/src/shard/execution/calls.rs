@@ -220,7 +220,7 @@ impl Shard {
             }
             (Work::Task(task) | Work::OwnTask(task), _) => {
                 let task = task.clone();
-                let queued = Queued { task, id, deadline_ms, origin, attempt, sender: origin, is_alone: false };
+                let queued = Queued { task, id, deadline_ms, origin, attempt, sender: origin, refusals: 0 };
                 self.queue_task(now, is_for_leader.then_some(term), queued, out);
             }
         }

@@ -20,6 +20,8 @@ use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WI
 /// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
 const ROUNDS_BEFORE_REST: usize = 64;
 const REST_MS: u64 = 20;
+/// How often a task runs again if its bucket seems to fill up behind its view. A full disk looks the same.
+const REFUSALS_BELOW_BOUND_MAX: u8 = 4;
 
 const NO_FENCE: &str = "a script that lists keys and writes needs a leader that runs scripts, and data format 12";
 const VALUE_TOO_LARGE: &str = "a value can have at most 1 MiB until all members are upgraded";
@@ -43,6 +45,7 @@ pub(super) struct Commit {
     ran: Ran,
     /// Those of its receipts.
     ids: Vec<WriteId>,
+    is_below_bound: bool,
 }
 
 impl Shard {
@@ -61,6 +64,7 @@ impl Shard {
             began_ms: now.mono_ms,
             ran,
             ids: write.receipts.list.iter().map(|receipt| receipt.id).collect(),
+            is_below_bound: write.is_below_bound,
         });
         if let Err(error) = self.commit(now, name, (number, deadline_ms), write, out) {
             self.round_committed(now, (name, number), Err(error), out);
@@ -130,10 +134,12 @@ impl Shard {
         use Error::{BucketNotFound, InvalidArgument, QuotaExceeded};
         let Some(executor) = self.execution.executors.get_mut(name) else { return };
         let commit = executor.commits.extract_if(.., |commit| commit.number == number).next();
-        let Commit { mut ran, ids, began_ms, .. } = commit.expect("each write has one answer");
+        let Commit { mut ran, ids, began_ms, is_below_bound, .. } = commit.expect("each write has one answer");
         executor.commit_ms = now.mono_ms.saturating_sub(began_ms);
         let has_won = matches!(answer, Ok(Reply::Txn { succeeded: true, .. }));
         executor.predecessor.take_if(|predecessor| predecessor.number == number || !has_won);
+        // The bucket may have filled up since the round's view, in which a task could not ask for its reserve.
+        let refusals_max = if is_below_bound { REFUSALS_BELOW_BOUND_MAX } else { 1 };
         match answer {
             _ if has_won => {
                 executor.size.won();
@@ -162,8 +168,9 @@ impl Shard {
             Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_)) if ran.len() > 1 => {
                 executor.run_again(ran, true);
             }
-            // The bucket may have filled up since the round's view, in which a task could not ask for its reserve.
-            Err(QuotaExceeded(_)) if ran.iter().any(|(queued, _)| !queued.is_alone) => executor.run_again(ran, true),
+            Err(QuotaExceeded(_)) if ran.iter().any(|(queued, _)| queued.refusals < refusals_max) => {
+                executor.run_again(ran, true);
+            }
             answer => self.fail_tasks(now, ran, &answer.err().unwrap_or(Error::OutcomeUnknown), out),
         }
     }

@@ -149,11 +149,12 @@ impl Executor {
         self.run_again(ran, false);
     }
 
-    pub(super) fn run_again(&mut self, ran: Ran, alone: bool) {
+    pub(super) fn run_again(&mut self, ran: Ran, was_refused: bool) {
         // The elements for which they were woken are not there yet.
         self.woken.clear();
         for (queued, _) in ran.into_iter().rev() {
-            self.waiting.put_back(queued.task.owner, Queued { is_alone: queued.is_alone || alone, ..queued });
+            let refusals = queued.refusals.saturating_add(was_refused.into());
+            self.waiting.put_back(queued.task.owner, Queued { refusals, ..queued });
         }
     }
 }

@@ -160,7 +160,7 @@ impl Shard {
             (content, Some(leader)) => self.execution.messages.push((leader, Message { content, ..message })),
             (Content::Task { task, id, deadline_in_ms }, None) => {
                 let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
-                let queued = Queued { task, id: Some(id), deadline_ms, origin, attempt, sender: from, is_alone: false };
+                let queued = Queued { task, id: Some(id), deadline_ms, origin, attempt, sender: from, refusals: 0 };
                 match self.led_term(group).filter(|_| self.has_executors()) {
                     Some(term) => self.queue_task(now, Some(term), queued, out),
                     None => self.end_task(now, &queued, Outcome::Failed(Error::NoLeader), out),
