@@ -162,7 +162,7 @@ impl Shared {
                 // This is a TCP socket, so the peer has an address.
                 let peer = peer.as_socket().ok_or(io::ErrorKind::Unsupported)?;
                 let admission = self.admissions.arrive(&socket, peer)?;
-                Ok(Connection { socket, peer, admission })
+                Ok(Connection { socket, peer, admission, admits_members: true })
             });
             match accepted {
                 Ok(connection) => deliver(connection),
@@ -190,6 +190,8 @@ pub struct Connection {
     socket: TcpStream,
     peer: SocketAddr,
     admission: Admission,
+    /// Whether it may speak the protocol of members.
+    pub(crate) admits_members: bool,
 }
 
 impl Connection {

@@ -153,17 +153,22 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     let executors = runtime::start(&executor_config, ready.into_iter().map(shards::run).collect())?;
     // Connections are accepted only after this, because clients expect a node that is ready.
     wait_for_format(&handle);
-    let listener = bound.map(|bound| accept(bound, &handle)).transpose();
+    let listener = bound.map(|bound| pass_to_shards(bound, &handle, true)).transpose();
     let listener = listener.map_err(|source| StartError::Io { operation: "accept connections".into(), source })?;
     log_runtime(&handle.shared.runtime);
     let running = Running { listener, executors, storage_threads, _maintenance: maintenance, lock };
     Ok(Node { handle, address, running: Some(running) })
 }
 
-/// Passes the connections of a listener to a node's shards.
+/// Serves clients on a further port. It refuses members, so that a firewall can open it to others.
 pub fn accept(bound: BoundListener, node: &NodeHandle) -> std::io::Result<Listener> {
+    pass_to_shards(bound, node, false)
+}
+
+fn pass_to_shards(bound: BoundListener, node: &NodeHandle, admits_members: bool) -> std::io::Result<Listener> {
     let deliver_to = Arc::clone(&node.mailboxes);
-    bound.accept(Arc::clone(&node.shared.admissions), move |connection| {
+    bound.accept(Arc::clone(&node.shared.admissions), move |mut connection| {
+        connection.admits_members = admits_members;
         // If the mailbox is full, the connection is dropped, which closes it.
         let _ = deliver_to[connection.executor()].send(Mail::Connection(connection));
     })

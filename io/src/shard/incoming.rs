@@ -39,7 +39,7 @@ enum Protocol {
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_connection: Option<ConnectionHandler>) {
-    let admission = connection.admission();
+    let (admission, admits_members) = (connection.admission(), connection.admits_members);
     let Ok(mut stream) = connection.into_stream() else { return };
     // A pool may keep a connection for hours before its first use. Admission closes it if needed.
     if stream.sniff(1).await.is_err() {
@@ -51,6 +51,9 @@ pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_co
         Err("it did not finish its handshake in time".to_owned())
     };
     match futures_lite::future::or(identify(&handle, stream, &admission), timeout).await {
+        Ok((true, _)) if !admits_members => {
+            tracing::info!(%from, error = "members must use the port of --listen", "refused a connection");
+        }
         // The handshake of the peer protocol decides whether it is admitted as a peer.
         Ok((true, stream)) => link::receive(handle, stream, admission).await,
         Ok((false, stream)) => {

@@ -1,5 +1,7 @@
 //! Tests what etcd's probes, alarms and alerts see, also on the port for metrics and under TLS.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -106,5 +108,11 @@ fn under_tls_plain_clients_get_only_probes_and_on_their_own_port_metrics() {
     assert_eq!(request(&metrics, "GET /readyz").status, 200);
     for other in ["GET /kv/k", "GET /status", "POST /v3/kv/range"] {
         assert_eq!(request(&metrics, other).status, 404, "{other}");
+    }
+    let mut member = TcpStream::connect(&metrics).unwrap();
+    member.write_all(drey_core::wire::handshake::MAGIC).unwrap();
+    while !cluster.log(0).contains("members must use the port of --listen") {
+        assert!(Instant::now() < deadline, "{}", cluster.log(0));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
