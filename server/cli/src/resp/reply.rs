@@ -51,7 +51,11 @@ pub(crate) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
         if content_bytes.saturating_add(received.len() + line.len()) > BYTES_MAX {
             return Err(too_large(format!("{BYTES_MAX} bytes")));
         }
-        received.extend_from_slice(&line);
+        match kind {
+            // The decoder takes errors only as UTF-8, but Redis repeats any bytes of a command in them.
+            b'-' => received.extend_from_slice(String::from_utf8_lossy(&line).as_bytes()),
+            _ => received.extend_from_slice(&line),
+        }
         if input.by_ref().take(content_bytes as u64).read_to_end(&mut received)? < content_bytes {
             return Err(closed());
         }
@@ -65,4 +69,16 @@ pub(crate) fn receive(input: &mut impl BufRead) -> io::Result<OwnedFrame> {
     }
     let decoded = decode(&received).ok().flatten();
     decoded.map(|(reply, _)| reply).ok_or_else(|| io::Error::other("the reply is not in the Redis protocol"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_may_have_any_bytes() {
+        let mut input = &b"-ERR unknown command, with `\xff`\r\n:1\r\n"[..];
+        let error = OwnedFrame::Error("ERR unknown command, with `\u{fffd}`".to_owned());
+        assert_eq!([receive(&mut input).unwrap(), receive(&mut input).unwrap()], [error, OwnedFrame::Integer(1)]);
+    }
 }
