@@ -49,6 +49,9 @@ pub struct CopyStatus {
     pub to: NodeId,
     /// What happens now.
     pub stage: CopyStage,
+    /// Whether it waits because the member receives another snapshot first.
+    #[doc(hidden)]
+    pub waits_for_turn: bool,
     /// The part of the snapshot that has arrived. A receiver counts from its start.
     pub snapshot_bytes: u64,
     /// The size of the entries that the member lacks after the snapshot. Only the leader knows it.

@@ -42,6 +42,7 @@ impl Replica {
             from: self.node,
             to,
             stage,
+            waits_for_turn: false,
             snapshot_bytes,
             backlog_bytes: self.snapshots.catch_up.spool.bytes_after(has) + self.raft.bytes_behind(has),
             elapsed_ms: now_ms.saturating_sub(begun_ms),
@@ -49,7 +50,8 @@ impl Replica {
         let mut copies = Vec::new();
         for (peer, transfer) in self.snapshots.sending.all() {
             let has = transfer.meta.as_ref().map_or(self.raft.last_index(), |meta| meta.index);
-            copies.push(sent(peer, transfer.stage(), transfer.bytes, has, transfer.begun_ms));
+            let copy = sent(peer, transfer.stage(), transfer.bytes, has, transfer.begun_ms);
+            copies.push(CopyStatus { waits_for_turn: transfer.waits_for_turn(), ..copy });
         }
         for (&peer, member) in &self.snapshots.catch_up.members {
             if copies.iter().all(|copy| copy.to != peer) {
@@ -61,6 +63,7 @@ impl Replica {
             from,
             to: self.node,
             stage: if self.is_installing() { CopyStage::Installing } else { CopyStage::Snapshot },
+            waits_for_turn: false,
             snapshot_bytes,
             backlog_bytes: 0,
             elapsed_ms: now_ms.saturating_sub(begun_ms),

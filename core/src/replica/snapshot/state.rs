@@ -79,6 +79,10 @@ impl Transfer {
         self.meta.is_some() && self.announcement.is_none()
     }
 
+    pub(super) fn waits_for_turn(&self) -> bool {
+        self.linked && self.waits_ms.is_some()
+    }
+
     pub(super) fn stage(&self) -> CopyStage {
         match self {
             Transfer { linked: false, .. } | Transfer { waits_ms: Some(_), .. } => CopyStage::Waiting,

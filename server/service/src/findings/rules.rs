@@ -188,11 +188,10 @@ fn stalled_copies(samples: &Samples) -> Vec<Finding> {
     let (now, Some(span)) = (&samples.latest, samples.span(STALLED_MS)) else { return Vec::new() };
     let position = |sample: &Sample, of: &CopyStatus| {
         let copy = sample.copies.iter().find(|copy| (copy.group, copy.to) == (of.group, of.to))?;
-        let waits_for_turn = copy.stage == CopyStage::Waiting && sample.status.is_reachable(of.to);
-        Some((waits_for_turn, copy.snapshot_bytes, matched(group_in(sample, of.group)?, of.to)))
+        Some((copy.waits_for_turn, copy.snapshot_bytes, matched(group_in(sample, of.group)?, of.to)))
     };
     let of_copy = |copy: &CopyStatus| {
-        let shows_progress = matches!(copy.stage, CopyStage::Snapshot | CopyStage::CatchingUp);
+        let shows_progress = !copy.waits_for_turn && copy.stage != CopyStage::Installing;
         let is_judged = copy.from == now.status.node && (shows_progress || !now.status.is_reachable(copy.to));
         if !is_judged || span.iter().any(|then| position(then, copy) != position(now, copy)) {
             return None;
