@@ -63,7 +63,7 @@ impl Document {
             }
         }
         let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
-        let reads_history = has("at") || path.ends_with("/versions");
+        let reads_history = has("at") || path.ends_with("/versions") || path.ends_with("/object");
         let body = T::describe(&mut self.schemas);
 
         let errors = [
@@ -72,7 +72,7 @@ impl Document {
             (StatusCode::FORBIDDEN, true, "The caller has no permission for this."),
             (
                 StatusCode::NOT_FOUND,
-                ["bucket", "key", "name", "id", "member"].into_iter().any(has),
+                ["bucket", "key", "name", "id", "member", "check"].into_iter().any(has),
                 "It does not exist.",
             ),
             (StatusCode::CONFLICT, method != "GET" || reads_history, "The current state does not allow it."),
