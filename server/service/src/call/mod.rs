@@ -1,6 +1,8 @@
 //! One call of a client: who makes it, how much time it has left, and the memory of its request and
 //! its reply.
 
+mod access;
+
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Instant;
@@ -10,9 +12,8 @@ use drey_core::internal::{Operation, ReadOp, Reply, Write};
 use drey_core::operation::{self as released, ReadMode};
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
-use drey_io::metrics::{Started, label_of};
-use drey_io::{Invitation, InvitedMember, NodeStatus, OtherMember, mailbox, runtime};
-use http::{HeaderMap, HeaderValue, header};
+use drey_io::metrics::Started;
+use drey_io::{Invitation, InvitedMember, NodeStatus, mailbox, runtime};
 
 use crate::audit::RangeDelete;
 use crate::budgets::budget::Permit;
@@ -20,7 +21,7 @@ use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
 use crate::budgets::{Tenant, USUAL_BYTES_MAX};
 use crate::live::{Subject, Trace};
-use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Permissions, Protocol, audit};
+use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Protocol, audit};
 
 /// The time limit of a call whose caller sets none.
 pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
@@ -157,87 +158,6 @@ impl<B: Backend> Call<B> {
     /// Returns the caller.
     pub fn caller(&self) -> &Caller {
         &self.caller
-    }
-
-    /// Returns whether the node serves everybody.
-    pub fn is_open(&self) -> bool {
-        self.backend.access().is_open()
-    }
-
-    /// Returns whether the cluster has identities, such as tokens.
-    pub fn has_identities(&self) -> bool {
-        !self.backend.access().identities().is_empty()
-    }
-
-    /// Authenticates the connection with a token. Fails and changes nothing if the token is
-    /// invalid, or if it is not the token of `name`.
-    pub fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
-        let rules = self.backend.access();
-        let logged_in = self.caller.log_in(&rules, name, token);
-        logged_in.inspect_err(|error| audit::denied(&self.caller, &rules, "log in", error))?;
-        self.count_for_caller();
-        self.client.check_admitted()
-    }
-
-    /// Returns the permissions of the caller. Fails while this node does not know them yet.
-    pub fn permissions(&self) -> Result<Permissions, Error> {
-        let rules = self.backend.access();
-        match self.caller.authenticate(&rules) {
-            Err(error @ Error::NotReady(_)) => Err(error),
-            _ => Ok(self.caller.permissions(&rules)),
-        }
-    }
-
-    /// Returns the permissions of a caller with this authorization header.
-    pub fn permissions_with(&self, authorization: HeaderValue) -> Result<Permissions, Error> {
-        let caller = self.caller.of_request(&HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]));
-        let rules = self.backend.access();
-        let authenticated = caller.authenticate(&rules);
-        authenticated.inspect_err(|error| audit::denied(&caller, &rules, "log in", error))?;
-        Ok(caller.permissions(&rules))
-    }
-
-    /// Returns whether the host name in a browser's request is trustworthy. Anybody can own a
-    /// domain that resolves to this node, but not have a certificate for it, nor a token.
-    pub fn is_host_trusted(&self) -> bool {
-        let rules = self.backend.access();
-        let needs_token = self.caller.has_token() || !rules.allows_anonymous;
-        self.caller.is_encrypted() || (needs_token && !rules.identities().is_empty())
-    }
-
-    /// Fails if this node does not serve the caller.
-    pub fn authenticate(&self) -> Result<(), Error> {
-        let rules = self.backend.access();
-        if rules.is_open() {
-            return Ok(());
-        }
-        self.caller.authenticate(&rules).inspect_err(|error| audit::denied(&self.caller, &rules, "call", error))
-    }
-
-    /// Fails if the caller may not see the log and the calls of others. The check uses only what
-    /// this node knows, which is enough because watching changes nothing. So it also works without
-    /// a quorum.
-    pub fn may_watch(&self) -> Result<(), Error> {
-        let rules = self.backend.access();
-        self.caller.may_administer(&rules).inspect_err(|error| {
-            audit::denied(&self.caller, &rules, "watch the node", error);
-        })
-    }
-
-    /// Returns the member with this name. `None` means this node, for the empty name.
-    pub fn other_member(&self, name: &str) -> Result<Option<OtherMember>, Error> {
-        if name.is_empty() { Ok(None) } else { self.backend.node()?.other_member(name, self.caller.token().as_deref()) }
-    }
-
-    /// Fails if the caller has no permission for this operation.
-    pub(crate) fn authorize(&self, operation: &Operation) -> Result<(), Error> {
-        let rules = self.backend.access();
-        if rules.is_open() {
-            return Ok(());
-        }
-        self.caller.authorize(&rules, operation).inspect_err(|error| {
-            audit::denied(&self.caller, &rules, label_of(operation), error);
-        })
     }
 
     /// Returns the number of groups that hold buckets.
