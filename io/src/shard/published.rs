@@ -3,6 +3,7 @@
 //! A view has a price: the next batch copies each node of the write buffer that it changes. So a
 //! view that no read has used for a while is withdrawn, and the next read asks for a new one.
 //! Rounds of tasks need none while their effects are applied, so a view that only they use pauses.
+//! The search for findings reads each second, so its reads keep no view.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -29,6 +30,7 @@ struct Current {
 pub(crate) enum User {
     Read,
     Round,
+    Findings,
 }
 
 /// The times of a [`Current`] that is withdrawn during one job.
@@ -52,7 +54,9 @@ impl Published {
     pub(crate) fn use_latest(&self, user: User) -> Option<Arc<Latest>> {
         let mut current = locked(&self.0);
         let current = current.as_mut()?;
-        current.used_at = Instant::now();
+        if user != User::Findings {
+            current.used_at = Instant::now();
+        }
         if user == User::Read {
             current.read_at = current.used_at;
         }

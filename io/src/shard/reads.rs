@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use drey_core::internal::{Input, StorageDone, TicketedRead};
+use drey_core::internal::{Input, ReadOp, StorageDone, TicketedRead};
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead};
 use drey_core::store::StoreError;
@@ -33,6 +33,13 @@ pub(crate) struct Admitted {
     pub group: GroupId,
     pub reads: Vec<TicketedRead>,
     pub clock_ms: u64,
+}
+
+impl Admitted {
+    /// Returns whether all are of the kinds that the search for findings makes. Clients seldom do.
+    pub(crate) fn is_for_findings(&self) -> bool {
+        self.reads.iter().all(|(_, read)| matches!(read, ReadOp::Growing { .. } | ReadOp::Histories { .. }))
+    }
 }
 
 /// The reading side of a shard.

@@ -150,9 +150,7 @@ impl StorageJobs {
 
     /// Starts the jobs of the turn that has ended.
     pub(crate) fn flush(&mut self, now_ms: u64, handle: &ShardHandle) {
-        if !(self.admitted.is_empty() && self.rounds.is_empty())
-            && let Some(latest) = self.view(if self.admitted.is_empty() { User::Round } else { User::Read })
-        {
+        if let Some(latest) = self.waiting_user().and_then(|user| self.view(user)) {
             self.start_reads(&latest, now_ms, handle);
         }
         // The storage thread does not answer. The oldest reads have timed out by now.
@@ -180,9 +178,23 @@ impl StorageJobs {
             Stored::View(latest) => {
                 self.ordered.in_thread -= 1;
                 self.has_asked_for_view = false;
+                if self.waiting_user() == Some(User::Findings) {
+                    self.ordered.worker.published().withdraw();
+                }
                 self.start_reads(&latest, now_ms, handle);
             }
             Stored::Read(read) => self.reads.finish(read, now_ms, handle),
+        }
+    }
+
+    /// Returns who waits for a view. Of several, it is the one that keeps it longest.
+    fn waiting_user(&self) -> Option<User> {
+        if !self.admitted.iter().all(Admitted::is_for_findings) {
+            Some(User::Read)
+        } else if !self.rounds.is_empty() {
+            Some(User::Round)
+        } else {
+            (!self.admitted.is_empty()).then_some(User::Findings)
         }
     }
 

@@ -9,6 +9,7 @@ use drey_core::operation::{BucketInfo, HistoryInfo, ReadMode};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{Error, NodeId};
 use drey_io::calls::Ask;
+use drey_io::calls::buckets::join_all;
 use drey_io::internal::{LogProgress, certificate_end, log_progress};
 use drey_io::metrics::Durations;
 use drey_io::{NodeHandle, NodeStatus, runtime};
@@ -69,13 +70,17 @@ async fn growing_buckets(
     node: &NodeHandle,
     status: &NodeStatus,
 ) -> Result<Vec<(BucketInfo, Option<HistoryInfo>)>, Error> {
+    let groups = status.groups.iter().map(|(_, group)| group);
+    let led = groups.filter(|group| group.leader == Some(status.node) && group.group != SYSTEM_GROUP);
+    // Sent together, the reads of a shard share one view of its store.
+    let reads = led.map(|group| {
+        let read = ReadOp::Growing { bucket: BucketName::DEFAULT };
+        Ask::request(node, Operation::Read(group.group, ReadMode::Local, read))
+    });
     let mut buckets = Vec::new();
-    for (_, group) in &status.groups {
-        if group.leader == Some(status.node) && group.group != SYSTEM_GROUP {
-            let read = Operation::Read(group.group, ReadMode::Local, ReadOp::Growing { bucket: BucketName::DEFAULT });
-            if let Reply::Buckets(found) = Ask::request(node, read).await? {
-                buckets.extend(found);
-            }
+    for reply in join_all(reads).await {
+        if let Reply::Buckets(found) = reply? {
+            buckets.extend(found);
         }
     }
     history::describe_all_in(ReadMode::Local, node, buckets).await
