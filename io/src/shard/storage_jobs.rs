@@ -73,7 +73,7 @@ pub(crate) struct StorageJobs {
     /// The rounds of tasks that wait for a view.
     rounds: Vec<Round>,
     preparations: Vec<Preparation>,
-    has_asked_for_view: bool,
+    view_asked_by: Option<User>,
     ordered: OrderedJobs,
 }
 
@@ -102,7 +102,7 @@ impl StorageJobs {
             admitted_reads: 0,
             rounds: Vec::new(),
             preparations: Vec::new(),
-            has_asked_for_view: false,
+            view_asked_by: None,
             ordered,
         }
     }
@@ -177,8 +177,9 @@ impl StorageJobs {
             // and it has applied none itself while the thread had this request.
             Stored::View(latest) => {
                 self.ordered.in_thread -= 1;
-                self.has_asked_for_view = false;
-                if self.waiting_user() == Some(User::Findings) {
+                // Their reads may have found the view before this message arrived.
+                let is_for_findings = |user: Option<User>| user.is_none_or(|user| user == User::Findings);
+                if is_for_findings(self.view_asked_by.take()) && is_for_findings(self.waiting_user()) {
                     self.ordered.worker.published().withdraw();
                 }
                 self.start_reads(&latest, now_ms, handle);
@@ -209,7 +210,8 @@ impl StorageJobs {
     /// Returns the published view. If there is none, asks for one.
     fn view(&mut self, user: User) -> Option<Arc<Latest>> {
         let latest = self.ordered.worker.published().use_latest(user);
-        if latest.is_none() && !mem::replace(&mut self.has_asked_for_view, true) {
+        if latest.is_none() && self.view_asked_by.is_none() {
+            self.view_asked_by = Some(user);
             self.ordered.send(ToThread::Publish);
         }
         latest
