@@ -96,7 +96,7 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Returns a reader for this worker's [views](StorageWorker::view). A shard has at most one.
-    /// The worker must then only get the reads that [need it](ReadOp::needs_worker).
+    /// The worker must then only get the reads that [need it](crate::operation::ReadOp::needs_worker).
     pub fn new_reader(&self) -> Reader {
         Reader::new(self.epoch)
     }

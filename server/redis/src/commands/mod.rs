@@ -9,7 +9,7 @@
 //! - [`server`] lists the commands about the connection, the server and whole buckets, which
 //!   the session of a connection runs;
 //! - [`scan`] has the options and patterns of `SCAN` and its relatives, and [`cursors`] their positions;
-//! - [`mod@invocation`] finds the command of a request, and [`wait`] says what a blocked one waits for;
+//! - [`mod@invocation`] finds the command of a request;
 //! - [`docs`], [`properties`] and [`describe`] describe all commands, and [`unsupported`] the refused ones.
 
 pub(crate) mod collections;

@@ -3,7 +3,6 @@
 //! A command that fails has no effects. If it has met a [limit](Refusal::is_limit), nor has the script
 //! or the transaction around it.
 //!
-//! - [`program`] has the messages between the node of a client and the executor;
 //! - [`context`] runs each command with the client's permissions, within its [`time_limit`];
 //! - [`script`] runs scripts, and [`listing`] their `SCAN` and `KEYS`.
 

@@ -1,4 +1,4 @@
-//! `CLIENT`: the subcommands that change a session. [`clients`](crate::connection::clients) has those
+//! `CLIENT`: the subcommands that change a session. [`clients`] has those
 //! that only concern the list of connections.
 
 use bytes::Bytes;
