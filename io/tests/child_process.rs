@@ -9,7 +9,7 @@ pub(crate) fn this_test() -> Command {
     // The test harness names each thread after its test.
     let thread = std::thread::current();
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "--nocapture", thread.name().unwrap()]).env(VARIABLE, "1");
+    command.args(["--exact", "--include-ignored", "--nocapture", thread.name().unwrap()]).env(VARIABLE, "1");
     command
 }
 
