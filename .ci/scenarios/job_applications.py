@@ -7,6 +7,8 @@ import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from harness import note
+
 SOURCES = Path("server/tests/clients/queues").resolve()
 COMMANDS = {
     **{name: [sys.executable, "-B", SOURCES / f"{name}_jobs.py"]
@@ -14,6 +16,8 @@ COMMANDS = {
     "sidekiq": ["ruby", SOURCES / "sidekiq_jobs.rb"],
     "bullmq": ["node", Path("target/bullmq/bullmq_jobs.mjs").resolve()],
 }
+# With any store, this ends a worker of Celery 5.7 whose job outlasts its connection, if it acknowledges late.
+CELERY_BUG = b"AttributeError: 'NoneType' object has no attribute 'hostname'"
 
 
 class Application:
@@ -37,6 +41,25 @@ class Application:
 
     def acknowledged(self, address: str = "*") -> list[str]:
         return [name for file in self.directory.glob(f"*-{address}.acknowledged") for name in file.read_text().split()]
+
+
+class Worker:
+    """A worker that starts again as under a supervisor, but only after Celery's own bug."""
+
+    def __init__(self, application: Application, address: str) -> None:
+        self.application, self.address = application, address
+        self.log = application.directory / f"{application.name}-work-{address}.log"
+        self.start()
+
+    def start(self) -> None:
+        # The log also has the output of earlier workers.
+        self.log_start = self.log.stat().st_size if self.log.exists() else 0
+        self.process = self.application.start("work", self.address)
+
+    def supervise(self) -> None:
+        if self.process.poll() is not None and CELERY_BUG in self.log.read_bytes()[self.log_start:]:
+            note("a worker of Celery has ended by its own bug, and starts again")
+            self.start()
 
 
 def kill_with_children(process: subprocess.Popen[bytes]) -> None:

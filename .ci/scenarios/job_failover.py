@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import Failed, check, note, run_scenario, show_logs
-from job_applications import Application
+from job_applications import Application, Worker
 from job_stores import ROUNDS, Drey, Valkey
 
 # This is several times as long as the applications need to deliver an abandoned job again.
@@ -29,7 +29,7 @@ class Load:
         self.application, self.store, self.sent = application, store, dict.fromkeys(store.addresses, 0)
         store.prepare()
         self.producers = [(address, application.start("produce", address)) for address in store.addresses]
-        self.workers = [application.start("work", address) for address in store.worker_addresses]
+        self.workers = [Worker(application, address) for address in store.worker_addresses]
 
     def send(self, jobs: range) -> None:
         for index, job in enumerate(jobs):
@@ -40,15 +40,21 @@ class Load:
     def unacknowledged(self, addresses: list[str]) -> int:
         return sum(self.sent[address] - len(self.application.acknowledged(address)) for address in addresses)
 
+    def runs(self) -> list[str]:
+        """Each wait for jobs asks for these, so this also supervises the workers."""
+        for worker in self.workers:
+            worker.supervise()
+        return self.application.runs()
+
     def missing(self) -> set[str]:
-        return set(self.application.acknowledged()) - set(self.application.runs())
+        return set(self.application.acknowledged()) - set(self.runs())
 
     def run_round(self, number: int, jobs: range) -> None:
         """The fault strikes while the first half of the jobs runs, and lasts until the second is enqueued."""
         self.store.prepare()
         goal = len(self.application.runs()) + len(jobs) // 10
         self.send(jobs[::2])
-        must_drain(lambda: goal - len(self.application.runs()), f"jobs run before fault {number}")
+        must_drain(lambda: goal - len(self.runs()), f"jobs run before fault {number}")
         serving = self.store.fail(number)
         self.send(jobs[1::2])
         must_drain(lambda: self.unacknowledged(serving), f"jobs are enqueued during fault {number}")
@@ -79,7 +85,7 @@ def work_through(application: Application, store: Drey | Valkey, jobs: int) -> N
     lost, runs = load.missing(), application.runs()
     result = (f"{application.name} on {store.description}: {len(application.acknowledged())} jobs acknowledged, "
               f"{len(lost)} lost, {len(runs) - len(set(runs))} repeated")
-    if ended := sum(worker.poll() is not None for worker in load.workers):
+    if ended := sum(worker.process.poll() is not None for worker in load.workers):
         result += f", {ended} workers ended"
     if isinstance(store, Valkey):
         note(result)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from cluster import PROGRAM, Cluster, Node
 from harness import Failed, check, note, run_scenario, show_logs
-from job_applications import Application, kill_with_children
+from job_applications import Application, Worker, kill_with_children
 from job_failover import drains
 from network import Network, apart
 from partitions import start_in_network
@@ -34,8 +34,6 @@ WRITERS = {
        for name in ("ioredis-sentinel", "ioredis-cluster", "node-redis-sentinel", "node-redis-cluster")},
 }
 QUEUES = ["bullmq", "celery", "sidekiq"]
-# With any store, this ends a worker of Celery 5.7 whose job outlasts its connection, if it acknowledges late.
-CELERY_BUG = "AttributeError: 'NoneType' object has no attribute 'hostname'"
 
 
 class Clients:
@@ -44,7 +42,7 @@ class Clients:
     def __init__(self, cleanup: ExitStack, directory: Path, cluster: Cluster, names: list[str]) -> None:
         self.progress: dict[str, Path] = {}
         self.queues: dict[str, Application] = {}
-        self.workers: dict[str, tuple[str, subprocess.Popen[bytes]]] = {}
+        self.workers: list[Worker] = []
         self.is_producing = True
         addresses = [node.address for node in cluster.nodes]
         os.environ.update(FAILOVER="1", SENTINELS=",".join(addresses))
@@ -65,7 +63,7 @@ class Clients:
         directory.mkdir()
         application = self.queues[directory.name] = Application(cleanup, directory, directory.name)
         self.progress[directory.name] = directory / "runs"
-        self.workers[directory.name] = address, application.start("work", address)
+        self.workers.append(Worker(application, address))
         threading.Thread(target=self.produce, args=[application.start("produce", address)], daemon=True).start()
 
     def produce(self, producer: subprocess.Popen[bytes]) -> None:
@@ -73,22 +71,13 @@ class Clients:
             producer.stdin.write(b"%d\n" % job)
             time.sleep(0.1)
 
-    def supervise_celery(self) -> None:
-        """Restarts its worker as a supervisor would, but only after that bug."""
-        if "celery" not in self.workers:
-            return
-        (address, worker), application = self.workers["celery"], self.queues["celery"]
-        log = application.directory / f"celery-work-{address}.log"
-        if worker.poll() is not None and log.read_text().rstrip().endswith(CELERY_BUG):
-            note("the worker of Celery has ended by its own bug, and starts again")
-            self.workers["celery"] = address, application.start("work", address)
-
     def wait_for_progress(self, began: float, within_s: float) -> dict[str, float | None]:
         """Returns how long after `began` each client has succeeded a few more times."""
         before = {name: len(file.read_bytes().split()) for name, file in self.progress.items()}
         resumed: dict[str, float | None] = dict.fromkeys(before)
         while None in resumed.values() and time.monotonic() < began + within_s:
-            self.supervise_celery()
+            for worker in self.workers:
+                worker.supervise()
             for name, file in self.progress.items():
                 if resumed[name] is None and len(file.read_bytes().split()) >= before[name] + 4:
                     resumed[name] = time.monotonic() - began
