@@ -42,12 +42,14 @@ pub async fn serve(
 pub(crate) struct Extras {
     pub(crate) reload: Option<Reload>,
     pub(crate) metrics_port: Option<u16>,
+    /// The ports for clients of Sentinel and of Redis Cluster, which serve no other protocol.
+    pub(crate) redis_ports: [Option<u16>; 2],
 }
 
 /// Like [`serve`], with these extras.
 pub(crate) async fn serve_with(
     handle: Rc<ShardHandle>,
-    Extras { reload, metrics_port }: Extras,
+    Extras { reload, metrics_port, redis_ports }: Extras,
     budgets: Arc<Budgets>,
     stream: Stream,
     admitted: Result<(), TooManyConnections>,
@@ -62,7 +64,8 @@ pub(crate) async fn serve_with(
         Ok(()) => {
             let (backend, caller) = (Shards::new(handle).with_reload(reload), Caller::of(&stream));
             let late = detect_unauthenticated(backend.clone(), caller.clone());
-            futures_lite::future::or(serve_client(backend, budgets, caller, stream), late).await;
+            let is_only_redis = redis_ports.contains(&Some(stream.local_port()));
+            futures_lite::future::or(serve_protocols(backend, budgets, caller, stream, is_only_redis), late).await;
         }
         Err(why) => refuse::refuse(stream, &refuse::Reason::Full(why)).await,
     }
@@ -90,8 +93,19 @@ where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
+    serve_protocols(backend, budgets, caller, stream, false).await;
+}
+
+async fn serve_protocols<B, S>(backend: B, budgets: Arc<Budgets>, caller: Caller, stream: S, is_only_redis: bool)
+where
+    B: Backend,
+    S: AsyncRead + AsyncWrite + Unpin + 'static,
+{
     let backend = backend.into_any();
     let outcome = match protocol::detect(stream, PROTOCOL_TIMEOUT).await {
+        detected @ Ok((Protocol::Http1 | Protocol::Http2, _)) if is_only_redis => {
+            return Box::pin(refuse::refuse_as(detected, &refuse::Reason::NotRedis)).await;
+        }
         Ok((protocol @ (Protocol::Http1 | Protocol::Http2), stream)) => {
             let (client, closed) = budgets.connect();
             let closed = async {

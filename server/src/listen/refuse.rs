@@ -22,6 +22,9 @@ const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 /// `GOAWAY` (RFC 9113, section 6.8).
 const GOAWAY: u8 = 7;
 
+/// `REFUSED_STREAM` (RFC 9113, section 7).
+const REFUSED_STREAM: u32 = 7;
+
 /// `ENHANCE_YOUR_CALM` (RFC 9113, section 7).
 const ENHANCE_YOUR_CALM: u32 = 0xb;
 
@@ -38,6 +41,8 @@ pub(super) enum Reason {
     Full(TooManyConnections),
     /// The client does not use TLS.
     NoTls,
+    /// The port is only for clients of Redis.
+    NotRedis,
 }
 
 impl Reason {
@@ -46,6 +51,7 @@ impl Reason {
         match self {
             Reason::Full(_) => (ENHANCE_YOUR_CALM, "429 Too Many Requests", "overloaded"),
             Reason::NoTls => (INADEQUATE_SECURITY, "403 Forbidden", "permission_denied"),
+            Reason::NotRedis => (REFUSED_STREAM, "403 Forbidden", "permission_denied"),
         }
     }
 }
@@ -55,6 +61,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Full(why) => why.fmt(f),
             Reason::NoTls => f.write_str("this node serves clients only under TLS: use https, rediss or --tls-ca"),
+            Reason::NotRedis => f.write_str("this port serves only clients of Redis: use the port of --listen"),
         }
     }
 }

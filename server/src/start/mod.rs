@@ -309,8 +309,12 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
         .map(|member| FoundingMember { name: member.name.clone(), address: member.address.clone() })
         .collect();
     let budgets = Arc::clone(budgets);
-    let extras =
-        listen::Extras { reload: Some(|| Box::pin(reload())), metrics_port: drey_cli::internal::metrics_port(args) };
+    let failover = drey_cli::internal::FailoverArgs::of(args);
+    let extras = listen::Extras {
+        reload: Some(|| Box::pin(reload())),
+        metrics_port: drey_cli::internal::metrics_port(args),
+        redis_ports: [failover.sentinel_port, failover.cluster_port],
+    };
     // The settings that can change while the node runs are set before each start: see `set_live`.
     Ok(Config {
         name: args.name.clone(),

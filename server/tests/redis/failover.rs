@@ -5,6 +5,8 @@ use std::net::TcpStream;
 
 use super::cluster::{connect, start, wait_for};
 use super::server::TIMEOUT;
+use crate::support::command_line::Home;
+use crate::support::http::Client;
 use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
@@ -116,6 +118,14 @@ fn further_ports_have_their_own_modes_and_addresses() {
     assert_eq!(main.request(ASK), "2001:db8::1 6379");
     assert_eq!(main.request("CLUSTER SLOTS"), "-ERR This instance has cluster support disabled");
     assert_eq!(main.request("ROLE"), "master :0 ");
+
+    // A firewall may open these ports to others, who must not add members or create tokens.
+    for address in [&sentinel, &sharded] {
+        assert_eq!(Client::connect_at_once(address.parse().unwrap()).request("GET /status", "", "").status, 403);
+        let refused = Home::new().drey(&format!("set a 1 --timeout 2s --server {address}"));
+        assert!(refused.err.contains("this port serves only clients of Redis"), "{refused:?}");
+    }
+    assert_eq!(main.request("EXISTS a"), ":0");
 
     let mut sentinel = connect_to(&sentinel);
     assert!(sentinel.request("INFO").contains("redis_mode:sentinel"));
