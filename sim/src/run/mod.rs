@@ -9,6 +9,7 @@ use drey_core::placement::all_groups;
 use drey_core::system::SystemWrite;
 use drey_core::wire::format::FORMAT;
 
+use crate::checkers::false_replies::FalseReply;
 use crate::checkers::history::ObjectId;
 use crate::checkers::quiescence;
 use crate::checkers::{Violation, check_history, expiry};
@@ -194,8 +195,10 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     world.clients.borrow_mut().add_reachability_reads(&serving);
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
     // A proposal of the format can be lost, and the next one needs the members that stay down.
-    if stay_down.is_empty() || world.shared.borrow().exchange.members.values().any(|members| members.format() >= FORMAT)
-    {
+    let can_raise_format = stay_down.is_empty()
+        || world.shared.borrow().exchange.members.values().any(|members| members.format() >= FORMAT);
+    // This false reply fails each read and each release of a lock, so its clients would wait forever.
+    if can_raise_format && plan.false_reply != Some(FalseReply::TwoHolders) {
         serve_waiting_clients(world)?;
     }
     if let Some(scenario) = Scenario::draw(plan) {
