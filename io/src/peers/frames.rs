@@ -84,6 +84,12 @@ fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let Some(header) = buffer.first_chunk::<{ frame::HEADER_BYTES }>() else { return Ok(None) };
     let length = frame::HEADER_BYTES + frame::length(header).map_err(|error| error.to_string())?;
     if buffer.len() < length {
+        // The last read may go beyond the frame. Growing then would double the memory that the log keeps.
+        if length > LARGE_FRAME_BYTES && buffer.capacity() < length + READ_BYTES {
+            let mut whole = BytesMut::with_capacity(length + READ_BYTES);
+            whole.extend_from_slice(buffer);
+            *buffer = whole;
+        }
         buffer.reserve(length - buffer.len());
         return Ok(None);
     }
@@ -119,5 +125,28 @@ async fn deliver<T: Clone>(
             // A closed mailbox means that the node is stopping.
             let _ = mailbox.send_when_free(mail(from, messages)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_frame_keeps_little_more_memory_than_its_size() {
+        let size = (1 << 20) + 100;
+        let mut one = vec![7; size];
+        one[..4].copy_from_slice(b"DRYF");
+        one[4..8].copy_from_slice(&((size - frame::HEADER_BYTES) as u32).to_le_bytes());
+        let (mut buffer, mut frames) = (BytesMut::new(), 0);
+        for read in one.repeat(5).chunks(READ_BYTES) {
+            buffer.extend_from_slice(read);
+            assert!(buffer.capacity() <= size + READ_BYTES, "{}", buffer.capacity());
+            while let Some(frame) = next_frame(&mut buffer).unwrap() {
+                assert!(frame == one);
+                frames += 1;
+            }
+        }
+        assert_eq!(frames, 5);
     }
 }
