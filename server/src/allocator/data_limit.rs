@@ -35,6 +35,7 @@ pub(super) fn add_arena() {
     if getrlimit(Resource::Data).current.is_none_or(|limit| limit > LIMIT_BYTES_MAX) {
         return;
     }
+    super::large_blocks::map_sparse_blocks();
     let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
     // SAFETY: the mapping is new, and stays mimalloc's until the process ends.
     unsafe {
