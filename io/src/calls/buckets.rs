@@ -8,6 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
+use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, ReadMode, WriteId};
 use drey_core::placement::group_of;
@@ -155,8 +156,10 @@ pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<BucketInfo
 /// Lists the buckets whose names begin with `prefix`, in the order of their names. If one group
 /// cannot answer, the list fails, because a partial list would look complete.
 pub async fn list<A: Ask>(node: &A, prefix: &str) -> Result<Vec<BucketInfo>, Error> {
+    // Each group gets a copy, and a prefix that is longer than any name matches none.
+    let prefix: String = prefix.chars().take(BUCKET_NAME_BYTES_MAX + 1).collect();
     let answers = (1..=node.groups()).map(|group| {
-        let op = ReadOp::ListBuckets { prefix: prefix.to_owned() };
+        let op = ReadOp::ListBuckets { prefix: prefix.clone() };
         node.request(Operation::Read(GroupId(group), ReadMode::Linearizable, op))
     });
     let mut buckets: Vec<BucketInfo> = Vec::new();
