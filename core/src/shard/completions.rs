@@ -6,7 +6,7 @@ use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::storage_jobs::job::StorageDone;
 use crate::store::StoreError;
-use crate::types::{RequestId, Tick};
+use crate::types::{GroupId, LogIndex, RequestId, Tick};
 
 impl Shard {
     /// Passes the result of a storage job on to the replica or the part of the shard that it is
@@ -44,7 +44,12 @@ impl Shard {
                     }
                 }
             }
-            StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
+            StorageDone::Persisted { applied } => {
+                // The result of a persist can arrive before that of a long job that it includes.
+                let known =
+                    |(group, index): (GroupId, LogIndex)| (group, index.min(self.replicas[&group].applied_index()));
+                self.retention.persisted(applied.into_iter().map(known).collect());
+            }
             StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
             StorageDone::Purged { group, more, bounds } => {
                 self.with_replica(now, group, out, |replica, _| {

@@ -36,7 +36,7 @@ pub enum StorageJob {
         /// An estimate of the group's clock, used only to compute the remaining times to live.
         clock_ms: u64,
     },
-    /// Makes the changes of all earlier jobs durable. After [`StorageDone::Persisting`], this job
+    /// Makes the changes of all ended jobs durable. After [`StorageDone::Persisting`], this job
     /// only checks whether that persist has ended.
     Persist,
     /// Removes unreachable keys: those of dropped buckets, replaced generations and unfinished

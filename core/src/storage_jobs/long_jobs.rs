@@ -13,6 +13,7 @@ use crate::machine::entry::{is_long, is_piece};
 use crate::machine::keys::{StoreRange, group_range};
 use crate::machine::{Catalog, Writable};
 use crate::storage_jobs::job::{StorageDone, StorageJob};
+use crate::storage_jobs::progress::Progress;
 use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, StorageWorker};
 use crate::store::{Read, Store, StoreError, Visit, WriteSet};
@@ -31,6 +32,7 @@ pub enum Pause {
 #[derive(Clone)]
 pub(super) struct PausedGroup {
     pub catalog: Catalog,
+    pub progress: Progress,
     store: Arc<dyn Read + Send + Sync>,
 }
 
@@ -63,10 +65,12 @@ impl StorageJob {
         }
     }
 
-    /// Returns whether it can be done during the long job of another group.
+    /// Returns whether it can be done during the long job of another group. If a persist had to wait, the log
+    /// would keep all entries of the groups that continue, without a limit.
     #[doc(hidden)]
     pub fn may_overtake(&self) -> bool {
-        matches!(self, StorageJob::Apply { .. } | StorageJob::Read { .. }) && !self.has_entry(is_long)
+        matches!(self, StorageJob::Apply { .. } | StorageJob::Read { .. } | StorageJob::Persist)
+            && !self.has_entry(is_long)
     }
 }
 
@@ -88,7 +92,8 @@ impl<S: Store<View: Sync>> StorageWorker<S> {
         let (mut machine, view, lock, mut bounds) = locked(worker).guarded(|worker| {
             let catalog = worker.machine(group)?.catalog();
             let machine = worker.machines.remove(&group).expect("it has a catalog");
-            worker.paused = Some(PausedGroup { catalog, store: Arc::new(worker.store.view()) });
+            let progress = Progress::of(&machine);
+            worker.paused = Some(PausedGroup { catalog, progress, store: Arc::new(worker.store.view()) });
             // The jobs that overtake this one must not wait for the lock, because it needs the worker.
             let bounds = worker.memory.clone();
             let lock = std::mem::take(&mut worker.memory.large_entries);

@@ -25,6 +25,7 @@ pub(crate) mod inspection;
 pub(crate) mod job;
 pub(crate) mod long_jobs;
 mod preparation;
+mod progress;
 pub(crate) mod reader;
 mod scans;
 mod snapshot_reader;

@@ -16,12 +16,12 @@ use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, TypedReplies as Replies, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
 use crate::storage_jobs::long_jobs::PausedGroup;
+use crate::storage_jobs::progress::Progress;
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::waiting::Watches;
@@ -206,16 +206,17 @@ impl<S: Store> StorageWorker<S> {
 
     /// Returns the positions of this shard's groups, which a member needs if it loses its store.
     pub fn positions(&self) -> Positions {
-        let of_group = |machine: &Machine| {
-            let (index, term) = (machine.applied(), machine.applied_term());
-            let position = SnapshotMeta { index, term, configuration: machine.configuration().clone() };
+        let mut positions = Positions::default();
+        for Progress { group, position, members, .. } in self.progress() {
             // A new member has no state until it has received one.
-            (index > LogIndex(0)).then(|| (machine.group(), position))
-        };
-        Positions {
-            groups: self.machines.values().filter_map(of_group).collect(),
-            members: self.machines.get(&SYSTEM_GROUP).and_then(|machine| machine.members().cloned()),
+            positions.groups.extend((position.index > LogIndex(0)).then_some((group, position)));
+            positions.members = positions.members.or(members);
         }
+        positions
+    }
+
+    fn progress(&self) -> impl Iterator<Item = Progress> {
+        self.machines.values().map(Progress::of).chain(self.paused.as_ref().map(|paused| paused.progress.clone()))
     }
 
     /// Returns a group's state machine, if the group is on this shard.
@@ -352,8 +353,7 @@ impl<S: Store> StorageWorker<S> {
     /// Returns the indexes up to which the logs may be truncated after a persist.
     fn applied(&self) -> Vec<(GroupId, LogIndex)> {
         // The log of a lost state must not be truncated, since another member may need it.
-        let index = |machine: &Machine| if machine.is_lost() { LogIndex(0) } else { machine.applied() };
-        self.machines.values().map(|machine| (machine.group(), index(machine))).collect()
+        self.progress().map(|it| (it.group, if it.is_lost { LogIndex(0) } else { it.position.index })).collect()
     }
 
     fn purge(&mut self, group: GroupId, limit: usize) -> Result<StorageDone, StoreError> {

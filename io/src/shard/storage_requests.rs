@@ -62,7 +62,7 @@ impl Overtaking<'_> {
         while let Some(request) = postponed.get(self.examined) {
             let group = if let ToThread::Job(job) = request { job.group() } else { None };
             let overtakes = match request {
-                ToThread::Job(job) => job.may_overtake() && group.is_some_and(|it| !self.waiting.contains(&it)),
+                ToThread::Job(job) => job.may_overtake() && group.is_none_or(|it| !self.waiting.contains(&it)),
                 ToThread::Publish => true,
                 ToThread::Prepare(_) | ToThread::Rewind(..) => false,
             };
@@ -89,13 +89,14 @@ mod tests {
         let apply = |group| ToThread::Job(StorageJob::Apply { group: GroupId(group), entries: Vec::new() });
         let forget = || ToThread::Job(StorageJob::SnapshotForget { group: GroupId(2) });
         let (sender, channel) = mpsc::channel();
-        for request in [apply(1), apply(2), forget(), apply(2), apply(3), ToThread::Publish] {
+        let persist = || ToThread::Job(StorageJob::Persist);
+        for request in [apply(1), apply(2), forget(), apply(2), apply(3), persist(), ToThread::Publish] {
             sender.send(request).unwrap();
         }
         let mut requests = Requests::new(channel);
         let mut overtaking = requests.overtaking(Some(GroupId(1)));
-        let overtaken: Vec<_> = (0..6).filter_map(|_| overtaking.take(Duration::ZERO)).collect();
-        assert_eq!(overtaken, [apply(2), apply(3), ToThread::Publish]);
+        let overtaken: Vec<_> = (0..7).filter_map(|_| overtaking.take(Duration::ZERO)).collect();
+        assert_eq!(overtaken, [apply(2), apply(3), persist(), ToThread::Publish]);
         assert_eq!(requests.collect::<Vec<_>>(), [apply(1), forget(), apply(2)]);
     }
 }

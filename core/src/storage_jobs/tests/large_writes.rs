@@ -75,6 +75,22 @@ fn the_next_term_discards_the_pieces() {
 }
 
 #[test]
+fn a_persist_in_a_pause_has_the_former_position_of_the_paused_group() {
+    let mut replica = worker(MemoryStore::new());
+    replica.run(StorageJob::Apply { group: GROUP, entries: vec![entry(1, &[])] });
+    let state =
+        |worker: &mut StorageWorker<MemoryStore>| (worker.perform(job::StorageJob::Persist), worker.positions());
+    let before = state(&mut replica);
+    assert_eq!(before.1.groups[&GROUP].index, LogIndex(1));
+    let (paused, mut pauses) = (Mutex::new(replica), 0);
+    StorageWorker::perform_long(&paused, job::StorageJob::Apply { group: GROUP, entries: pieces(2) }, &mut |_| {
+        pauses += 1;
+        assert!(state(&mut paused.try_lock().unwrap()) == before);
+    });
+    assert!(pauses > 0 && state(&mut paused.into_inner().unwrap()) != before);
+}
+
+#[test]
 fn other_groups_go_on_in_the_pauses_and_views_lack_the_large_write() {
     let (paused, mut plain) = (Mutex::new(worker(MemoryStore::new())), worker(MemoryStore::new()));
     let job = job::StorageJob::Apply { group: GROUP, entries: pieces(1) };
