@@ -73,6 +73,9 @@ impl Replica {
                 self.group
             )));
         }
+        if turn.backlog.refuses_write(self.backlog_bytes(), || command.encoded_len()) {
+            return Err(Error::Overloaded("the leader's memory is full of writes that are not applied yet".into()));
+        }
         check_bound(command, &self.admission.bounds)?;
         match turn.disk_spaces.judge(command, self.node, || self.raft.voters()) {
             Verdict::Accept => Ok(()),

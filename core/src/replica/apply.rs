@@ -130,6 +130,11 @@ impl Replica {
         self.store.unapplied_bytes
     }
 
+    /// The size of the entries that are not applied yet. Only a leader counts those that are not committed.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.store.unapplied_bytes + self.raft.uncommitted_bytes() as usize
+    }
+
     /// Returns whether this member has a leader that sends it new entries.
     pub(crate) fn is_led(&self) -> bool {
         let has_leader = self.raft.leader().is_some() && self.raft.last_term() == self.raft.term();

@@ -16,7 +16,7 @@ impl Replica {
         }
     }
 
-    fn can_take(&mut self, from: NodeId, message: &Message, turn: &Turn) -> bool {
+    fn can_take(&mut self, from: NodeId, message: &Message, turn: &mut Turn) -> bool {
         if self.is_installing() {
             // Entries after the snapshot would be lost together with the ready that has them.
             return false;
@@ -35,7 +35,8 @@ impl Replica {
             self.admission.refused.unapplied += 1;
             return false;
         }
-        if turn.disk_spaces.is_exhausted() && message.has_entries() {
+        let unapplied_bytes = self.store.unapplied_bytes();
+        if message.has_entries() && (turn.disk_spaces.is_exhausted() || turn.backlog.refuses_append(unapplied_bytes)) {
             return false;
         }
         message.snapshot_meta().is_none_or(|meta| self.snapshots.has_received(&meta))

@@ -6,7 +6,7 @@
 //! # Where to find what
 //!
 //! The way of a write:
-//! - [`admission`] accepts or refuses it, as leader.
+//! - [`admission`] accepts or refuses it, as leader. [`backlog`] has the limit for all groups of the shard.
 //! - [`proposals`] gathers the writes of a turn into an entry, and answers them.
 //! - [`ready`] writes entries to the log, and sends and receives Raft's messages with [`messages`].
 //! - [`apply`] passes committed entries on to the store. [`purge`] cleans up after them.
@@ -28,6 +28,7 @@
 
 mod admission;
 mod apply;
+pub(crate) mod backlog;
 mod clock_sync;
 mod group_clock;
 mod large_writes;

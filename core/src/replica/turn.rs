@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
 use crate::output::{Output, ReadRound};
+use crate::replica::backlog::Backlog;
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
@@ -34,6 +35,7 @@ pub(crate) struct Turn<'a> {
     /// How long the oldest write of the log has been waiting for its sync.
     pub log_sync_wait_ms: u64,
     pub disk_spaces: &'a mut DiskSpaces,
+    pub backlog: &'a mut Backlog,
     /// The next time at which a replica has something to do, if that is before the next tick.
     pub wake_ms: &'a mut Option<u64>,
     /// The snapshots that the shard sends.

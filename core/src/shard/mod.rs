@@ -56,6 +56,7 @@ use crate::error::Error;
 use crate::input::Input;
 use crate::log::LogWriter;
 use crate::output::{Event, Output, ReadRound};
+use crate::replica::backlog::Backlog;
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
@@ -74,6 +75,7 @@ use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 pub struct Shard {
     config: Config,
     replicas: Replicas,
+    backlog: Backlog,
     /// Why this shard has stopped, if it has.
     failed: Option<String>,
 
@@ -123,6 +125,11 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// Lowers the limit for the entries of all its groups that are not applied yet, in bytes.
+    pub fn limit_backlog(&mut self, bytes_max: usize) {
+        self.backlog.lower_limit(bytes_max);
+    }
+
     /// Takes one input. Outputs may follow now or at [`Self::end_turn`].
     #[doc(hidden)]
     pub fn receive(&mut self, now: Tick, input: Input, out: &mut Vec<Output>) {
@@ -241,6 +248,7 @@ impl Shard {
             tickets: &mut self.tickets,
             log_sync_wait_ms: self.log_disk.wait_ms(now),
             disk_spaces: &mut self.disk_spaces,
+            backlog: &mut self.backlog,
             wake_ms: &mut self.wake_ms,
             transfers: &mut self.transfers,
         };

@@ -13,6 +13,7 @@ use crate::machine::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::placement::{all_groups, shard_of};
 use crate::raft::Configuration;
+use crate::replica::backlog::Backlog;
 use crate::replica::snapshot::pacing::Transfers;
 use crate::replica::start::GroupOnDisk;
 use crate::replica::{INITIAL_LOG_POSITION, Replica};
@@ -144,6 +145,7 @@ impl Shard {
         let alone = replicas.values_mut().filter(|replica| replica.raft.voters() == [config.node]);
         alone.for_each(|replica| replica.raft.campaign());
         Ok(Shard {
+            backlog: Backlog::new(replicas.len()),
             replicas: Replicas::new(replicas),
             failed: None,
             log,

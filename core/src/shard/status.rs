@@ -99,6 +99,7 @@ impl Shard {
                 UNCOMMITTED_BYTES_MAX,
                 refused(|replica| replica.refused_counts().uncommitted),
             ),
+            self.backlog.limit(),
             limit("views", views, VIEWS_MAX, views_refused),
             self.disk_spaces.limit(),
         ]

@@ -43,6 +43,7 @@ impl Shard {
             wake_ms: _,
             next_wake_ms: _,
             tickets: _,
+            backlog: _,
         } = self;
         let own = [
             ("requests", requests.is_idle()),

@@ -61,6 +61,7 @@ impl Cluster {
                 scrub: ScrubLimits { interval_ms: 0, part_bytes: 64 },
                 voters_max: VOTERS_MAX,
                 has_spool: false,
+                backlog_bytes_max: usize::MAX,
             },
             nodes: BTreeMap::new(),
             network: Network::default(),

@@ -47,6 +47,7 @@ pub(crate) struct Settings {
     pub scrub: ScrubLimits,
     pub voters_max: usize,
     pub has_spool: bool,
+    pub backlog_bytes_max: usize,
 }
 
 /// A node, running or stopped.
@@ -220,6 +221,7 @@ impl Node {
             let seed = self.id * 1000 + self.starts;
             let (mut shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
                 .map_err(|error| error.to_string())?;
+            shard.limit_backlog(self.settings.backlog_bytes_max);
             if self.settings.has_spool {
                 shard.enable_spool();
             }

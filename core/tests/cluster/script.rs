@@ -275,6 +275,7 @@ fn settings(cluster: &mut Cluster, words: &Words) {
             "terms" => settings.timing.clock_based_terms = *value == "clock",
             "spool" => settings.has_spool = *value == "yes",
             "held-bytes" => settings.log.catch_up_bytes_max = number(value),
+            "backlog-bytes" => settings.backlog_bytes_max = number(value) as usize,
             "voters" => settings.voters_max = number(value) as usize,
             "place-timeout" => settings.timing.join_timeout_ms = duration_ms(value),
             "segments-kept" => settings.log.segments_kept = number(value) as usize,

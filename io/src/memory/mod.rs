@@ -138,6 +138,11 @@ impl MemoryPlan {
         self.budget / 16
     }
 
+    /// Returns each shard's part for the entries that are not applied yet.
+    pub(crate) fn backlog_bytes(self, shards: u32) -> usize {
+        to_usize(self.budget / 16 / u64::from(shards))
+    }
+
     /// Returns the number of tasks that run at once. There are at least two, so that one identity
     /// cannot stop the others.
     pub(crate) fn running_tasks(self) -> usize {

@@ -104,6 +104,7 @@ pub(super) fn prepare(
         };
         worker.get_or_init(|| storage.worker());
         shard.set_absent_founders(shared.absent_founders());
+        shard.limit_backlog(MemoryPlan::current().backlog_bytes(shared.shards));
         storage_threads.push(thread);
         shards.push(ReadyShard {
             task_pool: Arc::clone(&task_pool),
