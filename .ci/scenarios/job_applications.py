@@ -1,5 +1,6 @@
 """Starts the applications of server/tests/clients/queues, whose journal.py describes their roles."""
 
+import itertools
 import os
 import signal
 import subprocess
@@ -18,6 +19,7 @@ COMMANDS = {
 }
 # With any store, this ends a worker of Celery 5.7 whose job outlasts its connection, if it acknowledges late.
 CELERY_BUG = b"AttributeError: 'NoneType' object has no attribute 'hostname'"
+WORKER_NUMBERS = itertools.count(1)
 
 
 class Application:
@@ -27,9 +29,9 @@ class Application:
         self.cleanup, self.directory, self.name = cleanup, directory, name
         (directory / "runs").touch()
 
-    def start(self, role: str, address: str) -> subprocess.Popen[bytes]:
+    def start(self, role: str, address: str, log_path: Path | None = None) -> subprocess.Popen[bytes]:
         stem = self.directory / f"{self.name}-{role}-{address}"
-        with open(f"{stem}.log", "ab") as log, open(f"{stem}.acknowledged", "ab") as acknowledged:
+        with open(log_path or f"{stem}.log", "ab") as log, open(f"{stem}.acknowledged", "ab") as acknowledged:
             process = subprocess.Popen([*COMMANDS[self.name], role, address], cwd=self.directory, bufsize=0,
                                        stdin=subprocess.PIPE, stdout=acknowledged if role == "produce" else log,
                                        stderr=log, start_new_session=True)
@@ -48,16 +50,15 @@ class Worker:
 
     def __init__(self, application: Application, address: str) -> None:
         self.application, self.address = application, address
-        self.log = application.directory / f"{application.name}-work-{address}.log"
         self.start()
 
     def start(self) -> None:
-        # The log also has the output of earlier workers.
-        self.log_start = self.log.stat().st_size if self.log.exists() else 0
-        self.process = self.application.start("work", self.address)
+        # With a shared log, another worker's error would count for this one.
+        self.log = self.application.directory / f"{self.application.name}-work-{next(WORKER_NUMBERS)}.log"
+        self.process = self.application.start("work", self.address, self.log)
 
     def supervise(self) -> None:
-        if self.process.poll() is not None and CELERY_BUG in self.log.read_bytes()[self.log_start:]:
+        if self.process.poll() is not None and CELERY_BUG in self.log.read_bytes():
             note("a worker of Celery has ended by its own bug, and starts again")
             self.start()
 
