@@ -62,7 +62,9 @@ impl Replica {
             // With a stalled log, it would not learn the outcome in time.
             let is_succeeded =
                 self.role.handed_over == last_led_term && !self.raft.is_leader() && !turn.is_log_stalled();
-            let until_ms = is_succeeded.then(|| turn.now.mono_ms + turn.config.timing.election_ms());
+            // The successor needs two syncs, which can take more than an election timeout on busy disks.
+            let wait_ms = turn.config.timing.leader_wait_ms.max(turn.config.timing.election_ms());
+            let until_ms = is_succeeded.then(|| turn.now.mono_ms + wait_ms);
             self.proposals.lose_leadership(until_ms, turn.answers);
             self.clock.stand_down();
             self.scrub.stand_down();
