@@ -32,7 +32,7 @@ const PROTOCOLS: [Protocol; 4] = [
 
 /// `DREY` names another program than that of the tests, and `NEIGHBOR_SECONDS` another time.
 #[tokio::test]
-#[ignore = "it takes ten minutes"]
+#[ignore = "it takes a quarter of an hour"]
 async fn a_tenant_is_served_while_another_sends_all_worst_inputs() {
     let seconds = std::env::var("NEIGHBOR_SECONDS").map_or(600, |seconds| seconds.parse().unwrap());
     let program = std::env::var("DREY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_drey").to_owned());
@@ -83,9 +83,12 @@ fn send_until(end: Instant, (name, store, inputs): Protocol, targets: Vec<Target
         // The node may refuse a part of the data, as this tenant has used up its share.
         (0..3).any(|_| catch_unwind(|| store(&targets[0])).is_ok());
         let send_all = |target: &Target| {
-            let send = |Input { prepare, send, .. }| {
+            let send = |Input { row, what, prepare, send, .. }| {
                 drop(catch_unwind(AssertUnwindSafe(|| prepare(target))));
-                catch_unwind(AssertUnwindSafe(|| send(target))).unwrap_or(Outcome::Broken("unprepared".to_owned()))
+                match catch_unwind(AssertUnwindSafe(|| send(target))) {
+                    Ok(Outcome::Broken(why)) => Outcome::Broken(format!("{row} {what}: {why}")),
+                    outcome => outcome.unwrap_or_else(|_| Outcome::Broken(format!("{row} {what}: unprepared"))),
+                }
             };
             inputs().into_iter().take_while(|_| passes == 0 || Instant::now() < end).map(send).collect::<Vec<_>>()
         };

@@ -414,7 +414,15 @@ impl Connection {
 fn run(target: &Target, commands: &[Command]) -> Outcome {
     let attempt = || -> Attempt<Outcome> {
         let mut connection = Connection::open(target)?;
-        let outcomes = commands.iter().map(|command| connection.call(command)).collect::<Attempt<Vec<_>>>()?;
+        let mut outcomes = Vec::new();
+        for command in commands {
+            match (connection.call(command), outcomes.last()) {
+                (Ok(outcome), _) => outcomes.push(outcome),
+                // A request that gets no memory ends its connection, so that its transaction cannot run without it.
+                (Err(_), Some(Outcome::Refused(error))) if error.starts_with("BUSY ") => break,
+                (Err(error), last) => return Err(format!("{error}, after {last:?}").into()),
+            }
+        }
         let first_error = outcomes.iter().find(|outcome| **outcome != Outcome::Served);
         match (first_error, outcomes.last()) {
             (None, _) => Ok(Outcome::Served),
