@@ -303,7 +303,8 @@ impl RaftNode {
 
     /// As leader: the payload of the entries that are not committed yet, in bytes.
     pub(crate) fn uncommitted_bytes(&self) -> u64 {
-        self.raw.raft.uncommitted_size() as u64
+        // raft-rs keeps the count of a former leader until it leads again.
+        if self.is_leader() { self.raw.raft.uncommitted_size() as u64 } else { 0 }
     }
 
     pub(crate) fn is_leader(&self) -> bool {

@@ -3,50 +3,67 @@
 //! The limits of a single group would add up to more than a small node has. While the shard is above its
 //! limit, a group that has more than an equal share of it takes no more. So the groups that cause the
 //! backlog wait, and the others continue.
+//!
+//! A follower gets its entries later, but a leader refuses writes. So the groups that the shard leads have a
+//! limit of their own, which the backlog of the others does not use up.
 
 use crate::operation::LimitStatus;
 
 /// The limit of a shard, unless its node has too little memory for it.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
-/// A leader takes writes up to this size until the shard has twice its limit. They add little, and may be
+/// A leader takes writes up to this size until the backlog is twice its limit. They add little, and may be
 /// those of another tenant in the group.
 const SMALL_WRITE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct Backlog {
-    /// The backlog of all groups at the end of the last turn.
-    bytes: usize,
-    bytes_max: usize,
+    all: Sum,
+    led: Sum,
     groups: usize,
     refused: u64,
 }
 
+/// The backlog of some groups at the end of the last turn.
+#[derive(Clone, Copy)]
+struct Sum {
+    bytes: usize,
+    bytes_max: usize,
+}
+
 impl Backlog {
     pub(crate) fn new(groups: usize) -> Backlog {
-        Backlog { bytes: 0, bytes_max: BACKLOG_BYTES_MAX, groups: groups.max(1), refused: 0 }
+        let empty = Sum { bytes: 0, bytes_max: BACKLOG_BYTES_MAX };
+        Backlog { all: empty, led: empty, groups: groups.max(1), refused: 0 }
     }
 
-    pub(crate) fn lower_limit(&mut self, bytes_max: usize) {
-        self.bytes_max = self.bytes_max.min(bytes_max);
+    pub(crate) fn lower_limits(&mut self, bytes_max: usize, led_bytes_max: usize) {
+        self.all.bytes_max = self.all.bytes_max.min(bytes_max);
+        self.led.bytes_max = self.led.bytes_max.min(led_bytes_max);
     }
 
-    pub(crate) fn set_bytes(&mut self, bytes: usize) {
-        self.bytes = bytes;
+    /// Begins to add up the groups again.
+    pub(crate) fn clear(&mut self) {
+        (self.all.bytes, self.led.bytes) = (0, 0);
+    }
+
+    pub(crate) fn add(&mut self, group_bytes: usize, is_led: bool) {
+        self.all.bytes += group_bytes;
+        self.led.bytes += if is_led { group_bytes } else { 0 };
     }
 
     /// Returns whether a leader with this backlog must refuse a write. The size of the write is rarely needed.
     pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: impl FnOnce() -> usize) -> bool {
-        let is_spared = || self.bytes <= 2 * self.bytes_max && write_bytes() <= SMALL_WRITE_BYTES_MAX;
-        self.count(self.is_exceeded_by(group_bytes) && !is_spared())
+        let is_spared = || self.led.bytes <= 2 * self.led.bytes_max && write_bytes() <= SMALL_WRITE_BYTES_MAX;
+        self.count(self.is_exceeded_by(self.led, group_bytes) && !is_spared())
     }
 
     /// Returns whether a follower must drop an append. Only its committed entries count: the others may need
     /// this append to be committed.
     pub(super) fn refuses_append(&mut self, unapplied_bytes: usize) -> bool {
-        self.count(self.is_exceeded_by(unapplied_bytes))
+        self.count(self.is_exceeded_by(self.all, unapplied_bytes))
     }
 
-    fn is_exceeded_by(&self, group_bytes: usize) -> bool {
-        self.bytes > self.bytes_max && group_bytes > self.bytes_max / self.groups
+    fn is_exceeded_by(&self, sum: Sum, group_bytes: usize) -> bool {
+        sum.bytes > sum.bytes_max && group_bytes > sum.bytes_max / self.groups
     }
 
     fn count(&mut self, is_refused: bool) -> bool {
@@ -55,11 +72,7 @@ impl Backlog {
     }
 
     pub(crate) fn limit(&self) -> LimitStatus {
-        LimitStatus {
-            name: "backlog_bytes",
-            used: self.bytes as u64,
-            max: self.bytes_max as u64,
-            refused: self.refused,
-        }
+        let Sum { bytes, bytes_max } = self.all;
+        LimitStatus { name: "backlog_bytes", used: bytes as u64, max: bytes_max as u64, refused: self.refused }
     }
 }

@@ -125,9 +125,11 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Lowers the limit for the entries of all its groups that are not applied yet, in bytes.
-    pub fn limit_backlog(&mut self, bytes_max: usize) {
-        self.backlog.lower_limit(bytes_max);
+    /// Lowers the limits for the entries that are not applied yet, in bytes: for those of all its groups, and
+    /// for those of the groups that it leads.
+    #[doc(hidden)]
+    pub fn limit_backlog(&mut self, bytes_max: usize, led_bytes_max: usize) {
+        self.backlog.lower_limits(bytes_max, led_bytes_max);
     }
 
     /// Takes one input. Outputs may follow now or at [`Self::end_turn`].

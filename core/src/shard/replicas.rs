@@ -43,16 +43,15 @@ impl Replicas {
             self.active = self.by_group.keys().copied().collect();
         }
         // A replica at rest has no backlog.
-        let mut backlog_bytes = 0;
+        turn.backlog.clear();
         self.active.retain(|group| {
             let replica = self.by_group.get_mut(group).expect("no replica leaves its shard");
             let of_others = turn.wake_ms.take();
             replica.finish(turn);
-            backlog_bytes += replica.backlog_bytes();
+            turn.backlog.add(replica.backlog_bytes(), replica.raft.is_leader());
             let wants_turn = turn.wake_ms.is_some();
             of_others.into_iter().for_each(|at_ms| turn.wake_at(at_ms));
             wants_turn || !replica.is_at_rest()
         });
-        turn.backlog.set_bytes(backlog_bytes);
     }
 }

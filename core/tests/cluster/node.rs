@@ -221,7 +221,7 @@ impl Node {
             let seed = self.id * 1000 + self.starts;
             let (mut shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
                 .map_err(|error| error.to_string())?;
-            shard.limit_backlog(self.settings.backlog_bytes_max);
+            shard.limit_backlog(self.settings.backlog_bytes_max, self.settings.backlog_bytes_max);
             if self.settings.has_spool {
                 shard.enable_spool();
             }

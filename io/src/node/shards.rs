@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use drey_core::config::{LogLimits, TransferLimits};
-use drey_core::limits::VOTERS_MAX;
+use drey_core::limits::{UNAPPLIED_BYTES_MAX, VOTERS_MAX};
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
@@ -104,7 +104,9 @@ pub(super) fn prepare(
         };
         worker.get_or_init(|| storage.worker());
         shard.set_absent_founders(shared.absent_founders());
-        shard.limit_backlog(MemoryPlan::current().backlog_bytes(shared.shards));
+        let backlog_bytes = MemoryPlan::current().backlog_bytes(shared.shards);
+        // A leader has room for the write queues of all voters, so that their clients wait, and are not refused.
+        shard.limit_backlog(backlog_bytes, backlog_bytes.max(UNAPPLIED_BYTES_MAX));
         storage_threads.push(thread);
         shards.push(ReadyShard {
             task_pool: Arc::clone(&task_pool),
