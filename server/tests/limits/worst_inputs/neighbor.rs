@@ -18,7 +18,8 @@ const MEMORY_BYTES: u64 = 768 * MIB;
 const SENDERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(10);
 /// The errors of a command whose key another sender has changed. Redis, too, runs the rest of its transaction.
-const ERRORS_OF_REDIS: [&str; 4] = ["NOGROUP", "requires the key to exist", "ERR no such key", "is not a float"];
+const ERRORS_OF_REDIS: [&str; 5] =
+    ["WRONGTYPE", "NOGROUP", "requires the key to exist", "ERR no such key", "is not a float"];
 
 /// A name, how to store the data, and the inputs.
 type Protocol = (&'static str, fn(&Target), fn() -> Vec<Input>);
