@@ -22,6 +22,9 @@ use std::{
 use drey_core::operation::LimitStatus;
 use socket2::SockRef;
 
+use super::waiting_line::WaitingLine;
+use crate::runtime;
+
 /// The class of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -83,6 +86,13 @@ const IDENTIFY_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before accepting checks again for a free place.
 const PLACE_PAUSE: Duration = Duration::from_micros(200);
 
+/// The pause before a client that waits checks again for its place.
+const LINE_PAUSE: Duration = Duration::from_millis(5);
+
+/// A client waits for so many pauses. They last longer on a busy executor, which is also slower to
+/// close connections.
+const LINE_PAUSES_MAX: u32 = 200;
+
 /// The open connections of a node.
 #[derive(Debug)]
 pub struct Admissions {
@@ -94,6 +104,8 @@ pub struct Admissions {
     /// The unidentified connections, the oldest first. Each value is a second descriptor of the
     /// socket, which can shut it down.
     silent: Mutex<BTreeMap<u64, TcpStream>>,
+    /// Lock it after `silent`.
+    line: Mutex<WaitingLine>,
     /// The number of the next connection, in the order of arrival.
     next: AtomicU64,
 }
@@ -108,12 +120,23 @@ impl Admissions {
             refused: Default::default(),
             by_executor: (0..executors.max(1)).map(|_| AtomicUsize::new(0)).collect(),
             silent: Mutex::default(),
+            line: Mutex::new(WaitingLine::new(limits.clients)),
             next: AtomicU64::new(0),
         })
     }
 
     fn silent(&self) -> MutexGuard<'_, BTreeMap<u64, TcpStream>> {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn line(&self) -> MutexGuard<'_, WaitingLine> {
+        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a connection in the line can take the place of a client now.
+    fn has_place(&self, number: u64) -> bool {
+        let line = self.line();
+        line.has_place(number, self.limits.clients.saturating_sub(self.open(ConnectionClass::Client)))
     }
 
     /// Returns the present limit of a class.
@@ -180,8 +203,14 @@ impl Admissions {
     /// Returns whether there was one.
     fn close_silent(&self, any: bool) -> bool {
         let closed = {
-            let mut silent = self.silent();
-            let oldest = silent.iter().find(|(_, socket)| any || !has_data(socket)).map(|(number, _)| *number);
+            let (mut silent, line) = (self.silent(), self.line());
+            // Those in the line leave soon. If they are the most, the others have only just arrived.
+            if !any && 2 * line.len() > silent.len() {
+                return false;
+            }
+            let is_silent = |number: u64, socket: &TcpStream| !line.contains(number) && !has_data(socket);
+            let oldest = silent.iter().find(|(number, socket)| any || is_silent(**number, socket));
+            let oldest = oldest.map(|(number, _)| *number);
             oldest.and_then(|number| silent.remove(&number))
         };
         let Some(closed) = closed else { return false };
@@ -272,7 +301,24 @@ impl Admission {
         }
         self.0.class.store(class as u8, Ordering::Relaxed);
         self.0.leave(was);
+        if class == ConnectionClass::Client {
+            admissions.line().note_admission(Instant::now());
+        }
         Ok(())
+    }
+
+    /// Admits a client. If a burst of connections has just filled the node, it first waits for about a
+    /// second, or until it is its turn to take a free place.
+    pub(crate) async fn admit_client_in_turn(&self) -> Result<(), TooManyConnections> {
+        let (admissions, number) = (&self.0.admissions, self.0.number.load(Ordering::Relaxed));
+        let is_in_line = admissions.line().join(number, Instant::now());
+        for _ in 0..LINE_PAUSES_MAX {
+            if !is_in_line || admissions.has_place(number) {
+                break;
+            }
+            runtime::sleep(LINE_PAUSE).await;
+        }
+        self.admit(ConnectionClass::Client).inspect_err(|_| admissions.line().leave(number))
     }
 }
 
@@ -285,7 +331,9 @@ impl Slot {
     fn leave(&self, class: ConnectionClass) {
         self.admissions.open[class as usize].fetch_sub(1, Ordering::Relaxed);
         if class == ConnectionClass::Unidentified {
-            let silent = self.admissions.silent().remove(&self.number.load(Ordering::Relaxed));
+            let number = self.number.load(Ordering::Relaxed);
+            let silent = self.admissions.silent().remove(&number);
+            self.admissions.line().leave(number);
             // The descriptor is closed after the lock is released.
             drop(silent);
         }

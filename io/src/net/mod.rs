@@ -8,3 +8,4 @@ pub mod listener;
 pub mod open_files;
 pub mod resolve;
 pub(crate) mod stream;
+mod waiting_line;

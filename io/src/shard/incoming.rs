@@ -58,10 +58,12 @@ pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_co
         Ok((true, stream)) => link::receive(handle, stream, admission).await,
         Ok((false, stream)) => {
             if let Some(serve) = on_connection {
-                let admitted = admission.admit(ConnectionClass::Client).or_else(|full| {
+                let admitted = if stream.is_authenticated() {
                     // Operators can always connect, however many clients there are.
-                    if stream.is_authenticated() { admission.admit(ConnectionClass::Peer) } else { Err(full) }
-                });
+                    admission.admit(ConnectionClass::Client).or_else(|_| admission.admit(ConnectionClass::Peer))
+                } else {
+                    admission.admit_client_in_turn().await
+                };
                 serve(handle, stream, admitted).await;
             }
         }

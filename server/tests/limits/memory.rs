@@ -311,6 +311,29 @@ fn an_identity_leaves_connections_to_the_others() {
 }
 
 #[test]
+fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
+    drey_io::open_files::raise_limit();
+    let node = Node::start(&["--max-connections", "128"]);
+    let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
+    let log_in = |token: &str| {
+        let mut redis = Redis(BufReader::new(node.connect()));
+        send(&mut redis, &["AUTH", token]);
+        redis
+    };
+    let burst = |_| ((0..100).map(|_| log_in(&node.greedy)).collect::<Vec<_>>(), log_in(&node.modest));
+    for (surplus, mut modest) in (0..4).map(burst).collect::<Vec<_>>() {
+        assert_eq!(modest.reply(), "+OK");
+        assert_eq!(modest.request("SET k v"), "+OK");
+        for mut redis in surplus {
+            let mut reply = String::new();
+            redis.0.read_to_string(&mut reply).unwrap();
+            assert!(!reply.contains("+OK"), "it is closed, and was not served");
+        }
+    }
+    assert_eq!(node.limit("connections_clients", "refused_total"), 0);
+}
+
+#[test]
 fn a_small_write_beside_large_elements_stays_within_a_small_budget() {
     let node = Node::start(&[]);
     let (mut redis, value) = (node.redis(&node.greedy), "x".repeat(1 << 20));

@@ -18,7 +18,7 @@ use super::counts::{CALLS_GUARANTEED, CALLS_PER_LEASE, Counts, add};
 use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, PipelineGuard, Reserved, Waiting};
 use super::reserve::{Purpose, Scope, USUAL_BYTES_MAX, refuse, refuse_at, take, within};
 use super::settings::Limits;
-use super::shares::{Held, Resource, Tenant};
+use super::shares::{Held, Resource, Tenant, try_add};
 use super::turns::Slice;
 
 /// Replies up to this size need no reservation, so small reads have no extra cost.
@@ -36,6 +36,13 @@ const WINDOW_BYTES_MIN: u64 = 64 << 10;
 
 /// How long a connection that is too many for its identity stays open, so that it gets the reason.
 const SURPLUS_CLOSED_AFTER: Duration = Duration::from_millis(200);
+
+/// Meanwhile, it has one of the places that are kept for other identities. So only one for each so many
+/// connections of an identity stays that long.
+const CONNECTIONS_PER_SURPLUS: u64 = 32;
+
+/// How long the others stay open. Most get the reason, unless they are still sending.
+const BURST_CLOSED_AFTER: Duration = Duration::from_millis(1);
 
 /// Completes when the client's connection must be closed.
 pub type Closed = mailbox::Reply<()>;
@@ -120,14 +127,24 @@ impl Client {
         if self.check_admitted().is_ok() {
             let place = self.hold(Resource::Connections, 1).map(Some);
             if place.is_err() {
-                let (budgets, number) = (Arc::clone(&self.budgets), self.number);
-                runtime::spawn_boxed(async move {
-                    runtime::sleep(SURPLUS_CLOSED_AFTER).await;
-                    budgets.close(number);
-                });
+                self.close_as_surplus();
             }
             *self.place.borrow_mut() = place;
         }
+    }
+
+    fn close_as_surplus(&self) {
+        let (budgets, number) = (Arc::clone(&self.budgets), self.number);
+        let max = budgets.limit_of(Resource::Connections).max().div_ceil(CONNECTIONS_PER_SURPLUS);
+        runtime::spawn_boxed(async move {
+            if try_add(&budgets.surplus, 1, max) {
+                runtime::sleep(SURPLUS_CLOSED_AFTER).await;
+                budgets.surplus.fetch_sub(1, Relaxed);
+            } else {
+                runtime::sleep(BURST_CLOSED_AFTER).await;
+            }
+            budgets.close(number);
+        });
     }
 
     /// Fails if the connection is one too many for its identity. It is closed soon then.
