@@ -159,6 +159,20 @@ pub mod internal {
     pub fn client_connections_max(node: &crate::NodeHandle) -> usize {
         node.shared.admissions.limit(crate::net::admission::ConnectionClass::Client)
     }
+
+    /// Returns how many of them one identity can have.
+    pub fn identity_connections_max(node: &crate::NodeHandle) -> usize {
+        crate::net::admission::places_of_identity(client_connections_max(node))
+    }
+
+    /// Returns the admission of a connection that takes a client's place only after it has shown an identity.
+    pub fn deferred_admission(stream: &crate::Stream) -> Option<crate::Admission> {
+        let socket = match stream {
+            crate::Stream::Plain(socket) => socket,
+            crate::Stream::Tls(stream, _) => stream.get_ref().0,
+        };
+        socket.attached::<crate::Admission>().filter(|admission| admission.is_unidentified()).cloned()
+    }
 }
 
 // Only drey's own server needs these modules. Their paths are released, so they stay valid.

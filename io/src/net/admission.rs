@@ -5,6 +5,9 @@
 //! are. When there are too many unidentified connections, the one that has been silent for longest
 //! is closed. So a connection that sends data at once is always served. A client's pool may open
 //! many connections before it uses one, so they can borrow the free places of clients.
+//!
+//! One identity must leave the last places of clients to the others. A connection that finds only these
+//! is *deferred*: it is served as an unidentified one, until it has shown an identity that has room.
 
 use std::{
     collections::BTreeMap,
@@ -21,9 +24,6 @@ use std::{
 
 use drey_core::operation::LimitStatus;
 use socket2::SockRef;
-
-use super::waiting_line::WaitingLine;
-use crate::runtime;
 
 /// The class of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,12 +86,32 @@ const IDENTIFY_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before accepting checks again for a free place.
 const PLACE_PAUSE: Duration = Duration::from_micros(200);
 
-/// The pause before a client that waits checks again for its place.
-const LINE_PAUSE: Duration = Duration::from_millis(5);
+/// How long a connection is not closed as silent, if its data may have been read but not examined yet.
+const SPARED_FOR: Duration = Duration::from_millis(100);
 
-/// A client waits for so many pauses. They last longer on a busy executor, which is also slower to
-/// close connections.
-const LINE_PAUSES_MAX: u32 = 200;
+/// Returns how many of so many places of clients one identity can take. A connection takes little, and
+/// applications have many. So this is more than its share of the other budgets.
+pub(crate) fn places_of_identity(places: usize) -> usize {
+    places - places / 8
+}
+
+/// An unidentified connection.
+#[derive(Debug)]
+struct Silent {
+    /// A second descriptor of the socket, which can shut it down.
+    socket: TcpStream,
+    spared_at: Option<Instant>,
+}
+
+impl Silent {
+    fn is_idle(&mut self) -> bool {
+        if self.spared_at.is_some_and(|at| at.elapsed() < SPARED_FOR) {
+            return false;
+        }
+        self.spared_at = has_data(&self.socket).then(Instant::now);
+        self.spared_at.is_none()
+    }
+}
 
 /// The open connections of a node.
 #[derive(Debug)]
@@ -101,11 +121,8 @@ pub struct Admissions {
     refused: [AtomicU64; 3],
     /// Open connections of each executor.
     by_executor: Vec<AtomicUsize>,
-    /// The unidentified connections, the oldest first. Each value is a second descriptor of the
-    /// socket, which can shut it down.
-    silent: Mutex<BTreeMap<u64, TcpStream>>,
-    /// Lock it after `silent`.
-    line: Mutex<WaitingLine>,
+    /// The unidentified connections, the oldest first.
+    silent: Mutex<BTreeMap<u64, Silent>>,
     /// The number of the next connection, in the order of arrival.
     next: AtomicU64,
 }
@@ -120,23 +137,12 @@ impl Admissions {
             refused: Default::default(),
             by_executor: (0..executors.max(1)).map(|_| AtomicUsize::new(0)).collect(),
             silent: Mutex::default(),
-            line: Mutex::new(WaitingLine::new(limits.clients)),
             next: AtomicU64::new(0),
         })
     }
 
-    fn silent(&self) -> MutexGuard<'_, BTreeMap<u64, TcpStream>> {
+    fn silent(&self) -> MutexGuard<'_, BTreeMap<u64, Silent>> {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn line(&self) -> MutexGuard<'_, WaitingLine> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether a connection in the line can take the place of a client now.
-    fn has_place(&self, number: u64) -> bool {
-        let line = self.line();
-        line.has_place(number, self.limits.clients.saturating_sub(self.open(ConnectionClass::Client)))
     }
 
     /// Returns the present limit of a class.
@@ -151,6 +157,12 @@ impl Admissions {
             ConnectionClass::Client => clients,
             ConnectionClass::Peer => peers,
         }
+    }
+
+    /// Returns whether clients have free places, but only those that one identity must leave to others.
+    fn has_only_last_places(&self) -> bool {
+        let places = self.limits.clients;
+        (places_of_identity(places)..places).contains(&self.open(ConnectionClass::Client))
     }
 
     /// Returns the number of open connections of a class.
@@ -174,7 +186,8 @@ impl Admissions {
         let handle = socket.try_clone()?;
         self.make_room();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.silent().insert(number, handle);
+        let spared_at = self.has_only_last_places().then(Instant::now);
+        self.silent().insert(number, Silent { socket: handle, spared_at });
         let executor = self.least_loaded(number);
         self.by_executor[executor].fetch_add(1, Ordering::Relaxed);
         self.open[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
@@ -203,17 +216,11 @@ impl Admissions {
     /// Returns whether there was one.
     fn close_silent(&self, any: bool) -> bool {
         let closed = {
-            let (mut silent, line) = (self.silent(), self.line());
-            // Those in the line leave soon. If they are the most, the others have only just arrived.
-            if !any && 2 * line.len() > silent.len() {
-                return false;
-            }
-            let is_silent = |number: u64, socket: &TcpStream| !line.contains(number) && !has_data(socket);
-            let oldest = silent.iter().find(|(number, socket)| any || is_silent(**number, socket));
-            let oldest = oldest.map(|(number, _)| *number);
+            let mut silent = self.silent();
+            let oldest = silent.iter_mut().find_map(|(number, silent)| (any || silent.is_idle()).then_some(*number));
             oldest.and_then(|number| silent.remove(&number))
         };
-        let Some(closed) = closed else { return false };
+        let Some(Silent { socket: closed, .. }) = closed else { return false };
         self.refused[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
         // Without an address, the peer has already disconnected.
         if let Ok(peer) = closed.peer_addr() {
@@ -280,6 +287,21 @@ impl Admission {
         }
     }
 
+    /// Defers the connection, if only the last places of clients are free. Returns whether it did.
+    pub(crate) fn defer(&self) -> bool {
+        let Slot { admissions, number, .. } = &*self.0;
+        let is_deferred = admissions.has_only_last_places();
+        if is_deferred && let Some(silent) = admissions.silent().get_mut(&number.load(Ordering::Relaxed)) {
+            silent.spared_at = Some(Instant::now());
+        }
+        is_deferred
+    }
+
+    /// Returns whether the connection is neither a client nor a peer yet.
+    pub(crate) fn is_unidentified(&self) -> bool {
+        self.0.class() == ConnectionClass::Unidentified
+    }
+
     /// Sets the class of the connection: client or peer. If that class is full, the connection
     /// keeps its class, and the caller must close it.
     pub fn admit(&self, class: ConnectionClass) -> Result<(), TooManyConnections> {
@@ -301,24 +323,7 @@ impl Admission {
         }
         self.0.class.store(class as u8, Ordering::Relaxed);
         self.0.leave(was);
-        if class == ConnectionClass::Client {
-            admissions.line().note_admission(Instant::now());
-        }
         Ok(())
-    }
-
-    /// Admits a client. If a burst of connections has just filled the node, it first waits for about a
-    /// second, or until it is its turn to take a free place.
-    pub(crate) async fn admit_client_in_turn(&self) -> Result<(), TooManyConnections> {
-        let (admissions, number) = (&self.0.admissions, self.0.number.load(Ordering::Relaxed));
-        let is_in_line = admissions.line().join(number, Instant::now());
-        for _ in 0..LINE_PAUSES_MAX {
-            if !is_in_line || admissions.has_place(number) {
-                break;
-            }
-            runtime::sleep(LINE_PAUSE).await;
-        }
-        self.admit(ConnectionClass::Client).inspect_err(|_| admissions.line().leave(number))
     }
 }
 
@@ -331,9 +336,7 @@ impl Slot {
     fn leave(&self, class: ConnectionClass) {
         self.admissions.open[class as usize].fetch_sub(1, Ordering::Relaxed);
         if class == ConnectionClass::Unidentified {
-            let number = self.number.load(Ordering::Relaxed);
-            let silent = self.admissions.silent().remove(&number);
-            self.admissions.line().leave(number);
+            let silent = self.admissions.silent().remove(&self.number.load(Ordering::Relaxed));
             // The descriptor is closed after the lock is released.
             drop(silent);
         }
@@ -415,6 +418,19 @@ mod tests {
             let _next = door.connect();
             assert!(began.elapsed() >= NOTICED_AFTER, "two are open");
         });
+    }
+
+    #[test]
+    fn only_the_last_places_defer_a_connection() {
+        let door = TestListener::new(2, 16, 9, 1);
+        let admit = |_| {
+            let (client, server, place) = door.connect();
+            let is_deferred = place.defer();
+            (is_deferred, place.admit(ConnectionClass::Client).is_ok(), client, server, place)
+        };
+        let connections: Vec<_> = (0..17).map(admit).collect();
+        let outcomes: Vec<_> = connections.iter().map(|connection| (connection.0, connection.1)).collect();
+        assert_eq!(outcomes, [vec![(false, true); 14], vec![(true, true); 2], vec![(false, false)]].concat());
     }
 
     #[test]

@@ -8,4 +8,3 @@ pub mod listener;
 pub mod open_files;
 pub mod resolve;
 pub(crate) mod stream;
-mod waiting_line;

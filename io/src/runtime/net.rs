@@ -45,7 +45,7 @@ pub struct TcpStream {
     /// Bytes that were read ahead, and not returned by a read yet.
     ahead: Vec<u8>,
     /// A value that lives as long as the connection, such as its admission.
-    _attached: Option<Box<dyn std::any::Any>>,
+    attached: Option<Box<dyn std::any::Any>>,
 }
 
 impl TcpStream {
@@ -59,13 +59,18 @@ impl TcpStream {
             RuntimeKind::IoUring => Socket::IoUring(uring::Socket::from_std(socket)?),
             RuntimeKind::Epoll => Socket::Epoll(epoll::Socket::from_std(socket)?),
         };
-        Ok(TcpStream { stream, peer, local_port, ahead: Vec::new(), _attached: None })
+        Ok(TcpStream { stream, peer, local_port, ahead: Vec::new(), attached: None })
     }
 
     /// Keeps `attached` until the connection is dropped.
     pub fn attach(mut self, attached: impl std::any::Any) -> TcpStream {
-        self._attached = Some(Box::new(attached));
+        self.attached = Some(Box::new(attached));
         self
+    }
+
+    /// Returns the attached value, if it has this type.
+    pub(crate) fn attached<T: std::any::Any>(&self) -> Option<&T> {
+        self.attached.as_ref()?.downcast_ref()
     }
 
     /// Returns the address of the peer.
@@ -108,7 +113,7 @@ pub async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpSt
         RuntimeKind::IoUring => Socket::IoUring(uring::connect(address, timeout).await?),
         RuntimeKind::Epoll => Socket::Epoll(epoll::connect(address, timeout).await?),
     };
-    Ok(TcpStream { stream, peer: address, local_port: 0, ahead: Vec::new(), _attached: None })
+    Ok(TcpStream { stream, peer: address, local_port: 0, ahead: Vec::new(), attached: None })
 }
 
 /// Sets the socket options of an outgoing connection.

@@ -22,6 +22,8 @@ use crate::runtime::{self, TcpStream};
 
 /// The time limit for identifying a connection after its first byte, including its TLS handshake.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a deferred connection has to show its identity.
+const DEFERRED_FOR: Duration = Duration::from_secs(2);
 /// How long a socket stays open after a failed handshake, so that the other side can read the
 /// reason.
 const READ_WITHIN: Duration = Duration::from_secs(1);
@@ -57,18 +59,26 @@ pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_co
         // The handshake of the peer protocol decides whether it is admitted as a peer.
         Ok((true, stream)) => link::receive(handle, stream, admission).await,
         Ok((false, stream)) => {
-            if let Some(serve) = on_connection {
-                let admitted = if stream.is_authenticated() {
-                    // Operators can always connect, however many clients there are.
-                    admission.admit(ConnectionClass::Client).or_else(|_| admission.admit(ConnectionClass::Peer))
-                } else {
-                    admission.admit_client_in_turn().await
-                };
-                serve(handle, stream, admitted).await;
+            let Some(serve) = on_connection else { return };
+            if !stream.is_authenticated() && !handle.access().identities().is_empty() && admission.defer() {
+                return futures_lite::future::or(serve(handle, stream, Ok(())), admit_late(&admission)).await;
             }
+            let admitted = admission.admit(ConnectionClass::Client).or_else(|full| {
+                // Operators can always connect, however many clients there are.
+                if stream.is_authenticated() { admission.admit(ConnectionClass::Peer) } else { Err(full) }
+            });
+            serve(handle, stream, admitted).await;
         }
         Err(error) => tracing::info!(%from, error, "refused a connection"),
     }
+}
+
+/// Gives a deferred connection a place, if it has shown no identity in time. Never completes.
+async fn admit_late(admission: &Admission) {
+    runtime::sleep(DEFERRED_FOR).await;
+    // Without a place, it stays among the unidentified connections, which are limited as well.
+    let _ = admission.admit(ConnectionClass::Client);
+    std::future::pending().await
 }
 
 /// Returns whether the connection is from a member. Performs the TLS handshake if the other side

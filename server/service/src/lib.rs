@@ -80,6 +80,7 @@ pub use time_slice::TimeSlice;
 pub mod internal {
     pub use drey_io::calls::{protection, wrong_reply};
 
+    pub use crate::budgets::client::connect_deferred;
     pub use crate::budgets::etcd_limits::EtcdLimits;
     pub use crate::budgets::reserve::USUAL_BYTES_MAX;
     pub use crate::budgets::script_time::{

@@ -12,7 +12,7 @@ use drey_core::internal::{Command, Operation, Reply, Write};
 use drey_core::operation::{Owner, WriteId};
 use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
-use drey_io::internal::client_connections_max;
+use drey_io::internal::identity_connections_max;
 
 use crate::budgets::Tenant;
 use crate::{Backend, Call};
@@ -67,7 +67,7 @@ impl<B: Backend> Call<B> {
             }
         };
         if tenant != before {
-            self.client().serve(tenant, self.backend().node().ok().map(client_connections_max));
+            self.client().serve(tenant, self.backend().node().ok().map(identity_connections_max));
         }
     }
 

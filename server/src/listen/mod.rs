@@ -12,7 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drey_io::{ShardHandle, Stream, TooManyConnections, metrics, runtime};
+use drey_io::internal::deferred_admission;
+use drey_io::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
+use drey_service::internal::connect_deferred;
 use drey_service::{Backend, Budgets, Caller, Reload, Shards};
 use futures_lite::{AsyncRead, AsyncWrite};
 
@@ -65,7 +67,9 @@ pub(crate) async fn serve_with(
             let (backend, caller) = (Shards::new(handle).with_reload(reload), Caller::of(&stream));
             let late = detect_unauthenticated(backend.clone(), caller.clone());
             let is_only_redis = redis_ports.contains(&Some(stream.local_port()));
-            futures_lite::future::or(serve_protocols(backend, budgets, caller, stream, is_only_redis), late).await;
+            let deferred = deferred_admission(&stream);
+            let served = serve_protocols(backend, budgets, caller, stream, is_only_redis, deferred);
+            futures_lite::future::or(served, late).await;
         }
         Err(why) => refuse::refuse(stream, &refuse::Reason::Full(why)).await,
     }
@@ -93,11 +97,17 @@ where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    serve_protocols(backend, budgets, caller, stream, false).await;
+    serve_protocols(backend, budgets, caller, stream, false, None).await;
 }
 
-async fn serve_protocols<B, S>(backend: B, budgets: Arc<Budgets>, caller: Caller, stream: S, is_only_redis: bool)
-where
+async fn serve_protocols<B, S>(
+    backend: B,
+    budgets: Arc<Budgets>,
+    caller: Caller,
+    stream: S,
+    is_only_redis: bool,
+    deferred: Option<Admission>,
+) where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
@@ -107,7 +117,7 @@ where
             return Box::pin(refuse::refuse_as(detected, &refuse::Reason::NotRedis)).await;
         }
         Ok((protocol @ (Protocol::Http1 | Protocol::Http2), stream)) => {
-            let (client, closed) = budgets.connect();
+            let (client, closed) = connect_deferred(&budgets, deferred);
             let closed = async {
                 // An error means that the connection will never be closed from here.
                 if closed.await.is_err() {
@@ -142,7 +152,8 @@ where
         }
         Ok((Protocol::Text, stream)) => {
             let _connected = backend.metrics().connect(metrics::Protocol::Redis);
-            if let Err(error) = drey_redis::serve(backend, budgets.connect(), caller, Box::new(stream)).await {
+            let client = connect_deferred(&budgets, deferred);
+            if let Err(error) = drey_redis::serve(backend, client, caller, Box::new(stream)).await {
                 tracing::debug!(%error, "a Redis connection failed");
             }
             return;

@@ -320,17 +320,19 @@ fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
         send(&mut redis, &["AUTH", token]);
         redis
     };
-    let burst = |_| ((0..100).map(|_| log_in(&node.greedy)).collect::<Vec<_>>(), log_in(&node.modest));
+    // Ten times the places that are left, and fewer than the node keeps as unidentified.
+    let burst = |_| ((0..40).map(|_| log_in(&node.greedy)).collect::<Vec<_>>(), log_in(&node.modest));
     for (surplus, mut modest) in (0..4).map(burst).collect::<Vec<_>>() {
         assert_eq!(modest.reply(), "+OK");
         assert_eq!(modest.request("SET k v"), "+OK");
-        for mut redis in surplus {
-            let mut reply = String::new();
-            redis.0.read_to_string(&mut reply).unwrap();
-            assert!(!reply.contains("+OK"), "it is closed, and was not served");
+        for refusal in surplus.into_iter().map(|mut redis| redis.reply()) {
+            assert!(refusal.starts_with("-BUSY") && refusal.contains("this identity"), "{refusal}");
         }
     }
     assert_eq!(node.limit("connections_clients", "refused_total"), 0);
+    // A connection that has authenticated takes a place. The other one is that of the metrics.
+    let _modest = node.redis(&node.modest);
+    node.wait_for_use("connections_clients", |used| used == 112 + 2);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use std::time::Duration;
 use drey_core::Error;
 use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
-use drey_io::{ClientId, mailbox, runtime};
+use drey_io::admission::ConnectionClass;
+use drey_io::{Admission, ClientId, mailbox, runtime};
 use tokio::sync::Notify;
 
 use super::Budgets;
@@ -18,7 +19,7 @@ use super::counts::{CALLS_GUARANTEED, CALLS_PER_LEASE, Counts, add};
 use super::in_transit::{CallGuard, IncomingRequest, OutgoingRefusal, PipelineGuard, Reserved, Waiting};
 use super::reserve::{Purpose, Scope, USUAL_BYTES_MAX, refuse, refuse_at, take, within};
 use super::settings::Limits;
-use super::shares::{Held, Resource, Tenant, try_add};
+use super::shares::{Held, Resource, Tenant};
 use super::turns::Slice;
 
 /// Replies up to this size need no reservation, so small reads have no extra cost.
@@ -37,13 +38,6 @@ const WINDOW_BYTES_MIN: u64 = 64 << 10;
 /// How long a connection that is too many for its identity stays open, so that it gets the reason.
 const SURPLUS_CLOSED_AFTER: Duration = Duration::from_millis(200);
 
-/// Meanwhile, it has one of the places that are kept for other identities. So only one for each so many
-/// connections of an identity stays that long.
-const CONNECTIONS_PER_SURPLUS: u64 = 32;
-
-/// How long the others stay open. Most get the reason, unless they are still sending.
-const BURST_CLOSED_AFTER: Duration = Duration::from_millis(1);
-
 /// Completes when the client's connection must be closed.
 pub type Closed = mailbox::Reply<()>;
 
@@ -60,6 +54,8 @@ pub struct Client {
     pub(super) slice: RefCell<Option<Rc<Slice>>>,
     /// Its place among the connections of the tenant, or why it has none.
     place: RefCell<Result<Option<Held>, Error>>,
+    /// Its admission to the node, if that waits for its identity.
+    deferred: RefCell<Option<Admission>>,
     /// The number of requests that wait for memory.
     pub(super) waiting: Cell<u32>,
     pub(super) pipelines: Cell<u32>,
@@ -69,6 +65,13 @@ pub struct Client {
     free_reply_bytes: Cell<usize>,
     /// Wakes the calls that wait until the client has read these replies.
     pub(super) caught_up: Notify,
+}
+
+/// Like [`Budgets::connect`], for a connection whose admission to the node may wait for its identity.
+pub fn connect_deferred(budgets: &Arc<Budgets>, deferred: Option<Admission>) -> (Rc<Client>, Closed) {
+    let (client, closed) = budgets.connect();
+    client.deferred.replace(deferred);
+    (client, closed)
 }
 
 impl Client {
@@ -81,6 +84,7 @@ impl Client {
             tenant: Cell::new(Tenant::Everybody),
             slice: RefCell::new(None),
             place: RefCell::new(Ok(None)),
+            deferred: RefCell::new(None),
             waiting: Cell::new(0),
             pipelines: Cell::new(0),
             reply_bytes: Cell::new(SMALL_REPLY_BYTES_MAX),
@@ -114,37 +118,34 @@ impl Client {
         self.tenant.get()
     }
 
-    /// Counts the connection, and what it takes from now on, for another tenant. If that has too many
-    /// of the node's `connections_max`, the connection gets no more calls, and is closed.
+    /// Counts the connection, and what it takes from now on, for another tenant. If that has its
+    /// `connections_max` already, the connection gets no more calls, and is closed.
     pub(crate) fn serve(&self, tenant: Tenant, connections_max: Option<usize>) {
         self.tenant.set(tenant);
         self.slice.replace(Slice::of(tenant));
         self.counts.move_to(self.budgets.share(tenant));
-        if let Some(max) = connections_max.map(|max| max as u64) {
-            // A connection takes little, and applications have many. So an identity gets more of them.
-            self.budgets.limit_of(Resource::Connections).set_max(max - max / 8);
+        if let Some(max) = connections_max {
+            self.budgets.limit_of(Resource::Connections).set_max(max as u64);
         }
         if self.check_admitted().is_ok() {
-            let place = self.hold(Resource::Connections, 1).map(Some);
+            let place = self.take_place().map(Some);
             if place.is_err() {
-                self.close_as_surplus();
+                let (budgets, number) = (Arc::clone(&self.budgets), self.number);
+                runtime::spawn_boxed(async move {
+                    runtime::sleep(SURPLUS_CLOSED_AFTER).await;
+                    budgets.close(number);
+                });
             }
             *self.place.borrow_mut() = place;
         }
     }
 
-    fn close_as_surplus(&self) {
-        let (budgets, number) = (Arc::clone(&self.budgets), self.number);
-        let max = budgets.limit_of(Resource::Connections).max().div_ceil(CONNECTIONS_PER_SURPLUS);
-        runtime::spawn_boxed(async move {
-            if try_add(&budgets.surplus, 1, max) {
-                runtime::sleep(SURPLUS_CLOSED_AFTER).await;
-                budgets.surplus.fetch_sub(1, Relaxed);
-            } else {
-                runtime::sleep(BURST_CLOSED_AFTER).await;
-            }
-            budgets.close(number);
-        });
+    /// Takes a place among the tenant's connections, and then one of the node, if it has none yet.
+    fn take_place(&self) -> Result<Held, Error> {
+        let deferred = self.deferred.borrow_mut().take_if(|_| self.tenant() != Tenant::Strangers);
+        let place = self.hold(Resource::Connections, 1)?;
+        let admitted = deferred.map_or(Ok(()), |admission| admission.admit(ConnectionClass::Client));
+        admitted.map(|()| place).map_err(|full| Error::Overloaded(full.to_string()))
     }
 
     /// Fails if the connection is one too many for its identity. It is closed soon then.

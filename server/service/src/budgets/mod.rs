@@ -96,8 +96,6 @@ pub struct Budgets {
     etcd_limits: OnceLock<EtcdLimits>,
     checked_ms: AtomicU64,
     closed: AtomicU64,
-    /// The connections that are too many for their identity, and stay open to get the reason.
-    surplus: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -166,7 +164,6 @@ impl Budgets {
             etcd_limits: OnceLock::new(),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),
-            surplus: AtomicU64::new(0),
         };
         let three_quarters = |max: usize| max as u64 / 4 * 3;
         for (resource, max) in [
