@@ -101,6 +101,7 @@ struct Silent {
     /// A second descriptor of the socket, which can shut it down.
     socket: TcpStream,
     spared_at: Option<Instant>,
+    is_deferred: bool,
 }
 
 impl Silent {
@@ -187,7 +188,7 @@ impl Admissions {
         self.make_room();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let spared_at = self.has_only_last_places().then(Instant::now);
-        self.silent().insert(number, Silent { socket: handle, spared_at });
+        self.silent().insert(number, Silent { socket: handle, spared_at, is_deferred: false });
         let executor = self.least_loaded(number);
         self.by_executor[executor].fetch_add(1, Ordering::Relaxed);
         self.open[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
@@ -217,14 +218,19 @@ impl Admissions {
     fn close_silent(&self, any: bool) -> bool {
         let closed = {
             let mut silent = self.silent();
-            let oldest = silent.iter_mut().find_map(|(number, silent)| (any || silent.is_idle()).then_some(*number));
+            // Deferred connections may be logging in. They are closed only if they are the most.
+            let closes_deferred = 2 * silent.values().filter(|silent| silent.is_deferred).count() > silent.len();
+            let may_close = |silent: &mut Silent| any || (closes_deferred || !silent.is_deferred) && silent.is_idle();
+            let oldest = silent.iter_mut().find_map(|(number, silent)| may_close(silent).then_some(*number));
             oldest.and_then(|number| silent.remove(&number))
         };
-        let Some(Silent { socket: closed, .. }) = closed else { return false };
+        let Some(Silent { socket: closed, is_deferred, .. }) = closed else { return false };
         self.refused[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
         // Without an address, the peer has already disconnected.
-        if let Ok(peer) = closed.peer_addr() {
-            tracing::warn!(%peer, "closed a connection that sent nothing: too many connections are idle");
+        match closed.peer_addr() {
+            Ok(peer) if is_deferred => tracing::warn!(%peer, "closed a connection that has no place: too many wait"),
+            Ok(peer) => tracing::warn!(%peer, "closed a connection that sent nothing: too many connections are idle"),
+            Err(_) => {}
         }
         // The executor's pending read then returns the end of the stream. The connection may be
         // closed already.
@@ -293,6 +299,7 @@ impl Admission {
         let is_deferred = admissions.has_only_last_places();
         if is_deferred && let Some(silent) = admissions.silent().get_mut(&number.load(Ordering::Relaxed)) {
             silent.spared_at = Some(Instant::now());
+            silent.is_deferred = true;
         }
         is_deferred
     }
@@ -431,6 +438,22 @@ mod tests {
         let connections: Vec<_> = (0..17).map(admit).collect();
         let outcomes: Vec<_> = connections.iter().map(|connection| (connection.0, connection.1)).collect();
         assert_eq!(outcomes, [vec![(false, true); 14], vec![(true, true); 2], vec![(false, false)]].concat());
+    }
+
+    #[test]
+    fn a_silent_connection_is_closed_before_an_older_one_that_is_deferred() {
+        let door = TestListener::new(2, 8, 9, 1);
+        let clients: Vec<_> =
+            (0..7).map(|_| door.connect()).map(|it| (it.2.admit(ConnectionClass::Client), it)).collect();
+        assert!(clients.iter().all(|(admitted, _)| admitted.is_ok()));
+        let (deferred, _server, place) = door.connect();
+        assert!(place.defer());
+        let (mut silent, _server_2, _place_2) = door.connect();
+        thread::sleep(SPARED_FOR);
+        let _next = door.connect();
+        assert_eq!(silent.read(&mut [0; 1]).unwrap(), 0, "it is closed");
+        deferred.set_nonblocking(true).unwrap();
+        assert_eq!((&deferred).read(&mut [0; 1]).unwrap_err().kind(), io::ErrorKind::WouldBlock, "it is not");
     }
 
     #[test]

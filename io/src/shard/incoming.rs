@@ -22,8 +22,8 @@ use crate::runtime::{self, TcpStream};
 
 /// The time limit for identifying a connection after its first byte, including its TLS handshake.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a deferred connection has to show its identity.
-const DEFERRED_FOR: Duration = Duration::from_secs(2);
+/// How long a connection is deferred at most. By then, the server has closed it if it had to log in.
+const DEFERRED_FOR: Duration = Duration::from_secs(15);
 /// How long a socket stays open after a failed handshake, so that the other side can read the
 /// reason.
 const READ_WITHIN: Duration = Duration::from_secs(1);
