@@ -132,6 +132,8 @@ def main(drey, page):
                 if block["note"] == "not typed":
                     continue
                 code = block["code"] if block["language"] == "sh" else f"python3 - <<'END'\n{block['code']}END"
+                # A job of `drey start &` ends when its node serves.
+                code = re.sub(r"(?m)^(?=.*# a few seconds later$)", "wait; ", code)
                 first = reader.type(block["text"]) if block["note"] else ""
                 printed = reader.type(code)
                 if "FAILED: " in first + printed:
