@@ -124,15 +124,20 @@ impl<S: Store<View: Sync>> Storage<S> {
     /// Does the requests that wait. Returns whether the shard still listens.
     fn answer(&self, first: ToThread, requests: &mut Requests) -> bool {
         let (mut finished, mut count, mut other) = (Vec::new(), 0, None);
-        for request in std::iter::once(first).chain(&mut *requests).take(DONE_PER_MESSAGE_MAX) {
+        let mut next = Some(first);
+        while let Some(request) = next.take() {
             match request {
-                ToThread::Job(job) if !job.is_long() => finished.extend(self.run(job)),
-                request => {
-                    other = Some(request);
-                    break;
+                ToThread::Job(job) if !job.is_long() => {
+                    let (group, began) = (job.group(), Instant::now());
+                    finished.extend(self.run(job));
+                    count += 1;
+                    // After a slow job, the next one may be slow, too. So no result waits for it.
+                    if !requests.note_job(group, began.elapsed()) && count < DONE_PER_MESSAGE_MAX {
+                        next = requests.next();
+                    }
                 }
+                request => other = Some(request),
             }
-            count += 1;
         }
         let is_heard = count == 0 || self.report(Stored::Jobs(finished, count));
         match other.filter(|_| is_heard) {
@@ -149,7 +154,8 @@ impl<S: Store<View: Sync>> Storage<S> {
     /// Does a long job, and reports it. Meanwhile, a second thread answers the requests that need not wait for
     /// its end. Returns whether the shard still listens.
     fn run_long(&self, job: StorageJob, requests: &mut Requests) -> bool {
-        let (began, mut overtaking) = (Instant::now(), requests.overtaking(job.group()));
+        let (group, began) = (job.group(), Instant::now());
+        let mut overtaking = requests.overtaking(group);
         let is_running = AtomicBool::new(true);
         let overtake = || {
             // Many such jobs are short after all, and then this thread ends at once.
@@ -157,14 +163,19 @@ impl<S: Store<View: Sync>> Storage<S> {
             while is_running.load(Ordering::Relaxed) {
                 // If the shard has ended, the long job's report finds that out.
                 match overtaking.take(PAUSED_WAIT) {
-                    Some(ToThread::Job(job)) => self.report(Stored::Jobs(self.run(job).into_iter().collect(), 1)),
+                    Some(ToThread::Job(job)) => {
+                        let (group, began) = (job.group(), Instant::now());
+                        let done = self.run(job);
+                        overtaking.note_job(group, began.elapsed());
+                        self.report(Stored::Jobs(done.into_iter().collect(), 1))
+                    }
                     // The lock lasts until the report, so that no later batch is reported before the view.
                     Some(_) => self.report(self.publish(&self.worker())),
                     None => continue,
                 };
             }
         };
-        thread::scope(|scope| {
+        let is_heard = thread::scope(|scope| {
             // If no thread can be started, the others wait.
             let second = thread::Builder::new().name("drey-overtake".to_owned()).spawn_scoped(scope, overtake);
             let mut pause = |why| thread::sleep(if why == Pause::Wait { PAUSED_WAIT } else { Duration::ZERO });
@@ -175,7 +186,9 @@ impl<S: Store<View: Sync>> Storage<S> {
             is_running.store(false, Ordering::Relaxed);
             second.iter().for_each(|second| second.thread().unpark());
             self.report(Stored::Jobs(vec![self.finish(done, began)], 1))
-        })
+        });
+        requests.note_job(group, began.elapsed());
+        is_heard
     }
 
     fn publish(&self, worker: &StorageWorker<S>) -> Stored {
