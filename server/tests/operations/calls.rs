@@ -111,6 +111,16 @@ fn the_calls_and_clients_of_all_nodes_are_seen_by_their_tenant_alone() {
 }
 
 #[test]
+fn a_name_that_no_bucket_can_have_is_refused() {
+    let cluster = Cluster::start_single();
+    for name in ["shop/cart", "sh*p", "shop**"] {
+        let (code, error) = cluster.refused(0, &["calls", "--bucket", name]);
+        assert!(code == Some(2) && error.contains("invalid bucket name"), "{code:?} {error}");
+    }
+    assert!(cluster.command(0, &["calls", "--bucket", "sh*"])["slowest"].is_array());
+}
+
+#[test]
 fn the_largest_keys_have_their_types_and_sizes() {
     let (home, cluster) = (Home::new(), Cluster::start_single());
     let drey = |line: &str| home.drey(&format!("--server {} --timeout 20s {line}", cluster.address(0)));

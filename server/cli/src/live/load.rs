@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand, value_parser};
 use drey_client::proto::{CallsRequest, CallsResponse, KeySize, LargestKeysRequest};
 use drey_client::{Client, Error};
+use drey_core::name::BucketName;
 use drey_service::json::calls::{CallsView, KeySizeView};
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 
@@ -32,7 +33,7 @@ pub(crate) enum LoadCommand {
 #[derive(Debug, Args)]
 pub(crate) struct CallsArgs {
     /// Only this bucket; it can end with *
-    #[arg(long, value_name = "BUCKET")]
+    #[arg(long, value_name = "BUCKET", value_parser = bucket_or_prefix)]
     bucket: Option<String>,
     /// Only this node
     #[arg(long, value_name = "NAME")]
@@ -50,6 +51,13 @@ pub(crate) struct LargestArgs {
     /// Keys to show, up to 128
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(1..=128))]
     limit: u32,
+}
+
+/// Refuses what can match no bucket, because empty tables would suggest that there are no calls.
+fn bucket_or_prefix(text: &str) -> Result<String, drey_core::Error> {
+    let prefix = text.strip_suffix('*');
+    let name = BucketName::new(prefix.unwrap_or(text).to_owned())?;
+    Ok(if prefix.is_some() { text } else { name.as_str() }.to_owned())
 }
 
 impl LoadCommand {
