@@ -336,6 +336,21 @@ fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
 }
 
 #[test]
+#[ignore = "it waits for 15 seconds"]
+fn an_anonymous_client_is_served_in_the_last_places_and_gets_one_later() {
+    drey_io::open_files::raise_limit();
+    let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
+    let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
+    let mut anonymous = Redis(BufReader::new(node.connect()));
+    assert_eq!(anonymous.request("SET k v"), "+OK");
+    node.wait_for_use("connections_unidentified", |used| used == 1);
+    node.wait_for_use("connections_unidentified", |used| used == 0);
+    // The other one is that of the metrics.
+    node.wait_for_use("connections_clients", |used| used == 112 + 2);
+    assert_eq!(anonymous.request("GET k"), "v");
+}
+
+#[test]
 fn a_small_write_beside_large_elements_stays_within_a_small_budget() {
     let node = Node::start(&[]);
     let (mut redis, value) = (node.redis(&node.greedy), "x".repeat(1 << 20));

@@ -122,15 +122,21 @@ fn write_until(is_over: &AtomicBool, target: &Target) -> Vec<String> {
     }));
     assert_eq!(client.request("SELECT quiet"), "+OK");
     let (mut errors, mut waits, key) = (Vec::new(), Vec::new(), target.address.replace(':', "-"));
-    for count in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+    let mut counters = [format!("INCR count-{key}"), format!("HINCRBY counts {key} 1")].map(|line| (line, Some(0)));
+    while !is_over.load(Ordering::Relaxed) {
         let mut check = |write: &mut dyn FnMut() -> Option<String>| {
             let began = Instant::now();
             errors.extend(write());
             waits.push(began.elapsed());
         };
-        for line in [format!("INCR count-{key}"), format!("HINCRBY counts {key} 1")] {
-            let is_wrong = |reply: &String| *reply != format!(":{count}");
-            check(&mut || Some(client.request(&line)).filter(is_wrong).map(|reply| format!("{line}: {reply}")));
+        for (line, count) in &mut counters {
+            check(&mut || {
+                let reply = client.request(line);
+                // After an error the count is unknown, until the next reply shows it.
+                let last = std::mem::replace(count, reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()));
+                let is_right = count.is_some_and(|count| last.is_none_or(|last| count == last + 1));
+                (!is_right).then(|| format!("{line}: {reply}"))
+            });
         }
         let put = format!("PUT /v1/buckets/quiet/keys/{key}");
         check(&mut || {
