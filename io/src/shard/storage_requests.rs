@@ -4,8 +4,9 @@
 //! groups that have lately taken the least time go first. The jobs of one group always keep their order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_core::GroupId;
 
@@ -13,16 +14,15 @@ use super::storage_jobs::ToThread;
 
 /// A job that takes so long counts against its group. Sorting after each job would cost more than it saves.
 const SLOW_JOB_MIN: Duration = Duration::from_millis(10);
-/// After further slow jobs of this length, earlier ones count half. No job counts as longer, so its group
-/// soon has a turn again.
-const HALF_LIFE: Duration = Duration::from_secs(1);
+/// A group's slow jobs are forgotten when it has had none for so long. So others go first for no longer.
+const REMEMBERED_FOR: Duration = Duration::from_secs(1);
 
 pub(super) struct Requests {
     channel: Receiver<ToThread>,
     /// Those that came during a long or slow job.
     postponed: VecDeque<ToThread>,
-    /// The time that the slow jobs of each group have taken lately.
-    taken: BTreeMap<GroupId, Duration>,
+    /// The time that the slow jobs of each group have taken lately, and the end of the last one.
+    taken: BTreeMap<GroupId, (Duration, Instant)>,
 }
 
 /// The requests during a long job.
@@ -50,15 +50,16 @@ impl Requests {
         Overtaking { requests: self, group, examined: 0, waiting: group.into_iter().collect() }
     }
 
-    /// Notes how long a job of a group took. If it was slow, sorts the requests, and returns true.
-    pub(super) fn note_job(&mut self, group: Option<GroupId>, took: Duration) -> bool {
+    /// Notes when a job of a group ran. If it was slow, sorts the requests, and returns true.
+    pub(super) fn note_job(&mut self, group: Option<GroupId>, ran: Range<Instant>) -> bool {
+        let took = ran.end - ran.start;
         if took < SLOW_JOB_MIN {
             return false;
         }
-        let kept = 0.5_f64.powf(took.div_duration_f64(HALF_LIFE));
-        self.taken.values_mut().for_each(|taken| *taken = taken.mul_f64(kept));
+        self.taken.retain(|_, (_, ended)| ran.end - *ended < REMEMBERED_FOR);
         if let Some(group) = group {
-            *self.taken.entry(group).or_default() += took.min(HALF_LIFE);
+            let earlier = self.taken.get(&group).map_or(Duration::ZERO, |(earlier, _)| *earlier);
+            self.taken.insert(group, (earlier + took, ran.end));
         }
         self.postponed.extend(self.channel.try_iter());
         for movable in self.postponed.make_contiguous().split_mut(keeps_its_place) {
@@ -92,8 +93,8 @@ impl Iterator for Requests {
 
 impl Overtaking<'_> {
     /// See [`Requests::note_job`].
-    pub(super) fn note_job(&mut self, group: Option<GroupId>, took: Duration) {
-        if self.requests.note_job(group, took) {
+    pub(super) fn note_job(&mut self, group: Option<GroupId>, ran: Range<Instant>) {
+        if self.requests.note_job(group, ran) {
             (self.examined, self.waiting) = (0, self.group.into_iter().collect());
         }
     }
@@ -151,26 +152,46 @@ mod tests {
         Requests::new(channel)
     }
 
+    /// Returns a function that gives the times of jobs, of which each begins at the end of the last.
+    fn clock() -> impl FnMut(Duration) -> Range<Instant> {
+        let mut now = Instant::now();
+        move |took| {
+            now += took;
+            now - took..now
+        }
+    }
+
     #[test]
     fn after_a_slow_job_the_groups_that_have_taken_least_go_first() {
         let mut requests = waiting([apply(2), apply(1), forget(), apply(3), ToThread::Publish, apply(2), apply(4)]);
-        assert!(!requests.note_job(Some(GroupId(4)), SLOW_JOB_MIN / 2));
-        assert!(requests.note_job(Some(GroupId(2)), SECOND));
-        assert!(requests.note_job(Some(GroupId(1)), SLOW_JOB_MIN));
+        let mut run = clock();
+        assert!(!requests.note_job(Some(GroupId(4)), run(SLOW_JOB_MIN / 2)));
+        assert!(requests.note_job(Some(GroupId(2)), run(SECOND)));
+        assert!(requests.note_job(Some(GroupId(1)), run(SLOW_JOB_MIN)));
         let sorted = [apply(3), ToThread::Publish, apply(4), apply(1), apply(2), forget(), apply(2)];
         assert_eq!(requests.collect::<Vec<_>>(), sorted);
     }
 
     #[test]
-    fn a_group_waits_only_briefly_after_its_slow_job() {
-        let mut requests = waiting(std::iter::once(apply(1)).chain((0..100).map(|_| apply(2))));
-        requests.note_job(Some(GroupId(1)), 60 * SECOND);
-        let mut waited = Duration::ZERO;
-        while requests.next() == Some(apply(2)) {
-            requests.note_job(Some(GroupId(2)), SECOND / 10);
-            waited += SECOND / 10;
+    fn others_go_first_for_only_a_second_however_many_they_are() {
+        let mut requests = waiting(std::iter::once(apply(1)).chain((0..1_000).map(|job| apply(2 + job % 40))));
+        let (mut run, mut waited) = (clock(), Duration::ZERO);
+        requests.note_job(Some(GroupId(1)), run(60 * SECOND));
+        while let Some(other) = requests.next().filter(|next| *next != apply(1)) {
+            requests.note_job(group_of(&other), run(SLOW_JOB_MIN));
+            waited += SLOW_JOB_MIN;
         }
-        assert_eq!(waited, Duration::from_millis(800));
+        assert_eq!(waited, REMEMBERED_FOR);
+    }
+
+    #[test]
+    fn a_slow_job_before_a_pause_costs_no_place() {
+        let (mut requests, mut run) = (waiting([]), clock());
+        requests.note_job(Some(GroupId(1)), run(60 * SECOND));
+        run(REMEMBERED_FOR);
+        requests.postponed.extend([apply(2), apply(1), apply(3)]);
+        requests.note_job(Some(GroupId(2)), run(SLOW_JOB_MIN));
+        assert_eq!(requests.collect::<Vec<_>>(), [apply(1), apply(3), apply(2)]);
     }
 
     #[test]
@@ -178,17 +199,16 @@ mod tests {
         let open = || ToThread::Job(StorageJob::SnapshotOpen { group: GroupId(1), ticket: Ticket(7) });
         let close = || ToThread::Job(StorageJob::SnapshotClose { ticket: Ticket(7) });
         let mut requests = waiting([open(), apply(2), close(), apply(1), apply(2)]);
-        requests.note_job(Some(GroupId(1)), SECOND);
+        requests.note_job(Some(GroupId(1)), clock()(SECOND));
         assert_eq!(requests.collect::<Vec<_>>(), [apply(2), open(), close(), apply(2), apply(1)]);
     }
 
     #[test]
     fn groups_also_take_turns_during_a_long_job() {
         let mut requests = waiting([apply(1), apply(2), apply(2), apply(3), apply(1)]);
-        requests.note_job(Some(GroupId(4)), SECOND);
         let mut overtaking = requests.overtaking(Some(GroupId(1)));
         assert_eq!(overtaking.take(Duration::ZERO), Some(apply(2)));
-        overtaking.note_job(Some(GroupId(2)), SECOND);
+        overtaking.note_job(Some(GroupId(2)), clock()(SECOND));
         let overtaken: Vec<_> = (0..4).filter_map(|_| overtaking.take(Duration::ZERO)).collect();
         assert_eq!(overtaken, [apply(3), apply(2)]);
         assert_eq!(requests.collect::<Vec<_>>(), [apply(1), apply(1)]);

@@ -132,7 +132,7 @@ impl<S: Store<View: Sync>> Storage<S> {
                     finished.extend(self.run(job));
                     count += 1;
                     // After a slow job, the next one may be slow, too. So no result waits for it.
-                    if !requests.note_job(group, began.elapsed()) && count < DONE_PER_MESSAGE_MAX {
+                    if !requests.note_job(group, began..Instant::now()) && count < DONE_PER_MESSAGE_MAX {
                         next = requests.next();
                     }
                 }
@@ -166,7 +166,7 @@ impl<S: Store<View: Sync>> Storage<S> {
                     Some(ToThread::Job(job)) => {
                         let (group, began) = (job.group(), Instant::now());
                         let done = self.run(job);
-                        overtaking.note_job(group, began.elapsed());
+                        overtaking.note_job(group, began..Instant::now());
                         self.report(Stored::Jobs(done.into_iter().collect(), 1))
                     }
                     // The lock lasts until the report, so that no later batch is reported before the view.
@@ -187,7 +187,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             second.iter().for_each(|second| second.thread().unpark());
             self.report(Stored::Jobs(vec![self.finish(done, began)], 1))
         });
-        requests.note_job(group, began.elapsed());
+        requests.note_job(group, began..Instant::now());
         is_heard
     }
 
