@@ -207,7 +207,7 @@ mod tests {
     fn groups_also_take_turns_during_a_long_job() {
         let mut requests = waiting([apply(1), apply(2), apply(2), apply(3), apply(1)]);
         let mut overtaking = requests.overtaking(Some(GroupId(1)));
-        assert_eq!(overtaking.take(Duration::ZERO), Some(apply(2)));
+        assert_eq!([(); 2].map(|()| overtaking.take(Duration::ZERO)), [None, Some(apply(2))]);
         overtaking.note_job(Some(GroupId(2)), clock()(SECOND));
         let overtaken: Vec<_> = (0..4).filter_map(|_| overtaking.take(Duration::ZERO)).collect();
         assert_eq!(overtaken, [apply(3), apply(2)]);
