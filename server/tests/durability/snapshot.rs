@@ -71,10 +71,10 @@ fn a_node_that_was_down_for_long_gets_a_snapshot() {
 
         assert!(cluster.metric(away, "drey_snapshot_installed_total") >= 1.0);
         let sent = |metric| [leader, other].map(|node| cluster.metric(node, metric)).iter().sum::<f64>();
-        assert!(sent("drey_snapshot_started_total") >= sent("drey_snapshot_sent_total"));
-        assert!(
-            sent("drey_snapshot_sent_total") >= 1.0 && sent("drey_snapshot_sent_bytes_total") >= VALUE_BYTES as f64
-        );
+        // In this order, because a further snapshot may begin and end between the two.
+        let (ended, started) = (sent("drey_snapshot_sent_total"), sent("drey_snapshot_started_total"));
+        assert!(1.0 <= ended && ended <= started, "{started} started, {ended} sent\n{}", cluster.logs());
+        assert!(sent("drey_snapshot_sent_bytes_total") >= VALUE_BYTES as f64);
 
         // With another node down, the quorum needs this node.
         cluster.kill(other);
