@@ -336,15 +336,13 @@ fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
 }
 
 #[test]
-#[ignore = "it waits for 15 seconds"]
-fn an_anonymous_client_is_served_in_the_last_places_and_gets_one_later() {
+fn an_anonymous_client_that_is_allowed_gets_one_of_the_last_places() {
     drey_io::open_files::raise_limit();
     let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
     let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
     let mut anonymous = Redis(BufReader::new(node.connect()));
     assert_eq!(anonymous.request("SET k v"), "+OK");
-    node.wait_for_use("connections_unidentified", |used| used == 1);
-    node.wait_for_use("connections_unidentified", |used| used == 0);
+    assert_eq!(node.limit("connections_unidentified", "used"), 0);
     // The other one is that of the metrics.
     node.wait_for_use("connections_clients", |used| used == 112 + 2);
     assert_eq!(anonymous.request("GET k"), "v");
