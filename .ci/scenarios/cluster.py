@@ -1,6 +1,7 @@
 """Clusters of nodes, each a process with default settings."""
 
 import os
+import pathlib
 import socket
 import subprocess
 
@@ -73,6 +74,11 @@ class Cluster:
             node.kill()
         for node in self.nodes:
             node.wait()
+
+    def cpu_s(self) -> float:
+        """Returns the total CPU time of all nodes."""
+        stats = [pathlib.Path(f"/proc/{node.process.pid}/stat").read_text() for node in self.nodes]
+        return sum(int(ticks) for stat in stats for ticks in stat.rsplit(")", 1)[1].split()[11:13]) / 100
 
     def must_run(self):
         """Fails if a node has ended by itself."""

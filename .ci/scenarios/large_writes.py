@@ -29,6 +29,7 @@ VALUE_BYTES = 16 << 20
 WRITE_BYTES = 64 << 20
 KEYS = 250_000
 SMALL_CLIENTS = 20
+IDLE_CORES = 0.5
 OK = ("+", b"OK")
 OPTIONS = ["--max-txn-ops", str(KEYS), "--max-request-bytes", str(WRITE_BYTES)]
 WITHIN = ["prlimit", f"--data={MEMORY_BYTES}", "--core=0"]
@@ -104,6 +105,16 @@ def elections(cluster: Cluster) -> int:
     return sum(node.log.read_text().count("became leader") for node in cluster.nodes)
 
 
+def wait_until_idle(cluster: Cluster) -> None:
+    """Waits until the nodes have applied, flushed and compacted the earlier writes."""
+    for _ in range(120):
+        before = cluster.cpu_s()
+        time.sleep(1)
+        if cluster.cpu_s() - before < IDLE_CORES:
+            return
+    raise Failed("the nodes are still busy two minutes after a write")
+
+
 @contextlib.contextmanager
 def measured(cluster: Cluster, what: str) -> Iterator[None]:
     for node in cluster.nodes:
@@ -148,6 +159,9 @@ def redis_writes(cluster: Cluster, connection: Connection, count: int) -> None:
         ("HSET", [("HSET", "hash", *words)], number(count)),
     ]
     for name, commands, expected in steps:
+        if commands[0][0] == "EVAL":
+            # The script needs half of its time limit. It has a low priority, and three nodes share the cores.
+            wait_until_idle(cluster)
         with measured(cluster, f"{name}, {count} keys"):
             reply = connection.pipeline(commands)[-1]
         check(reply == expected, f"{name} of {count} keys" + ("" if reply == expected else f": {str(reply)[:300]}"))

@@ -313,25 +313,17 @@ def test_latency(cluster, cleanup):
               f"drey latency updates its table in place, in {columns} columns")
 
 
-def cpu_s(cluster):
-    """Returns the total CPU time of all nodes."""
-    def of(node):
-        fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / 100
-    return sum(of(node) for node in cluster.nodes)
-
-
 def measure_cost(cluster, cleanup):
     """Measures the CPU time that drey top costs idle nodes."""
     time.sleep(1)
-    begun = cpu_s(cluster)
+    begun = cluster.cpu_s()
     time.sleep(COST_S)
-    idle = cpu_s(cluster) - begun
+    idle = cluster.cpu_s() - begun
     top = Top(cluster, SIZES[0], cleanup, None)
     top.until_text("all is well")
-    begun, drawn = cpu_s(cluster), top.terminal.bytes
+    begun, drawn = cluster.cpu_s(), top.terminal.bytes
     top.terminal.read(COST_S)
-    watched, drawn = cpu_s(cluster) - begun, top.terminal.bytes - drawn
+    watched, drawn = cluster.cpu_s() - begun, top.terminal.bytes - drawn
     percent = (watched - idle) / COST_S / len(cluster.nodes) * 100
     check(percent < CPU_PERCENT_MAX, f"a node spends {max(percent, 0):.2f} % of a processor on drey top, less than 1 %")
     note(f"a quiet screen takes {drawn / COST_S:.0f} bytes per second")
