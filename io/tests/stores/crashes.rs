@@ -33,22 +33,35 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Returns all files below a directory, with their relative paths.
+/// Returns all files below a directory, with their relative paths, as they were at one moment. An
+/// open store replaces files in the background, so they are read until two passes agree.
 fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut earlier = None;
+    for _ in 0..1_000 {
+        match read_files(directory) {
+            Ok(files) if earlier.as_ref() == Some(&files) => return files,
+            Ok(files) => earlier = Some(files),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}"),
+        }
+    }
+    panic!("{} is missing, or keeps changing", directory.display());
+}
+
+fn read_files(directory: &Path) -> std::io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut files = BTreeMap::new();
     let mut open = vec![directory.to_owned()];
     while let Some(next) = open.pop() {
-        for entry in fs::read_dir(next).unwrap() {
-            let entry = entry.unwrap();
-            if entry.file_type().unwrap().is_dir() {
+        for entry in fs::read_dir(next)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
                 open.push(entry.path());
             } else {
                 let name = entry.path().strip_prefix(directory).unwrap().to_owned();
-                files.insert(name, fs::read(entry.path()).unwrap());
+                files.insert(name, fs::read(entry.path())?);
             }
         }
     }
-    files
+    Ok(files)
 }
 
 /// Returns two copies of a store's directory: one after `persisted` synced batches, and one after
