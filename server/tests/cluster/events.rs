@@ -17,24 +17,11 @@ fn client(cluster: &Cluster, node: usize) -> Client {
     Client::builder([cluster.address(node)]).discover(false).connect().unwrap()
 }
 
-/// A node forwards only to members that show its cluster's id, which the founders learn one after the other.
-async fn wait_until_founded(cluster: &Cluster) {
-    cluster.wait_until_settled(0, 3, TIMEOUT).await;
-    let learn = async {
-        for client in (0..3).map(|node| client(cluster, node)) {
-            while client.status().await.unwrap().unique_id.unwrap().is_empty() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        }
-    };
-    tokio::time::timeout(TIMEOUT, learn).await.expect("each founder learns the id");
-}
-
 #[test]
 fn a_node_forwards_the_events_of_other_members() {
     let mut cluster = Cluster::start();
     run(async {
-        wait_until_founded(&cluster).await;
+        cluster.wait_until_founded(TIMEOUT).await;
         let first = client(&cluster, 0);
         for (name, id) in [("n1", 1), ("n2", 2), ("n3", 3), ("", 1)] {
             assert_eq!(first.status_of(name).await.unwrap().node, id);
@@ -70,7 +57,7 @@ fn a_node_forwards_the_events_of_other_members() {
 fn only_current_administrators_may_watch() {
     let cluster = Cluster::start();
     run(async {
-        wait_until_founded(&cluster).await;
+        cluster.wait_until_founded(TIMEOUT).await;
         let token = |arguments: &[&str]| {
             cluster.command(0, &[&["token", "create"], arguments].concat())["token"].as_str().unwrap().to_owned()
         };

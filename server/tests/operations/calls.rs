@@ -21,7 +21,7 @@ impl Tenants {
     fn start() -> Tenants {
         let tenants = Tenants { home: Home::new(), cluster: Cluster::start_with(&["--max-script-time", "1m"]) };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        (0..3).for_each(|node| runtime.block_on(tenants.cluster.wait_until_settled(node, 3, TIMEOUT)));
+        runtime.block_on(tenants.cluster.wait_until_founded(TIMEOUT));
         let server = tenants.cluster.address(0);
         let created = tenants.home.drey(&format!("--server {server} token create root --admin --output text"));
         tenants.home.write("root", created.out);

@@ -28,7 +28,9 @@ fn a_bucket_near_its_maximum_is_named_to_those_who_may_see_it_until_it_shrinks()
             std::thread::sleep(Duration::from_millis(100));
         }
     };
-    cluster.wait_until_listening(0);
+    // `--strict` exits with 4 while any group has no leader.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(cluster.wait_until_founded(TIMEOUT));
     drey("create shop --max-bytes 1000").done();
     drey(&format!("set shop k {}", "v".repeat(950))).done();
     home.write("root", drey("token create root --admin --output text").out);

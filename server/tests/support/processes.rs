@@ -342,6 +342,20 @@ impl Cluster {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+
+    /// Waits until each of three founders is settled and knows the cluster's id. They learn it one
+    /// after the other, and a node forwards only to members that show it.
+    pub(crate) async fn wait_until_founded(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
+        for node in 0..3 {
+            self.wait_until_settled(node, 3, timeout).await;
+            let client = Client::builder([self.address(node)]).discover(false).connect().unwrap();
+            while client.status().await.unwrap().unique_id.unwrap().is_empty() {
+                assert!(Instant::now() < deadline, "node {node} does not learn the id\n{}", self.logs());
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
 }
 
 impl Drop for Cluster {
