@@ -11,6 +11,7 @@ use drey_client::Client;
 use drey_client::proto::CreateTokenRequest;
 use serde_json::Value;
 
+use crate::support::http::HTTP2_HELLO;
 use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
 
@@ -346,6 +347,22 @@ fn an_anonymous_client_that_is_allowed_gets_one_of_the_last_places() {
     // The other one is that of the metrics.
     node.wait_for_use("connections_clients", |used| used == 112 + 2);
     assert_eq!(anonymous.request("GET k"), "v");
+}
+
+#[test]
+fn a_grpc_channel_without_calls_gets_one_of_the_last_places_later() {
+    drey_io::open_files::raise_limit();
+    let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
+    let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
+    // The preface of HTTP/2 shows no identity, not even the anonymous one.
+    let mut channel = node.connect();
+    channel.write_all(HTTP2_HELLO).and_then(|()| channel.read_exact(&mut [0])).unwrap();
+    assert_eq!(node.limit("connections_unidentified", "used"), 1);
+    node.wait_for_use("connections_unidentified", |used| used == 0);
+    // The other one is that of the metrics.
+    node.wait_for_use("connections_clients", |used| used == 112 + 2);
+    drop(channel);
+    node.wait_for_use("connections_clients", |used| used == 112 + 1);
 }
 
 #[test]

@@ -8,10 +8,8 @@ use std::process::Stdio;
 use drey_client::Client;
 
 use super::node::{Node, TIMEOUT, command, wait};
+use crate::support::http::HTTP2_HELLO;
 use crate::support::processes::Cluster;
-
-/// The first bytes of a gRPC client: the preface of HTTP/2 and empty settings.
-const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Opens connections that send these bytes and nothing more.
 fn idle(address: &str, count: usize, first: &[u8]) -> Vec<TcpStream> {
@@ -41,7 +39,7 @@ fn idle_connections_do_not_use_up_the_store_s_descriptors() {
             }
         };
         runtime.block_on(write(0..1));
-        let _idle = idle(&node.address, 1_050, HELLO);
+        let _idle = idle(&node.address, 1_050, HTTP2_HELLO);
         runtime.block_on(write(1..80));
         assert!(node.stop().success());
     }
@@ -65,10 +63,10 @@ fn clients_cannot_block_peers_and_excess_connections_get_a_reason() {
     let mut cluster = Cluster::start_with(&["--max-connections", "20"]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(cluster.wait_until_reachable(0, TIMEOUT));
-    let clients = idle(cluster.address(0), 50, HELLO);
+    let clients = idle(cluster.address(0), 50, HTTP2_HELLO);
     let _silent = idle(cluster.address(0), 1_600, b"");
     // The command's time limit must not begin before the node has accepted all these.
-    let mut last = idle(cluster.address(0), 1, HELLO).remove(0);
+    let mut last = idle(cluster.address(0), 1, HTTP2_HELLO).remove(0);
     last.set_read_timeout(Some(TIMEOUT)).and_then(|()| last.read_exact(&mut [0])).unwrap();
     let (code, why) = cluster.refused(0, &["get", "k"]);
     assert!(code == Some(4) && why.contains("20 client connections") && why.contains("--max-connections"), "{why}");

@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use crate::support::server::{Server, TIMEOUT};
 
+/// The first bytes of a gRPC client: the preface of HTTP/2 and empty settings.
+pub(crate) const HTTP2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
 }
