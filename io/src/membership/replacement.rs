@@ -20,7 +20,7 @@ use crate::files::identity::Identity;
 use crate::node::{self, Node};
 use crate::peers::founders::FoundingQuorum;
 
-/// How long to look for a running cluster. All members may be starting.
+/// How long to look for a cluster with a leader. All members may be starting, or electing another one.
 const ASK_FOR: Duration = Duration::from_secs(5);
 /// How long the old member may seem to run. The other members notice only late that a machine
 /// failed.
@@ -74,6 +74,7 @@ async fn find(
     auth: &ClientAuth,
 ) -> Result<Option<(StatusResponse, Member)>, JoinError> {
     let begun = Instant::now();
+    let mut leaderless_since = begun;
     let mut learned: Vec<String> = Vec::new();
     loop {
         let mut answers = ask_each(&seeds, auth).await?;
@@ -93,11 +94,14 @@ async fn find(
         // Without a leader, there is no cluster yet, or it could not remove the member.
         let has_leader = |status: &&StatusResponse| status.groups.iter().any(|group| group.id == 0 && group.leader > 0);
         let former = answers.iter().find(has_leader).map(|status| (status, member(status, name)));
+        if former.is_some() {
+            leaderless_since = Instant::now();
+        }
         let running = answers.iter().filter_map(|status| member(status, name)).find(|former| former.reachable);
         match (former, running) {
             (Some((_, None)), _) => return Ok(None),
             (Some((status, Some(former))), None) => return Ok(Some((status.clone(), former.clone()))),
-            (None, _) if begun.elapsed() >= ASK_FOR => return Ok(None),
+            (None, _) if leaderless_since.elapsed() >= ASK_FOR => return Ok(None),
             (_, Some(running)) if begun.elapsed() >= STOPS_WITHIN => {
                 let address = &running.address;
                 return Err(JoinError::Refused {

@@ -5,6 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::command_line::Home;
+use crate::support::fake;
+use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,4 +63,20 @@ fn a_running_member_cannot_be_replaced() {
         assert!(printed.contains(&format!("n2 runs at {}", cluster.address(1))), "{printed}");
         cluster.wait_until_settled(0, 3, TIMEOUT).await;
     });
+}
+
+#[test]
+fn an_election_does_not_hide_the_cluster_from_a_replacement() {
+    let (home, cluster) = (Home::new(), fake::Cluster::of(3));
+    let (listen, seeds) = (reserve_address(), cluster.servers());
+    let line = format!("start --name n2 --listen {listen} --data-dir data --join {seeds} --replace-lost");
+    let refused = std::thread::scope(|scope| {
+        let node = scope.spawn(|| home.drey(&line));
+        for leader in [1, 0].into_iter().cycle().take_while(|_| !node.is_finished()) {
+            cluster.cluster_state(|state| state.leader = leader);
+            std::thread::sleep(Duration::from_millis(800));
+        }
+        node.join().unwrap()
+    });
+    refused.failed(5, &[&format!("n2 runs at {}", cluster.nodes[1].address)]);
 }
