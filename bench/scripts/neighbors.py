@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what the large writes and scans of one bucket cost another group of the same shard.
+"""Measures what the large writes and scans of one bucket cost other buckets of the same shard.
 
 usage: bench/scripts/neighbors.py --before DREY [--directory DIR] [--rounds 5] [--seconds 2]
 (after cargo build --release --workspace)
@@ -20,7 +20,7 @@ import speed
 from processes import Node
 from speed import System
 
-# The bucket `quiet` is in another group than the others.
+# The bucket `quiet` shares its group only with `default`.
 BUCKETS = ("quiet", "busy", "scanned")
 LARGE_VALUE = "x" * 1_000_000
 BATCH = json.dumps({"ops": [{"put": {"key": f"small/{number}", "value": "x"}} for number in range(17_000)]})
@@ -32,6 +32,8 @@ PUT: Request = ("PUT", "quiet/keys/k", "x")
 RANGE_DELETE: Request = ("DELETE", "quiet/keys?prefix=k", None)
 LARGE_PUT: Request = ("PUT", "busy/keys/{}", LARGE_VALUE)
 LARGE_BATCH: Request = ("POST", "busy/batch", BATCH)
+LARGE_BATCH_IN_GROUP: Request = ("POST", "default/batch", BATCH)
+RANGE_DELETE_IN_GROUP: Request = ("DELETE", "default/keys?prefix={}", None)
 SCAN: Request = ("GET", "scanned/keys?keys_only=true", None)
 
 
@@ -79,6 +81,8 @@ class Benchmark(speed.Benchmark):
                 ("puts, beside 8 writers of 1 MB", PUT, [LARGE_PUT] * 8),
                 ("range deletes, beside 4 writers of 17,000 keys", RANGE_DELETE, [LARGE_BATCH] * 4),
                 ("range deletes, beside these and 4 scans of 100 MB", RANGE_DELETE, [LARGE_BATCH, SCAN] * 4),
+                ("puts, beside 12 writers of 17,000 keys in their group", PUT, [LARGE_BATCH_IN_GROUP] * 12),
+                ("puts, beside 16 deleters of empty ranges in their group", PUT, [RANGE_DELETE_IN_GROUP] * 16),
             ):
                 rates: dict[str, list[float]] = {before.name: [], drey.name: []}
                 measure: Callable[[System], float] = partial(self.mean_us, request, neighbors, rates)

@@ -11,11 +11,11 @@ use crate::limits::{
     KEPT_REPLY_BYTES_MAX,
 };
 use crate::machine::applier::{Applier, Failure};
-use crate::machine::entry::{EntryCommands, format_of};
+use crate::machine::entry::{EntryCommands, format_of, is_long};
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::Recorder;
 use crate::machine::keys;
-use crate::machine::pending::{Access, MemoryBounds, UndoLog, Writable};
+use crate::machine::pending::{Access, MemoryBounds, UndoLog, WORK_PER_KEY, Writable};
 use crate::machine::record::damaged;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
@@ -218,6 +218,8 @@ impl Applier<'_> {
                 && command.format() > format.max(FORMAT_OLDEST)
                 && !matches!(command.write, Write::CreateBucket { .. })
         };
+        // The leader wants the work of those writes that need room in its window.
+        let is_long = is_long(&entry.commands) && !is_last_piece;
         while !self.machine.has_halted()
             && let Some(command) = commands.next_command()
         {
@@ -230,10 +232,15 @@ impl Applier<'_> {
                     if is_last_piece && is_on(Mutation::LargeWriteHalved) {
                         halve(&mut command.write);
                     }
+                    let is_measured = is_long && commands.receipts.is_empty() && command.may_take_long();
+                    let work = is_measured.then(|| (command.items(), self.footprint.work()));
                     let answer = match commands.receipts.is_empty() {
                         true => self.apply_command(&command)?,
                         false => self.apply_round(&mut command, &commands.receipts)?,
                     };
+                    if let Some((items, before)) = work {
+                        self.machine.long_work += (self.footprint.work() - before).max(items * WORK_PER_KEY);
+                    }
                     self.replies.add(&command.bucket, &answer);
                     answer
                 }

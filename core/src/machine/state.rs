@@ -78,6 +78,8 @@ pub struct Machine {
     pub(super) pieces: StagedPieces,
     /// Whether the store has a record of [`links`](super::rounds::links).
     pub(super) has_rounds: bool,
+    /// The [work](super::pending::WORK_PER_KEY) of the long writes since the last report. It changes no result.
+    pub(crate) long_work: usize,
 }
 
 /// How far the purge has come.
@@ -129,6 +131,7 @@ impl Machine {
             heaps: BTreeMap::new(),
             prepared: Vec::new(),
             recent_changes: RecentChanges::default(),
+            long_work: 0,
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
         machine.buckets = Arc::new(machine.first_buckets());

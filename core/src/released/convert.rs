@@ -57,8 +57,8 @@ macro_rules! convertible {
 
 /// Implements `From` and [`Convert`] in both directions, between a released type and the one of the same
 /// name in `internal`. The list has the fields or variants that both have, and marks each field whose
-/// type differs with `.convert()`. The function after `adopt` returns what a released value carries, if
-/// anything. The arms after `release` take the variants that the list lacks.
+/// type differs with `.convert()`. A field after `;` is only internal. The function after `adopt` returns what a
+/// released value carries, if anything. The arms after `release` take the variants that the list lacks.
 macro_rules! mirror {
     (struct $name:ident { $($field:ident $(.$call:ident())?),* $(,)? }) => {
         $crate::released::convert::convertible!($name);
@@ -77,7 +77,7 @@ macro_rules! mirror {
     };
     (
         enum $name:ident {
-            $($variant:ident $({ $($field:ident $(.$call:ident())?),* })? $(($($part:ident $(.$part_call:ident())?),*))?),* $(,)?
+            $($variant:ident $({ $($field:ident $(.$call:ident())?),* $(; $own:ident)? })? $(($($part:ident $(.$part_call:ident())?),*))?),* $(,)?
         }
         $(adopt $adopt:expr;)?
         $(release { $($release:tt)* })?
@@ -91,7 +91,9 @@ macro_rules! mirror {
                 })?
                 match released {
                     $($name::$variant $({ $($field),* })? $(($($part),*))? => {
-                        Self::$variant $({ $($field: $field $(.$call())?),* })? $(($($part $(.$part_call())?),*))?
+                        Self::$variant
+                            $({ $($field: $field $(.$call())?),* $(, $own: Default::default())? })?
+                            $(($($part $(.$part_call())?),*))?
                     })*
                 }
             }
@@ -100,7 +102,7 @@ macro_rules! mirror {
         impl From<$crate::internal::$name> for $name {
             fn from(typed: $crate::internal::$name) -> Self {
                 match typed {
-                    $($crate::internal::$name::$variant $({ $($field),* })? $(($($part),*))? => {
+                    $($crate::internal::$name::$variant $({ $($field),* $(, $own: _)? })? $(($($part),*))? => {
                         Self::$variant $({ $($field: $field $(.$call())?),* })? $(($($part $(.$part_call())?),*))?
                     })*
                     $($($release)*)?

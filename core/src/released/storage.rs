@@ -130,7 +130,7 @@ mirror! {
 }
 mirror! {
     enum StorageDone {
-        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members },
+        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members; long_work },
         Read { results.convert(), views },
         Persisted { applied },
         Persisting,

@@ -31,9 +31,18 @@ pub(crate) struct RefusedCounts {
 }
 
 impl Replica {
+    /// Returns whether it leads, and neither transfers its leadership nor is cut off.
+    pub(crate) fn takes_writes(&self) -> bool {
+        self.raft.is_leader() && !self.raft.is_handing_over() && !self.reachability.leads_alone()
+    }
+
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
     pub(crate) fn write(&mut self, mut command: Command, waiter: Waiter, turn: &mut Turn) {
         match self.date_replay(&mut command.write, turn).and_then(|()| self.admit(&command, NO_RECEIPTS, turn)) {
+            Ok(()) if command.may_take_long() && !self.needs_pieces(&command, turn.cluster_format) => {
+                self.long_writes.accept(waiter, turn.now.mono_ms);
+                self.proposals.push((command, NO_RECEIPTS, waiter), None, turn.cluster_format);
+            }
             Ok(()) => self.write_admitted((command, NO_RECEIPTS, waiter), None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
@@ -50,6 +59,7 @@ impl Replica {
     /// Accepts a write that [`Replica::admit`] has just allowed. With `stamp_ms`, it takes effect at that time
     /// since the last turn.
     pub(crate) fn write_admitted(&mut self, write: Accepted, stamp_ms: Option<u64>, turn: &Turn) {
+        self.long_writes.note_other_write(turn.now.mono_ms);
         self.proposals.push(write, stamp_ms, turn.cluster_format);
     }
 

@@ -56,6 +56,11 @@ impl Backlog {
         self.count(self.is_exceeded_by(self.led, group_bytes) && !is_spared())
     }
 
+    /// Returns whether a leader must refuse to queue a write, beside those of all groups and of its own.
+    pub(crate) fn refuses_queueing(&mut self, bytes: usize, group_bytes: usize) -> bool {
+        self.count(self.is_exceeded_by(Sum { bytes, ..self.led }, group_bytes))
+    }
+
     /// Returns whether a follower must drop an append. Only its committed entries count: the others may need
     /// this append to be committed.
     pub(super) fn refuses_append(&mut self, unapplied_bytes: usize) -> bool {

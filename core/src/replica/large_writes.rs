@@ -64,6 +64,11 @@ impl LargeWrites {
         self.buckets.contains(bucket)
     }
 
+    /// Returns whether the write of this requester waits for the current one.
+    pub(super) fn holds(&self, waiter: Waiter) -> bool {
+        self.held.iter().any(|held| held.waiter == waiter)
+    }
+
     /// Returns whether even a small write must wait here.
     pub(super) fn holds_up(&self, command: &Command) -> bool {
         !self.is_idle() && buckets_of(command).any(|bucket| self.has(bucket))

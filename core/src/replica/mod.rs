@@ -7,6 +7,7 @@
 //!
 //! The way of a write:
 //! - [`admission`] accepts or refuses it, as leader. [`backlog`] has the limit for all groups of the shard.
+//! - [`long_writes`] keeps few slow writes in the log, so that others need not wait for many.
 //! - [`proposals`] gathers the writes of a turn into an entry, and answers them.
 //! - [`ready`] writes entries to the log, and sends and receives Raft's messages with [`messages`].
 //! - [`apply`] passes committed entries on to the store. [`purge`] cleans up after them.
@@ -34,6 +35,7 @@ mod group_clock;
 mod large_writes;
 mod leader_loss;
 mod leadership_transfer;
+mod long_writes;
 mod membership;
 mod messages;
 pub(crate) mod proposals;
@@ -57,6 +59,7 @@ use crate::replica::apply::StoreProgress;
 use crate::replica::clock_sync::ProposedStamps;
 use crate::replica::group_clock::GroupClock;
 use crate::replica::leader_loss::LeaderLoss;
+use crate::replica::long_writes::LongWrites;
 use crate::replica::membership::Membership;
 use crate::replica::proposals::Proposals;
 use crate::replica::purge::Purge;
@@ -90,6 +93,7 @@ pub(crate) struct Replica {
     membership: Membership,
     admission: Admission,
     proposals: Proposals,
+    long_writes: LongWrites,
     log: LogProgress,
     store: StoreProgress,
     pub purge: Purge,
@@ -130,6 +134,7 @@ impl Replica {
         self.continue_catching_up(turn);
         self.process_readies(turn);
         self.apply(turn);
+        self.follow_long_writes(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
         self.check_pace_of_copies(turn);
@@ -169,6 +174,7 @@ impl Replica {
         // The pattern names every field, so that a new table cannot escape this check.
         let Replica {
             proposals,
+            long_writes,
             reads,
             store,
             log,
@@ -191,7 +197,8 @@ impl Replica {
             is_fenced: _,
             health: _,
         } = self;
-        let parts = [("writes", proposals.is_idle()), ("reads", reads.is_idle())];
+        let parts =
+            [("writes", proposals.is_idle()), ("long writes", long_writes.is_idle()), ("reads", reads.is_idle())];
         let progress = [("unapplied entries", store.is_idle()), ("unsynced records", log.is_synced())];
         let parts = parts.into_iter().chain(snapshots.idle_parts()).chain(progress);
         parts.filter(|(_, is_idle)| !is_idle).map(|(what, _)| what).collect()

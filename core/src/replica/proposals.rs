@@ -8,7 +8,7 @@ use crate::knobs::Knob;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::pieces::PIECE_HEADER_BYTES;
-use crate::machine::rounds::receipts::Receipts;
+use crate::machine::rounds::receipts::{NO_RECEIPTS, Receipts};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply};
@@ -103,6 +103,11 @@ impl Proposals {
     /// Returns whether a write of this size is proposed in pieces.
     fn is_large(&self, command: &Command, bytes: usize, cluster_format: u16) -> bool {
         bytes > Knob::PieceBytes.or(self.entry_bytes_max - ENTRY_HEADER_BYTES) && can_be_split(command, cluster_format)
+    }
+
+    /// Returns whether the log may still lack the accepted write of this requester, if that needs no pieces.
+    pub(super) fn may_lack(&self, waiter: Waiter) -> bool {
+        !self.gathered.is_empty() || self.large.holds(waiter)
     }
 
     /// Returns whether a write would wait behind too many large ones.
@@ -221,6 +226,11 @@ impl Proposals {
 }
 
 impl Replica {
+    /// Returns whether a write that is no round would be proposed in pieces.
+    pub(crate) fn needs_pieces(&self, command: &Command, cluster_format: u16) -> bool {
+        self.proposals.is_large(command, bytes_in_entry(command, NO_RECEIPTS), cluster_format)
+    }
+
     /// Returns the index up to which the log has all accepted writes of a bucket, once they are proposed.
     pub(crate) fn index_of_accepted_writes(&self, bucket: &BucketName) -> Option<LogIndex> {
         (self.proposals.gathered.is_empty() && !self.proposals.large.has(bucket)).then(|| self.raft.last_index())

@@ -13,13 +13,14 @@ impl Shard {
     /// for.
     pub(super) fn storage_done(&mut self, now: Tick, done: StorageDone, out: &mut Vec<Output>) {
         match done {
-            StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members } => {
+            StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members, long_work } => {
                 self.members_applied(members);
                 let watched =
                     watched.into_iter().map(|(ticket, reply)| (Waiter::Local(RequestId(ticket.0)), Ok(reply)));
                 self.answers.extend(watched);
                 self.with_replica(now, group, out, |replica, turn| {
                     replica.applied(index, clock, replies, turn);
+                    replica.long_writes_applied(long_work, turn);
                     if purge {
                         replica.purge.request();
                     }

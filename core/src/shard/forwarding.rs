@@ -88,14 +88,15 @@ impl Shard {
         }
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
-        if leader.is_none_or(|leader| leader == forwarder.peer) && !self.is_fenced(group, &command) {
+        let waits = self.is_fenced(group, &command) || self.must_queue(now, group, &command);
+        if leader.is_none_or(|leader| leader == forwarder.peer) && !waits {
             return self.with_replica(now, group, out, |replica, turn| replica.write(command, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
             return self.answers.push((waiter, Err(error)));
         }
-        // The write waits for a fence, or is forwarded in this turn. If the leader refuses it, the
-        // peer gets the answer.
+        // The write waits for a fence or for long writes, or is forwarded in this turn. If the leader
+        // refuses it, the peer gets the answer.
         let until_ms = now.mono_ms + self.config.timing.tick_ms;
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
         self.requests.insert_of_peer(forwarder, deadline_ms, Stage::Leader { group, command, until_ms });
@@ -106,10 +107,11 @@ impl Shard {
         let mut waiting = self.requests.take_leaderless();
         waiting.retain(|&id| !self.send_to_leader(now, id, out));
         self.requests.keep_leaderless(waiting);
+        self.release_long_writes(now, out);
     }
 
     /// Returns whether the write no longer waits for a leader.
-    fn send_to_leader(&mut self, now: Tick, id: RequestId, out: &mut Vec<Output>) -> bool {
+    pub(super) fn send_to_leader(&mut self, now: Tick, id: RequestId, out: &mut Vec<Output>) -> bool {
         // A new cluster soon knows which format all its members can read.
         let is_too_early = |command| !self.is_readable_by_all(command) || self.must_wait(command);
         let stage = self.requests.get(id).map(|pending| &pending.stage);
@@ -127,7 +129,7 @@ impl Shard {
         let Stage::Leader { group, .. } = pending.stage else { return true };
         let Some(replica) = self.replicas.get(&group) else { return true };
         // A leader refuses writes while it transfers its leadership, so they wait for the next one.
-        let leads = replica.raft.is_leader() && !replica.raft.is_handing_over() && !replica.reachability.leads_alone();
+        let leads = replica.takes_writes();
         // They also wait if this node's disk space is low, and another member can lead.
         let needs_other_leader = |command| {
             self.disk_spaces.judge(command, self.config.node, || replica.raft.voters()) == Verdict::WaitForOtherLeader
@@ -148,6 +150,7 @@ impl Shard {
         if leads {
             match self.preflight(now, &command) {
                 Err(error) => self.answers.push((Waiter::Local(id), Err(error))),
+                Ok(()) if self.must_queue(now, group, &command) => self.queue_write(group, id, &command),
                 Ok(()) => {
                     self.with_replica(now, group, out, |replica, turn| replica.write(command, Waiter::Local(id), turn))
                 }
@@ -157,7 +160,7 @@ impl Shard {
             let body = Body::Forward { id: forward, deadline_in_ms, command: Arc::clone(&command) };
             out.push(Output::Send(peer, Envelope { group, body }));
             if let Some(pending) = self.requests.get_mut(id) {
-                pending.stage = Stage::Peer { group, command, peer, forward, until_ms };
+                pending.stage = Stage::Peer { group, command, peer, forward, sent_ms: now.mono_ms, until_ms };
             }
         }
         true
@@ -210,6 +213,7 @@ impl Shard {
     /// member may.
     pub(super) fn forward_reply(
         &mut self,
+        now: Tick,
         from: NodeId,
         group: GroupId,
         forward: u64,
@@ -221,7 +225,7 @@ impl Shard {
         };
         let Some(pending) = self.requests.get_mut(id) else { return };
         match mem::replace(&mut pending.stage, Stage::Here) {
-            Stage::Peer { group, command, until_ms, .. } if reply == Err(Error::NoLeader) => {
+            Stage::Peer { group, command, sent_ms, until_ms, .. } if reply == Err(Error::NoLeader) => {
                 let Some(replica) = self.replicas.get_mut(&group) else { return };
                 let is_from_leader = replica.raft.leader() == Some(from);
                 if is_from_leader {
@@ -229,6 +233,9 @@ impl Shard {
                 } else {
                     replica.reachability.relay_failed(from)
                 }
+                // The time for which a leader has kept the write waiting was no time without a leader.
+                let kept_ms = now.mono_ms.saturating_sub(sent_ms);
+                let until_ms = until_ms + if kept_ms >= self.config.timing.election_ms() { kept_ms } else { 0 };
                 let command = Arc::unwrap_or_clone(command);
                 self.requests.wait_for_leader(id, Stage::Leader { group, command, until_ms }, is_from_leader);
             }

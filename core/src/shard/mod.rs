@@ -10,7 +10,8 @@
 //!   does the same for reads, [`peers`] takes messages and changes of links, [`completions`] the
 //!   results of the log and the store, and [`ticks`] lets time pass.
 //! - [`replicas`] knows which of them a turn must visit.
-//! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change.
+//! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change, and
+//!   [`long_writes`] those that wait for other long writes.
 //! - [`execution`] runs tasks, and repeats them after the loss of a leader.
 //! - The cluster's members: [`members`] learns them, [`known_members`] decides which source is
 //!   right, [`system_leader`] has the tasks of the system group's leader.
@@ -31,6 +32,7 @@ mod known_members;
 mod leader_balance;
 mod leadership;
 mod log_retention;
+mod long_writes;
 mod members;
 mod peers;
 mod reads;
@@ -88,6 +90,7 @@ pub struct Shard {
 
     requests: Requests,
     requests_refused: u64,
+    long_writes: long_writes::Queues,
     execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
     writes_paused: bool,

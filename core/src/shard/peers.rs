@@ -47,7 +47,7 @@ impl Shard {
             Body::Read { id, deadline_in_ms, op } => {
                 self.read_for_peer(now, Forwarder { peer: from, group, forward: id }, deadline_in_ms, op);
             }
-            Body::ForwardReply { id, reply } => self.forward_reply(from, group, id, reply, out),
+            Body::ForwardReply { id, reply } => self.forward_reply(now, from, group, id, reply, out),
             Body::Members(members) => self.members_from_peer(members, now),
             Body::DiskSpace(level) => self.disk_spaces.reported(from, level, now.mono_ms),
         }

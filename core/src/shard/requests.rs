@@ -28,8 +28,8 @@ pub(super) enum Stage {
     Leader { group: GroupId, command: Command, until_ms: u64 },
     /// A write waits for a peer's answer. If the peer did not propose the command, it is sent to
     /// another member.
-    Peer { group: GroupId, command: Arc<Command>, peer: NodeId, forward: u64, until_ms: u64 },
-    /// A write waits for this node's log and store. It is proposed, or will be in this turn.
+    Peer { group: GroupId, command: Arc<Command>, peer: NodeId, forward: u64, sent_ms: u64, until_ms: u64 },
+    /// A write waits for this node's log and store. It is proposed, or waits for earlier ones.
     Here,
     /// A read waits for this node's replica.
     Reading,

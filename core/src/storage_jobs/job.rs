@@ -136,6 +136,8 @@ pub enum StorageDone {
         clock: AppliedClock,
         /// The members of the cluster, if these entries changed them.
         members: Option<Arc<Members>>,
+        /// The work of the long writes in these entries: the bytes that they have read, and some for each key.
+        long_work: usize,
     },
     /// The result of `Read`.
     Read {

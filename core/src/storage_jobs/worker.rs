@@ -283,6 +283,7 @@ impl<S: Store> StorageWorker<S> {
         };
         let (index, purge, clock) =
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
+        let long_work = std::mem::take(&mut machine.long_work);
         let bounds = changed_bounds(machine, &mut self.bounds);
         let members = machine.members().cloned().filter(|members| before.members.as_ref() != Some(members));
         let is_watched = self.watches.has(group) || self.changes_budget.was_read_lately(group);
@@ -291,7 +292,7 @@ impl<S: Store> StorageWorker<S> {
             self.changes_budget.make_room_for(machine.recent_changes().bytes().saturating_sub(before.changes_bytes));
         }
         self.changes_budget.shrink(&mut self.machines);
-        Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members })
+        Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members, long_work })
     }
 
     fn read(

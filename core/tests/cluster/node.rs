@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_core::executor::{FinishedRound, Message, Round};
-use drey_core::internal::{CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
+use drey_core::internal::{self, CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
 use drey_core::name::{BucketName, KeyRange};
@@ -362,8 +362,8 @@ impl Node {
             while !self.store_held
                 && let Some(job) = executor.jobs.pop_front()
             {
-                let done = executor.worker.run(job);
-                executor.inbox.push(Input::Storage(done));
+                // The released result lacks the work of long writes.
+                executor.inbox.add(internal::Input::Storage(executor.worker.perform(job.into())));
             }
             if !self.rounds_held {
                 executor.finished_rounds.drain(..).for_each(|round| executor.inbox.round_finished(round));

@@ -35,22 +35,32 @@ impl Default for MemoryBounds {
 /// How much an applier may hold without the lock.
 const UNLOCKED_BYTES_MAX: usize = 8 << 20;
 
+/// The work of a write is the size of what it reads, and this for each key that it names or reads.
+pub(crate) const WORK_PER_KEY: usize = 256;
+
 /// An upper bound of what an applier holds of the data that it has read.
 pub(in crate::machine) struct Footprint<'a> {
     bytes: Cell<usize>,
+    /// The work of all its reads.
+    work: Cell<usize>,
     lock: &'a Mutex<()>,
     guard: RefCell<Option<MutexGuard<'a, ()>>>,
 }
 
 impl<'a> Footprint<'a> {
     pub(crate) fn new(lock: &'a Mutex<()>) -> Footprint<'a> {
-        Footprint { bytes: Cell::new(0), lock, guard: RefCell::new(None) }
+        Footprint { bytes: Cell::new(0), work: Cell::new(0), lock, guard: RefCell::new(None) }
     }
 
-    /// Counts bytes that were read. If they are too many, waits for the large entry of another
-    /// shard.
+    pub(crate) fn work(&self) -> usize {
+        self.work.get()
+    }
+
+    /// Counts the bytes of a key that was read. If they are too many, waits for the large entry of
+    /// another shard.
     pub(crate) fn add(&self, bytes: usize) {
         self.bytes.update(|sum| sum.saturating_add(bytes));
+        self.work.update(|sum| sum + bytes + WORK_PER_KEY);
         if self.bytes.get() > UNLOCKED_BYTES_MAX {
             self.guard.borrow_mut().get_or_insert_with(|| self.lock.lock().unwrap_or_else(PoisonError::into_inner));
         }

@@ -19,7 +19,7 @@ const EXTENDED_BYTES_MAX: usize = ENTRY_BYTES_MAX - 1_024;
 pub(super) struct Extent {
     pub largest_value: usize,
     /// The number of comparisons and operations.
-    items: usize,
+    pub items: usize,
     /// The size of their keys and values.
     bytes: usize,
     removes_range: bool,

@@ -334,6 +334,11 @@ impl Command {
         }
     }
 
+    /// Returns the number of its comparisons and operations.
+    pub(crate) fn items(&self) -> usize {
+        Extent::of(&self.write).items
+    }
+
     /// Returns whether the command may take long to apply.
     #[doc(hidden)]
     pub fn may_take_long(&self) -> bool {

@@ -25,6 +25,7 @@ use crate::name::BucketName;
 use crate::operation::typed::{Command, ReadOp, Reply, Write};
 use crate::output::Output;
 use crate::placement::group_of;
+use crate::replica::Replica;
 use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
@@ -177,15 +178,17 @@ impl Shard {
             return false;
         }
         let Some(replica) = self.replicas.get(&group) else { return false };
-        let has_fence = |bucket: &BucketName| {
-            let name = ExecutorName { bucket: bucket.clone(), term: Some(replica.raft.term()) };
-            self.execution.executors.get(&name).is_some_and(|executor| executor.fence_until_ms.is_some())
-        };
+        let has_fence = |bucket| self.has_fence(replica, bucket);
         match &command.write {
             Write::System(_) | Write::SetBackup { .. } | Write::OpenSession | Write::SkipVersions { .. } => false,
             Write::RenameBucket { to, .. } => has_fence(to) || has_fence(&command.bucket),
             _ => has_fence(&command.bucket),
         }
+    }
+
+    pub(in crate::shard) fn has_fence(&self, replica: &Replica, bucket: &BucketName) -> bool {
+        let name = ExecutorName { bucket: bucket.clone(), term: Some(replica.raft.term()) };
+        self.execution.executors.get(&name).is_some_and(|executor| executor.fence_until_ms.is_some())
     }
 
     /// Tells the replicas which groups have a fence, so that their entries sweep no hash.
