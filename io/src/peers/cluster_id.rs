@@ -5,6 +5,9 @@
 //! list have the same one. As soon as the system group has a leader, that leader draws a unique
 //! id. People and clients see that one. The other members learn it from handshakes.
 //!
+//! The leader shows its id only when it has told a majority. If it failed earlier, the next leader
+//! would draw another one, and clients that had seen the first would refuse all nodes.
+//!
 //! A cluster keeps its founding id if a single node founded it, which draws that id at random, or
 //! if an older version took part.
 
@@ -39,19 +42,30 @@ pub(crate) struct ClusterIdAgreement {
 struct State {
     /// `None` until the founders have agreed.
     id: Option<ClusterId>,
+    /// Whether this node has drawn the id, and has yet to tell a majority.
+    is_hidden: bool,
     /// What each peer said in its latest handshake.
     peers: BTreeMap<NodeId, AnnouncedId>,
 }
 
+impl State {
+    fn show(&mut self) {
+        let Some(id) = self.id else { return };
+        self.is_hidden = false;
+        tracing::info!(cluster = %id, "the members have agreed on the id of their cluster");
+    }
+}
+
 impl ClusterIdAgreement {
     pub(crate) fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
-        let state = Mutex::new(State { id: identity.agreed_cluster(), peers: BTreeMap::new() });
+        let state = Mutex::new(State { id: identity.agreed_cluster(), is_hidden: false, peers: BTreeMap::new() });
         ClusterIdAgreement { founding: identity.cluster(), data_dir, state }
     }
 
     /// Returns the id, unless the founders have not agreed yet.
     pub(crate) fn agreed(&self) -> Option<ClusterId> {
-        self.state().id
+        let state = self.state();
+        state.id.filter(|_| !state.is_hidden)
     }
 
     /// Returns the id to show: until the founders have agreed, the founding id.
@@ -61,7 +75,7 @@ impl ClusterIdAgreement {
 
     /// Returns what this node says in a handshake.
     pub(crate) fn announced(&self) -> AnnouncedId {
-        self.agreed().map_or(AnnouncedId::Pending, AnnouncedId::Agreed)
+        self.state().id.map_or(AnnouncedId::Pending, AnnouncedId::Agreed)
     }
 
     /// Returns whether a peer runs a version that knows only the founding id.
@@ -95,13 +109,18 @@ impl ClusterIdAgreement {
             // Clients may know the cluster by its founding id.
             self.adopt(&mut state, self.founding);
         } else if may_draw {
-            self.adopt(&mut state, random);
+            state.is_hidden = true;
+            self.keep(&mut state, random);
         }
     }
 
     fn adopt(&self, state: &mut State, id: ClusterId) {
+        self.keep(state, id);
+        state.show();
+    }
+
+    fn keep(&self, state: &mut State, id: ClusterId) {
         state.id = Some(id);
-        tracing::info!(cluster = %id, "the members have agreed on the id of their cluster");
         let save = |data_dir: &PathBuf| Identity::save_agreed_cluster(data_dir, id);
         if let Err::<(), IdentityError>(error) = self.data_dir.as_ref().map_or(Ok(()), save) {
             tracing::warn!(%error, "cannot save the id of the cluster: after a restart, the peers tell it again");
@@ -122,7 +141,7 @@ pub(crate) async fn agree(handle: &ShardHandle) {
     // Both numbers are random. The id is public, so it must not reveal them.
     let random = ClusterId(xxh3_128(&(shared.process ^ shared.identity.incarnation).to_le_bytes()));
     let mut pause = PAUSE;
-    while shared.cluster_id.agreed().is_none() {
+    while shared.cluster_id.state().id.is_none() {
         runtime::sleep(pause).await;
         let Some((leader, status)) = system_leader(handle).await else { continue };
         // A new handshake tells what a peer knows now.
@@ -139,6 +158,23 @@ pub(crate) async fn agree(handle: &ShardHandle) {
         shared.cluster_id.decide(still_leads && 2 * answers > status.members.len(), random);
         pause = PAUSE_MAX.min(2 * pause);
     }
+    while shared.cluster_id.agreed().is_none() {
+        if !tell_majority(handle).await {
+            runtime::sleep(PAUSE_MAX).await;
+        } else if shared.cluster_id.agreed().is_none() {
+            shared.cluster_id.state().show();
+        }
+    }
+}
+
+/// Exchanges handshakes with all reachable members. Returns whether they are a majority with this node.
+async fn tell_majority(handle: &ShardHandle) -> bool {
+    let Ok(status) = handle.status().await else { return false };
+    let mut told = 1;
+    for peer in status.members.iter().filter(|member| status.reachable.contains(&member.id)) {
+        told += usize::from(link::exchange_handshakes(handle, peer).await);
+    }
+    2 * told > status.members.len()
 }
 
 /// Returns the leader of the system group, if there is one, and the status of this node.

@@ -51,6 +51,29 @@ fn a_majority_of_the_founders_serves_everything() {
     assert_eq!(request(&cluster, 2, "GET /v1/buckets/etcd/keys/k", "").text(), "v");
 }
 
+/// A client refuses all nodes that show another id than the first one that it has seen.
+#[test]
+fn the_id_outlasts_the_first_founder_that_shows_it() {
+    let mut cluster = Cluster::start();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _entered = runtime.enter();
+    let connect = |node| drey_client::Client::builder([cluster.address(node)]).discover(false).connect().unwrap();
+    let clients = [0, 1, 2].map(connect);
+    let id_at = |node: usize| runtime.block_on(clients[node].status()).ok()?.unique_id.filter(|id| !id.is_empty());
+
+    let mut first = None;
+    wait_until(&cluster, "a founder shows an id", || {
+        first = (0..3).find_map(|node| Some((node, id_at(node)?)));
+        first.is_some()
+    });
+    let (killed, id) = first.unwrap();
+    cluster.kill(killed);
+    for node in (0..3).filter(|node| *node != killed) {
+        wait_until(&cluster, "the others show an id", || id_at(node).is_some());
+        assert_eq!(id_at(node).unwrap(), id);
+    }
+}
+
 #[test]
 fn two_founders_that_lost_their_disks_form_no_cluster() {
     let mut cluster = Cluster::start_with(&["--replace-lost"]);
