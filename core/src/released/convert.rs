@@ -57,8 +57,12 @@ macro_rules! convertible {
 
 /// Implements `From` and [`Convert`] in both directions, between a released type and the one of the same
 /// name in `internal`. The list has the fields or variants that both have, and marks each field whose
-/// type differs with `.convert()`. A field after `;` is only internal. The function after `adopt` returns what a
-/// released value carries, if anything. The arms after `release` take the variants that the list lacks.
+/// type differs with `.convert()`.
+///
+/// In an enum:
+/// - A field after `;` exists only in the internal type, and gets its default.
+/// - The function after `adopt` returns the internal value that a released one carries, if there is one.
+/// - The arms after `release` convert the internal variants that the list lacks.
 macro_rules! mirror {
     (struct $name:ident { $($field:ident $(.$call:ident())?),* $(,)? }) => {
         $crate::released::convert::convertible!($name);

@@ -14,7 +14,7 @@ use crate::types::LogIndex;
 const WINDOW_MAX: usize = 64;
 /// A write is slow if it is applied so long after its commit. Other groups can be the cause.
 const SLOW_MS_MIN: u64 = 50;
-/// What a window of slow writes may cost, in bytes of work: about 16,000 small keys.
+/// The most work that the slow writes of one window may have together, in bytes: about 16,000 small keys.
 const WINDOW_WORK_MAX: usize = 4 << 20;
 /// After so long without a long write, the window begins anew.
 const IDLE_MS_MIN: u64 = 100;
@@ -25,7 +25,7 @@ const PAUSE_MS_MAX: u64 = 1_000;
 /// The group has other clients if one has written at most so long before the commit of a long write.
 const SHARED_MS_MAX: u64 = 1_000;
 
-/// The long writes that clients have sent. Neither rounds nor large writes count: they have windows of their own.
+/// The long writes of clients that are under way. Rounds and large writes have their own windows.
 #[derive(Default)]
 pub(super) struct LongWrites {
     /// The window, without the one write that it always has room for.

@@ -3,6 +3,8 @@
 //!
 //! These writes are not accepted yet, so others may overtake them. Those of the same session do not, because
 //! a session can have only so many writes after its oldest unanswered one.
+//!
+//! A write whose request has ended is dropped. Its sender may have read the key to learn the outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,13 +13,14 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::name::BucketName;
 use crate::operation::typed::Command;
+use crate::operation::{Owner, WriteId};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::shard::requests::Stage;
+use crate::shard::requests::{Requests, Stage};
 use crate::types::{GroupId, RequestId, Tick};
 
-/// What a waiting write counts besides its encoded size.
+/// The memory that a waiting write takes besides its encoded bytes.
 const OVERHEAD_BYTES: usize = 128;
 
 /// The queue of each group that has one.
@@ -33,13 +36,29 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct OfBucket {
     writes: VecDeque<Queued>,
-    /// The number of writes of each session.
-    sessions: BTreeMap<u64, usize>,
+    /// For each write that has an id, the later requests with that id.
+    repeats: BTreeMap<Identity, VecDeque<RequestId>>,
 }
 
+/// The parts of a [`WriteId`] that all attempts of one write share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Identity {
+    session: u64,
+    sequence: u64,
+    /// Two owners can use the same idempotency key.
+    key_owner: Option<Owner>,
+}
+
+impl Identity {
+    fn of(id: WriteId) -> Identity {
+        Identity { session: id.session, sequence: id.sequence, key_owner: id.key_owner() }
+    }
+}
+
+#[derive(Clone)]
 struct Queued {
     request: RequestId,
-    session: Option<u64>,
+    id: Option<Identity>,
     /// Otherwise it waits only because of its session.
     is_long: bool,
     /// Decoded, its operations could take many times the memory.
@@ -49,7 +68,21 @@ struct Queued {
 impl Queue {
     fn has_session_of(&self, command: &Command) -> bool {
         let of_bucket = command.id.zip(self.by_bucket.get(&command.bucket));
-        of_bucket.is_some_and(|(id, of_bucket)| of_bucket.sessions.contains_key(&id.session))
+        of_bucket.is_some_and(|(id, of_bucket)| {
+            let first = Identity { session: id.session, sequence: 0, key_owner: None };
+            of_bucket.repeats.range(first..).next().is_some_and(|(next, _)| next.session == id.session)
+        })
+    }
+
+    /// Lets a request share the place of a waiting write with the same id. Returns false if there is none.
+    fn push_repeat(&mut self, command: &Command, request: RequestId) -> bool {
+        let of_bucket = command.id.zip(self.by_bucket.get_mut(&command.bucket));
+        let Some(repeats) = of_bucket.and_then(|(id, of_bucket)| of_bucket.repeats.get_mut(&Identity::of(id))) else {
+            return false;
+        };
+        repeats.push_back(request);
+        self.bytes += OVERHEAD_BYTES;
+        true
     }
 
     fn push(&mut self, bucket: &BucketName, write: Queued) {
@@ -57,24 +90,26 @@ impl Queue {
         if of_bucket.writes.is_empty() {
             self.turns.push_back(bucket.clone());
         }
-        write.session.into_iter().for_each(|session| *of_bucket.sessions.entry(session).or_default() += 1);
+        of_bucket.repeats.extend(write.id.map(|id| (id, VecDeque::new())));
         self.bytes += write.encoded.len() + OVERHEAD_BYTES;
         of_bucket.writes.push_back(write);
     }
 
-    /// Takes the next write, if it may go. A bucket's turn lasts until its next long write.
-    fn pop_if(&mut self, may_go: impl FnOnce(&BucketName, &Queued) -> bool) -> Option<Queued> {
+    /// Takes the next write, if it may go. A bucket's turn lasts until its next long write. A write
+    /// whose request has ended does not use up the turn.
+    fn pop_if(&mut self, requests: &Requests, may_go: impl FnOnce(&BucketName, &Queued) -> bool) -> Option<Queued> {
         let bucket = self.turns.front()?;
         let of_bucket = self.by_bucket.get_mut(bucket)?;
         let write = of_bucket.writes.pop_front_if(|write| may_go(bucket, write))?;
-        self.bytes -= write.encoded.len() + OVERHEAD_BYTES;
-        if let Some(session) = write.session
-            && let Some(count @ 2..) = of_bucket.sessions.remove(&session)
-        {
-            of_bucket.sessions.insert(session, count - 1);
+        self.bytes -= OVERHEAD_BYTES;
+        if let Some(request) = write.id.and_then(|id| of_bucket.repeats.get_mut(&id)?.pop_front()) {
+            of_bucket.writes.push_front(Queued { request, ..write.clone() });
+        } else {
+            self.bytes -= write.encoded.len();
+            write.id.and_then(|id| of_bucket.repeats.remove(&id));
         }
         match of_bucket.writes.front() {
-            Some(Queued { is_long: false, .. }) => {}
+            Some(next) if !next.is_long || requests.get(write.request).is_none() => {}
             Some(_) => self.turns.rotate_left(1),
             None => {
                 self.by_bucket.remove(bucket);
@@ -105,10 +140,14 @@ impl Shard {
             let why = format!("too many large batches and deletions of ranges are waiting in group {group}");
             return self.answers.push((Waiter::Local(request), Err(Error::Overloaded(why))));
         }
+        // At the end of the queue, attempts with a short deadline would never get their turn.
+        if queue.push_repeat(command, request) {
+            return;
+        }
         let mut encoded = Vec::with_capacity(command.encoded_len());
         command.encode(&mut encoded);
-        let (session, is_long) = (command.id.map(|id| id.session), command.may_take_long());
-        queue.push(&command.bucket, Queued { request, session, is_long, encoded: encoded.into() });
+        let (id, is_long) = (command.id.map(Identity::of), command.may_take_long());
+        queue.push(&command.bucket, Queued { request, id, is_long, encoded: encoded.into() });
     }
 
     /// Sends on the writes whose turn has come, and those of groups that this node no longer leads.
@@ -119,7 +158,7 @@ impl Shard {
             while let Some(replica) = self.replicas.get(&group)
                 && let (leads, has_room) = (replica.takes_writes(), replica.has_room_for_long_write(now.mono_ms))
                 // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
-                && let Some(write) = queue.pop_if(|bucket, write| {
+                && let Some(write) = queue.pop_if(&self.requests, |bucket, write| {
                     !leads || ((has_room || !write.is_long) && !self.has_fence(replica, bucket))
                 })
             {
@@ -134,12 +173,8 @@ impl Shard {
 
     fn release_write(&mut self, now: Tick, (group, leads): (GroupId, bool), write: Queued, out: &mut Vec<Output>) {
         let (id, waiter) = (write.request, Waiter::Local(write.request));
-        let is_forwarded = self.requests.get(id).map(|pending| pending.forwarder.is_some());
-        // After its deadline, only a write with an id is of use: its sender can still ask for the reply.
-        if is_forwarded.is_none() && write.session.is_none() {
-            return;
-        }
-        if !leads && is_forwarded != Some(false) {
+        let Some(pending) = self.requests.get_mut(id) else { return };
+        if !leads && pending.forwarder.is_some() {
             // A peer finds the next leader itself, because this node may be about to stop.
             return self.answers.push((waiter, Err(Error::NoLeader)));
         }
@@ -147,13 +182,9 @@ impl Shard {
             Ok(command) => command,
             Err(error) => return self.answers.push((waiter, Err(Error::invalid(error.to_string())))),
         };
-        if let Some(pending) = self.requests.get_mut(id) {
-            pending.stage = Stage::Leader { group, command, until_ms: now.mono_ms + self.config.timing.leader_wait_ms };
-            if !self.send_to_leader(now, id, out) {
-                self.requests.keep_leaderless(vec![id]);
-            }
-        } else if !self.is_fenced(group, &command) && self.preflight(now, &command).is_ok() {
-            self.with_replica(now, group, out, |replica, turn| replica.write(command, waiter, turn));
+        pending.stage = Stage::Leader { group, command, until_ms: now.mono_ms + self.config.timing.leader_wait_ms };
+        if !self.send_to_leader(now, id, out) {
+            self.requests.keep_leaderless(vec![id]);
         }
     }
 }

@@ -187,8 +187,7 @@ impl Shard {
     /// Returns the term in which this node leads a group, if it accepts writes.
     fn led_term(&self, group: GroupId) -> Option<Term> {
         let replica = self.replicas.get(&group)?;
-        let accepts = !replica.raft.is_handing_over() && !replica.reachability.leads_alone();
-        replica.leads_since().filter(|_| accepts).map(|_| replica.raft.term())
+        replica.leads_since().filter(|_| replica.takes_writes()).map(|_| replica.raft.term())
     }
 
     fn request_for(&mut self, purpose: Purpose, deadline_ms: u64, stage: Stage) -> RequestId {
