@@ -5,8 +5,8 @@
 //! list have the same one. As soon as the system group has a leader, that leader draws a unique
 //! id. People and clients see that one. The other members learn it from handshakes.
 //!
-//! The leader shows its id only when it has told a majority. If it failed earlier, the next leader
-//! would draw another one, and clients that had seen the first would refuse all nodes.
+//! The leader shows and saves its id only when it has told a majority. If it failed earlier, the next
+//! leader would draw another one, and clients that had seen the first would refuse all nodes.
 //!
 //! A cluster keeps its founding id if a single node founded it, which draws that id at random, or
 //! if an older version took part.
@@ -48,14 +48,6 @@ struct State {
     peers: BTreeMap<NodeId, AnnouncedId>,
 }
 
-impl State {
-    fn show(&mut self) {
-        let Some(id) = self.id else { return };
-        self.is_hidden = false;
-        tracing::info!(cluster = %id, "the members have agreed on the id of their cluster");
-    }
-}
-
 impl ClusterIdAgreement {
     pub(crate) fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
         let state = Mutex::new(State { id: identity.agreed_cluster(), is_hidden: false, peers: BTreeMap::new() });
@@ -92,8 +84,9 @@ impl ClusterIdAgreement {
         // Founders get different ids only if a leader fails right after it has drawn one, and the
         // next leader reaches no founder that knows it. The majority is right then.
         let has_majority = 2 * state.peers.values().filter(|other| **other == announced).count() > members;
-        let has_none = state.id.is_none_or(|own| own == self.founding);
-        if id != self.founding && state.id != Some(id) && (has_none || has_majority) {
+        // A hidden id gives way, because clients may have seen that of the peer.
+        let gives_way = state.is_hidden || state.id.is_none_or(|own| own == self.founding);
+        if id != self.founding && state.id != Some(id) && (gives_way || has_majority) {
             self.adopt(&mut state, id);
         }
     }
@@ -109,22 +102,25 @@ impl ClusterIdAgreement {
             // Clients may know the cluster by its founding id.
             self.adopt(&mut state, self.founding);
         } else if may_draw {
-            state.is_hidden = true;
-            self.keep(&mut state, random);
+            (state.id, state.is_hidden) = (Some(random), true);
+        }
+    }
+
+    /// Shows the id that this node has drawn, unless it has taken another one since.
+    fn show_drawn(&self) {
+        let mut state = self.state();
+        if let Some(id) = state.id.filter(|_| state.is_hidden) {
+            self.adopt(&mut state, id);
         }
     }
 
     fn adopt(&self, state: &mut State, id: ClusterId) {
-        self.keep(state, id);
-        state.show();
-    }
-
-    fn keep(&self, state: &mut State, id: ClusterId) {
-        state.id = Some(id);
+        (state.id, state.is_hidden) = (Some(id), false);
         let save = |data_dir: &PathBuf| Identity::save_agreed_cluster(data_dir, id);
         if let Err::<(), IdentityError>(error) = self.data_dir.as_ref().map_or(Ok(()), save) {
             tracing::warn!(%error, "cannot save the id of the cluster: after a restart, the peers tell it again");
         }
+        tracing::info!(cluster = %id, "the members have agreed on the id of their cluster");
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -159,10 +155,10 @@ pub(crate) async fn agree(handle: &ShardHandle) {
         pause = PAUSE_MAX.min(2 * pause);
     }
     while shared.cluster_id.agreed().is_none() {
-        if !tell_majority(handle).await {
+        if tell_majority(handle).await {
+            shared.cluster_id.show_drawn();
+        } else {
             runtime::sleep(PAUSE_MAX).await;
-        } else if shared.cluster_id.agreed().is_none() {
-            shared.cluster_id.state().show();
         }
     }
 }
@@ -182,4 +178,60 @@ async fn system_leader(handle: &ShardHandle) -> Option<(NodeId, NodeStatus)> {
     let status = handle.status().await.ok()?;
     let leader = status.groups.iter().find(|(_, group)| group.group == SYSTEM_GROUP)?.1.leader?;
     Some((leader, status))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::files::identity::FoundingMember;
+    use crate::store::Engine;
+
+    const DRAWN: ClusterId = ClusterId(7);
+    const OF_PEERS: ClusterId = ClusterId(8);
+
+    fn start(data_dir: &Path) -> ClusterIdAgreement {
+        ClusterIdAgreement::new(&Identity::of(data_dir).unwrap().unwrap(), Some(data_dir.to_owned()))
+    }
+
+    /// One of three founders, which has drawn an id and has told nobody.
+    fn leader() -> (ClusterIdAgreement, TempDir) {
+        let data_dir = TempDir::new().unwrap();
+        let founders =
+            ["a", "b", "c"].map(|name| FoundingMember { name: name.into(), address: format!("{name}:9000") });
+        Identity::found(founders.into(), 0, 1, Engine::Lsm).unwrap().save(data_dir.path()).unwrap();
+        let leader = start(data_dir.path());
+        leader.decide(true, DRAWN);
+        (leader, data_dir)
+    }
+
+    #[test]
+    fn a_restart_keeps_a_drawn_id_only_if_it_was_shown() {
+        let (leader, data_dir) = leader();
+        assert_eq!((leader.announced(), leader.agreed()), (AnnouncedId::Agreed(DRAWN), None));
+        assert_eq!(start(data_dir.path()).agreed(), None);
+        leader.show_drawn();
+        assert_eq!((leader.agreed(), start(data_dir.path()).agreed()), (Some(DRAWN), Some(DRAWN)));
+    }
+
+    #[test]
+    fn a_hidden_id_gives_way_to_that_of_one_peer() {
+        let (leader, data_dir) = leader();
+        leader.record_announced(NodeId(2), AnnouncedId::Agreed(OF_PEERS), 3);
+        leader.show_drawn();
+        assert_eq!((leader.agreed(), start(data_dir.path()).agreed()), (Some(OF_PEERS), Some(OF_PEERS)));
+    }
+
+    #[test]
+    fn a_shown_id_gives_way_only_to_that_of_a_majority() {
+        let (leader, _data_dir) = leader();
+        leader.show_drawn();
+        leader.record_announced(NodeId(2), AnnouncedId::Agreed(OF_PEERS), 3);
+        assert_eq!(leader.agreed(), Some(DRAWN));
+        leader.record_announced(NodeId(3), AnnouncedId::Agreed(OF_PEERS), 3);
+        assert_eq!(leader.agreed(), Some(OF_PEERS));
+    }
 }
