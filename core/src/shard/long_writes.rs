@@ -4,7 +4,7 @@
 //! These writes are not accepted yet, so others may overtake them. Those of the same session do not, because
 //! a session can have only so many writes after its oldest unanswered one.
 //!
-//! A write whose request has ended is dropped. Its sender may have read the key to learn the outcome.
+//! A write is dropped after its deadline. Its sender may have read the key to learn the outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,7 @@ use crate::operation::{Owner, WriteId};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
-use crate::shard::requests::{Requests, Stage};
+use crate::shard::requests::Stage;
 use crate::types::{GroupId, RequestId, Tick};
 
 /// The memory that a waiting write takes besides its encoded bytes.
@@ -29,6 +29,8 @@ pub(super) type Queues = BTreeMap<GroupId, Queue>;
 #[derive(Default)]
 pub(super) struct Queue {
     turns: VecDeque<BucketName>,
+    /// Whether the first bucket has sent a long write in its turn.
+    is_turn_used: bool,
     by_bucket: BTreeMap<BucketName, OfBucket>,
     bytes: usize,
 }
@@ -95,9 +97,13 @@ impl Queue {
         of_bucket.writes.push_back(write);
     }
 
-    /// Takes the next write, if it may go. A bucket's turn lasts until its next long write. A write
-    /// whose request has ended does not use up the turn.
-    fn pop_if(&mut self, requests: &Requests, may_go: impl FnOnce(&BucketName, &Queued) -> bool) -> Option<Queued> {
+    /// Takes the next write, if it may go. A bucket's turn lasts until its second long write. A write
+    /// that is dropped does not count.
+    fn pop_if(
+        &mut self,
+        is_wanted: impl FnOnce(RequestId) -> bool,
+        may_go: impl FnOnce(&BucketName, &Queued) -> bool,
+    ) -> Option<Queued> {
         let bucket = self.turns.front()?;
         let of_bucket = self.by_bucket.get_mut(bucket)?;
         let write = of_bucket.writes.pop_front_if(|write| may_go(bucket, write))?;
@@ -108,14 +114,16 @@ impl Queue {
             self.bytes -= write.encoded.len();
             write.id.and_then(|id| of_bucket.repeats.remove(&id));
         }
+        self.is_turn_used |= write.is_long && is_wanted(write.request);
         match of_bucket.writes.front() {
-            Some(next) if !next.is_long || requests.get(write.request).is_none() => {}
+            Some(next) if !next.is_long || !self.is_turn_used => return Some(write),
             Some(_) => self.turns.rotate_left(1),
             None => {
                 self.by_bucket.remove(bucket);
                 self.turns.pop_front();
             }
         }
+        self.is_turn_used = false;
         Some(write)
     }
 }
@@ -158,7 +166,7 @@ impl Shard {
             while let Some(replica) = self.replicas.get(&group)
                 && let (leads, has_room) = (replica.takes_writes(), replica.has_room_for_long_write(now.mono_ms))
                 // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
-                && let Some(write) = queue.pop_if(&self.requests, |bucket, write| {
+                && let Some(write) = queue.pop_if(|id| self.requests.is_wanted(id, now.mono_ms), |bucket, write| {
                     !leads || ((has_room || !write.is_long) && !self.has_fence(replica, bucket))
                 })
             {
@@ -173,7 +181,8 @@ impl Shard {
 
     fn release_write(&mut self, now: Tick, (group, leads): (GroupId, bool), write: Queued, out: &mut Vec<Output>) {
         let (id, waiter) = (write.request, Waiter::Local(write.request));
-        let Some(pending) = self.requests.get_mut(id) else { return };
+        let is_wanted = self.requests.is_wanted(id, now.mono_ms);
+        let Some(pending) = self.requests.get_mut(id).filter(|_| is_wanted) else { return };
         if !leads && pending.forwarder.is_some() {
             // A peer finds the next leader itself, because this node may be about to stop.
             return self.answers.push((waiter, Err(Error::NoLeader)));

@@ -134,6 +134,11 @@ impl Requests {
         self.pending.get(&id).map(|pending| &**pending)
     }
 
+    /// Returns whether a request is unanswered and within its deadline. A late one stays until the next tick.
+    pub(super) fn is_wanted(&self, id: RequestId, now_ms: u64) -> bool {
+        self.get(id).is_some_and(|pending| now_ms < pending.deadline_ms)
+    }
+
     pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut Pending> {
         self.pending.get_mut(&id).map(|pending| &mut **pending)
     }
