@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drey_core::store::StoreError;
 
@@ -15,9 +15,15 @@ use super::tree::Tree;
 use crate::store::without_panic;
 use crate::threads;
 
-/// Above this many uncompacted flushes, each flush waits for compactions, one for each flush too
-/// many. This slows the writers down until the compactions keep up.
-const UNCOMPACTED_MAX: usize = 16;
+/// Above this many uncompacted flushes, each flush waits for a part of the compactions' work. This slows the
+/// writers down until the compactions keep up. A whole compaction can take longer than a write may wait.
+const UNCOMPACTED_SLOWDOWN: usize = 16;
+/// That part begins at the size of the flush's buffer, and doubles after this many further flushes.
+const FLUSHES_PER_DOUBLING: usize = 6;
+/// A smaller buffer counts as this large, because each flush slows reads down alike.
+const FLUSH_BYTES_MIN: usize = 4 << 20;
+/// How often a flush that waits for compactions looks at their progress.
+const PROGRESS_CHECK_EVERY: Duration = Duration::from_millis(10);
 /// How often a flush that waits for disk space looks again.
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How often a rewrite that waits for the views from before a flush looks again.
@@ -115,13 +121,42 @@ struct Compactions {
     has_ended: bool,
 }
 
+impl Compactions {
+    fn is_busy(&self) -> bool {
+        !self.has_ended && (self.is_wanted || self.is_running)
+    }
+}
+
+/// The work of the compaction thread since its start.
+#[derive(Clone, Copy)]
+struct Work {
+    compactions: usize,
+    bytes: u64,
+}
+
+impl Work {
+    /// Returns the work that a flush waits for, if any. Small compactions end that wait earlier: one
+    /// for each flush too many is enough.
+    fn before_flush(self, uncompacted: usize, buffer_bytes: usize) -> Option<Work> {
+        let too_many = uncompacted.saturating_sub(UNCOMPACTED_SLOWDOWN);
+        let factor = 2u64.saturating_pow((too_many / FLUSHES_PER_DOUBLING) as u32);
+        let bytes = factor.saturating_mul(buffer_bytes.max(FLUSH_BYTES_MIN) as u64).saturating_add(self.bytes);
+        (too_many > 0).then_some(Work { compactions: self.compactions + too_many, bytes })
+    }
+
+    /// Returns whether one of the two measures is reached.
+    fn reaches(self, enough: Work) -> bool {
+        self.compactions >= enough.compactions || self.bytes >= enough.bytes
+    }
+}
+
 impl Shared {
     fn run_flushes(&self, jobs: mpsc::Receiver<Job>) {
         for job in jobs {
             match job {
                 Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
-                        self.wait_for_compactions(tree.uncompacted_flushes().saturating_sub(UNCOMPACTED_MAX));
+                        self.wait_for_compactions(tree.uncompacted_flushes(), buffer.bytes());
                         self.wait_for_room(&buffer, &progress)?;
                         tree.flush(&buffer)
                     });
@@ -161,12 +196,20 @@ impl Shared {
         }
     }
 
-    /// Waits until `count` more compactions have ended, or none is due.
-    fn wait_for_compactions(&self, count: usize) {
-        let count = self.compactions().count + count;
-        let is_idle =
-            |compactions: &Compactions| compactions.has_ended || !(compactions.is_wanted || compactions.is_running);
-        drop(self.wait_until(|compactions| compactions.count >= count || is_idle(compactions)));
+    /// Delays the flush of a buffer until the compactions have done enough work, or none is due.
+    fn wait_for_compactions(&self, uncompacted: usize, buffer_bytes: usize) {
+        let done = |compactions: &Compactions| Work {
+            compactions: compactions.count,
+            bytes: self.tree.throttle().compacted_bytes(),
+        };
+        let (began, mut compactions) = (Instant::now(), self.compactions());
+        let Some(enough) = done(&compactions).before_flush(uncompacted, buffer_bytes) else { return };
+        while compactions.is_busy() && !done(&compactions).reaches(enough) {
+            let waited = self.changed.wait_timeout(compactions, PROGRESS_CHECK_EVERY);
+            compactions = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        drop(compactions);
+        tracing::debug!(uncompacted, waited = ?began.elapsed(), "a flush has waited for compactions");
     }
 
     /// Waits until a buffer fits on the disk, because a failed flush would end reads, too. Fails if
@@ -209,5 +252,52 @@ impl Shared {
 
     fn compactions(&self) -> MutexGuard<'_, Compactions> {
         self.compactions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::lsm::{LsmOptions, LsmStore};
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn a_flush_waits_longer_as_uncompacted_ones_pile_up() {
+        let wait = |uncompacted, buffer_mib| {
+            let enough = Work { compactions: 0, bytes: 0 }.before_flush(uncompacted, buffer_mib * MIB)?;
+            Some((enough.compactions, enough.bytes))
+        };
+        assert_eq!(wait(16, 16), None);
+        assert_eq!(wait(17, 16), Some((1, 16 << 20)));
+        assert_eq!(wait(22, 16), Some((6, 32 << 20)));
+        assert_eq!(wait(22, 0), Some((6, 8 << 20)));
+        assert_eq!(wait(40, 16), Some((24, 256 << 20)));
+        assert_eq!(wait(255, 64), Some((239, u64::MAX)));
+    }
+
+    #[test]
+    fn a_flush_goes_on_in_the_middle_of_a_compaction() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = LsmStore::open(directory.path(), LsmOptions::default()).unwrap();
+        let compactions = Mutex::new(Compactions { is_running: true, ..Compactions::default() });
+        let tree = Arc::clone(&store.tree);
+        let shared = Shared { tree, compactions, changed: Condvar::new(), failure: OnceLock::new() };
+        let mut steps = store.tree.throttle().steps();
+        thread::scope(|scope| {
+            let flush = scope.spawn(|| {
+                shared.wait_for_compactions(UNCOMPACTED_SLOWDOWN + 1, 32 * MIB);
+                shared.tree.throttle().compacted_bytes()
+            });
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while !flush.is_finished() && Instant::now() < deadline {
+                steps.count_or_stop(MIB).unwrap();
+                thread::sleep(Duration::from_millis(1));
+            }
+            let has_gone_on = flush.is_finished();
+            shared.update(|compactions| compactions.has_ended = true);
+            assert!(has_gone_on);
+            assert!(flush.join().unwrap() >= 32 << 20);
+        });
     }
 }

@@ -9,7 +9,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Instant;
@@ -39,12 +39,13 @@ pub(super) struct Throttle {
     /// The compaction thread, and the free space at which it stops.
     floor: Mutex<Option<(ThreadId, u64)>>,
     is_stopped: AtomicBool,
+    compacted_bytes: AtomicU64,
 }
 
 impl Throttle {
     pub(super) fn new(space: DiskBudget) -> Throttle {
-        let (tables, budget, floor, is_stopped) = Default::default();
-        Throttle { tables, budget, space, floor, is_stopped }
+        let (tables, budget, floor, is_stopped, compacted_bytes) = Default::default();
+        Throttle { tables, budget, space, floor, is_stopped, compacted_bytes }
     }
 
     /// Names the tree whose tables are sent to the disk.
@@ -67,6 +68,11 @@ impl Throttle {
 
     pub(super) fn budget(&self) -> &CpuBudget {
         &self.budget
+    }
+
+    /// Returns the work of all compactions and rewrites so far, also of one in progress.
+    pub(super) fn compacted_bytes(&self) -> u64 {
+        self.compacted_bytes.load(Ordering::Relaxed)
     }
 
     /// Makes compactions fail, so that the store closes quickly.
@@ -140,6 +146,7 @@ impl Steps {
         if self.throttle.is_stopped.load(Ordering::Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
+        self.throttle.compacted_bytes.fetch_add((PAIR_BYTES + bytes) as u64, Ordering::Relaxed);
         self.count(bytes);
         if self.lacks_space { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
