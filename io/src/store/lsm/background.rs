@@ -18,10 +18,10 @@ use crate::threads;
 /// Above this many uncompacted flushes, each flush waits for a part of the compactions' work. This slows the
 /// writers down until the compactions keep up. A whole compaction can take longer than a write may wait.
 const UNCOMPACTED_SLOWDOWN: usize = 16;
-/// That part begins at the size of the flush's buffer, and doubles after this many further flushes.
+/// The first such part. It is no less for small buffers, because a compaction holds a block of each flush.
+const FIRST_WAIT_BYTES: u64 = 16 << 20;
+/// The part doubles after this many further flushes.
 const FLUSHES_PER_DOUBLING: usize = 6;
-/// A smaller buffer counts as this large, because each flush slows reads down alike.
-const FLUSH_BYTES_MIN: usize = 4 << 20;
 /// How often a flush that waits for compactions looks at their progress.
 const PROGRESS_CHECK_EVERY: Duration = Duration::from_millis(10);
 /// How often a flush that waits for disk space looks again.
@@ -137,10 +137,10 @@ struct Work {
 impl Work {
     /// Returns the work that a flush waits for, if any. Small compactions end that wait earlier: one
     /// for each flush too many is enough.
-    fn before_flush(self, uncompacted: usize, buffer_bytes: usize) -> Option<Work> {
+    fn before_flush(self, uncompacted: usize) -> Option<Work> {
         let too_many = uncompacted.saturating_sub(UNCOMPACTED_SLOWDOWN);
         let factor = 2u64.saturating_pow((too_many / FLUSHES_PER_DOUBLING) as u32);
-        let bytes = factor.saturating_mul(buffer_bytes.max(FLUSH_BYTES_MIN) as u64).saturating_add(self.bytes);
+        let bytes = factor.saturating_mul(FIRST_WAIT_BYTES).saturating_add(self.bytes);
         (too_many > 0).then_some(Work { compactions: self.compactions + too_many, bytes })
     }
 
@@ -156,7 +156,7 @@ impl Shared {
             match job {
                 Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
-                        self.wait_for_compactions(tree.uncompacted_flushes(), buffer.bytes());
+                        self.wait_for_compactions(tree.uncompacted_flushes());
                         self.wait_for_room(&buffer, &progress)?;
                         tree.flush(&buffer)
                     });
@@ -196,14 +196,14 @@ impl Shared {
         }
     }
 
-    /// Delays the flush of a buffer until the compactions have done enough work, or none is due.
-    fn wait_for_compactions(&self, uncompacted: usize, buffer_bytes: usize) {
+    /// Delays a flush until the compactions have done enough work, or none is due.
+    fn wait_for_compactions(&self, uncompacted: usize) {
         let done = |compactions: &Compactions| Work {
             compactions: compactions.count,
             bytes: self.tree.throttle().compacted_bytes(),
         };
         let (began, mut compactions) = (Instant::now(), self.compactions());
-        let Some(enough) = done(&compactions).before_flush(uncompacted, buffer_bytes) else { return };
+        let Some(enough) = done(&compactions).before_flush(uncompacted) else { return };
         while compactions.is_busy() && !done(&compactions).reaches(enough) {
             let waited = self.changed.wait_timeout(compactions, PROGRESS_CHECK_EVERY);
             compactions = waited.unwrap_or_else(PoisonError::into_inner).0;
@@ -260,20 +260,17 @@ mod tests {
     use super::*;
     use crate::store::lsm::{LsmOptions, LsmStore};
 
-    const MIB: usize = 1 << 20;
-
     #[test]
     fn a_flush_waits_longer_as_uncompacted_ones_pile_up() {
-        let wait = |uncompacted, buffer_mib| {
-            let enough = Work { compactions: 0, bytes: 0 }.before_flush(uncompacted, buffer_mib * MIB)?;
+        let wait = |uncompacted| {
+            let enough = Work { compactions: 0, bytes: 0 }.before_flush(uncompacted)?;
             Some((enough.compactions, enough.bytes))
         };
-        assert_eq!(wait(16, 16), None);
-        assert_eq!(wait(17, 16), Some((1, 16 << 20)));
-        assert_eq!(wait(22, 16), Some((6, 32 << 20)));
-        assert_eq!(wait(22, 0), Some((6, 8 << 20)));
-        assert_eq!(wait(40, 16), Some((24, 256 << 20)));
-        assert_eq!(wait(255, 64), Some((239, u64::MAX)));
+        assert_eq!(wait(16), None);
+        assert_eq!(wait(17), Some((1, 16 << 20)));
+        assert_eq!(wait(22), Some((6, 32 << 20)));
+        assert_eq!(wait(40), Some((24, 256 << 20)));
+        assert_eq!(wait(255), Some((239, u64::MAX)));
     }
 
     #[test]
@@ -283,21 +280,20 @@ mod tests {
         let compactions = Mutex::new(Compactions { is_running: true, ..Compactions::default() });
         let tree = Arc::clone(&store.tree);
         let shared = Shared { tree, compactions, changed: Condvar::new(), failure: OnceLock::new() };
-        let mut steps = store.tree.throttle().steps();
         thread::scope(|scope| {
             let flush = scope.spawn(|| {
-                shared.wait_for_compactions(UNCOMPACTED_SLOWDOWN + 1, 32 * MIB);
+                shared.wait_for_compactions(UNCOMPACTED_SLOWDOWN + 1);
                 shared.tree.throttle().compacted_bytes()
             });
             let deadline = Instant::now() + Duration::from_secs(60);
             while !flush.is_finished() && Instant::now() < deadline {
-                steps.count_or_stop(MIB).unwrap();
+                shared.tree.throttle().note_compacted(1 << 20);
                 thread::sleep(Duration::from_millis(1));
             }
             let has_gone_on = flush.is_finished();
             shared.update(|compactions| compactions.has_ended = true);
             assert!(has_gone_on);
-            assert!(flush.join().unwrap() >= 32 << 20);
+            assert!(flush.join().unwrap() >= FIRST_WAIT_BYTES);
         });
     }
 }

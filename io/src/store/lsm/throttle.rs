@@ -70,9 +70,14 @@ impl Throttle {
         &self.budget
     }
 
-    /// Returns the work of all compactions and rewrites so far, also of one in progress.
+    /// Returns the work of all compactions so far, also of one in progress. Rewrites do not count,
+    /// because a flush can make them useless.
     pub(super) fn compacted_bytes(&self) -> u64 {
         self.compacted_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_compacted(&self, bytes: usize) {
+        self.compacted_bytes.fetch_add((PAIR_BYTES + bytes) as u64, Ordering::Relaxed);
     }
 
     /// Makes compactions fail, so that the store closes quickly.
@@ -146,7 +151,6 @@ impl Steps {
         if self.throttle.is_stopped.load(Ordering::Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
-        self.throttle.compacted_bytes.fetch_add((PAIR_BYTES + bytes) as u64, Ordering::Relaxed);
         self.count(bytes);
         if self.lacks_space { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -154,7 +158,9 @@ impl Steps {
 
 impl CompactionFilter for Steps {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        self.count_or_stop(item.key().len() + item.value()?.len())?;
+        let bytes = item.key().len() + item.value()?.len();
+        self.throttle.note_compacted(bytes);
+        self.count_or_stop(bytes)?;
         Ok(Verdict::Keep)
     }
 }
