@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(wait(17), Some((1, 16 << 20)));
         assert_eq!(wait(22), Some((6, 32 << 20)));
         assert_eq!(wait(40), Some((24, 256 << 20)));
-        assert_eq!(wait(255), Some((239, u64::MAX)));
+        assert_eq!(wait(255), Some((239, 1 << 63)));
     }
 
     #[test]
