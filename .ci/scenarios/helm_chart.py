@@ -94,7 +94,7 @@ def scale_up_and_down(release: Release) -> None:
     check(not dropped, "5 -> 3: the members are removed before their pods go, and their claims are deleted")
     release.scale(5)
     check(release.members()["drey-4"] != former["drey-4"], "3 -> 5: the same names join again, as new members")
-    release.helm("rollback", "drey", str(first_revision))
+    output_of(release.try_resize(3, "rollback", "drey", str(first_revision)))
     release.until_size(3)
     check(not dropped, "a rollback to 3 also removes the members first")
 

@@ -20,6 +20,7 @@ STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/drey"
 CONTROLLERS = ["statefulset", "job", "disruption", "endpointslice", "garbage-collector", "serviceaccount",
                "persistentvolumeclaim-protection"]
 COMMAND_WITHIN_S = 330
+REPLICAS_MAX = 7
 
 
 def run(*command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -76,8 +77,22 @@ class Release:
     def install(self, *values: str) -> str:
         return output_of(self.try_install(*values))
 
+    def try_resize(self, replicas: int, *words: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command of Helm that leaves `replicas` pods.
+
+        Without `--wait`, Helm applies a hook to a claim that still terminates, and then watches it. If the claim goes
+        between the two, Helm times out: see docs/kubernetes.md. So the other pods keep their claims until Helm ends.
+        """
+        if "--wait" not in words:
+            self.kubelet.lingering = set(pod_names(REPLICAS_MAX)[replicas:])
+        try:
+            return self.try_helm(*words)
+        finally:
+            self.kubelet.lingering = set()
+
     def try_scale(self, replicas: int, *options: str) -> subprocess.CompletedProcess[str]:
-        return self.try_helm("upgrade", "drey", CHART, "--reuse-values", f"--set=replicas={replicas}", *options)
+        words = ["upgrade", "drey", CHART, "--reuse-values", f"--set=replicas={replicas}", *options]
+        return self.try_resize(replicas, *words)
 
     def scale(self, replicas: int, *options: str) -> None:
         output_of(self.try_scale(replicas, *options))

@@ -32,6 +32,8 @@ class Kubelet:
         self.reported: dict[str, Object] = {}
         # Pods with these names stay pending.
         self.unschedulable: set[str] = set()
+        # The objects of these pods stay after their processes have ended, and so do their claims.
+        self.lingering: set[str] = set()
         self.before_termination: Callable[[Pod], None] = lambda _pod: None
         self.stopping = threading.Event()
         (directory / "hosts").touch()
@@ -88,7 +90,7 @@ class Kubelet:
         if pod and pod.status() != self.reported.get(uid):
             self.api.call("PATCH", f"{path}/status", {"metadata": {"uid": uid}, "status": pod.status()})
             self.reported[uid] = pod.status()
-        if has_ended:
+        if has_ended and name_of(item) not in self.lingering:
             self.api.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
 
     def admit(self, item: Object) -> Pod:

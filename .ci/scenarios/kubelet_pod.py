@@ -207,13 +207,14 @@ class Pod:
     def terminate(self) -> bool:
         """Asks the container to stop, kills it after the grace period, and returns whether it has ended."""
         self.is_ready = False
+        if self.kill_at is None:
+            self.kill_at = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+            if self.process:
+                self.process.terminate()
         if self.process is None or self.process.poll() is not None:
             self.phase = "Failed" if self.phase == "Running" else self.phase
             return True
-        if self.kill_at is None:
-            self.kill_at = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
-            self.process.terminate()
-        elif time.monotonic() > self.kill_at:
+        if time.monotonic() > self.kill_at:
             self.process.kill()
         return False
 
