@@ -2,8 +2,11 @@
 //! runs in its own process, so that the count is exact.
 
 use std::{
+    fs,
     io::{Read, Write},
     net::TcpStream as ClientStream,
+    path::PathBuf,
+    sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
@@ -20,8 +23,16 @@ async fn echo(stream: TcpStream) {
     let _ = futures_lite::io::copy(&mut reader, &mut writer).await;
 }
 
-fn descriptors() -> usize {
-    std::fs::read_dir("/proc/self/fd").unwrap().count()
+/// Returns what the descriptors of this process refer to, except for files in `/proc` and `/sys`.
+///
+/// The C library opens such files for a moment, on any thread. For example, glibc reads
+/// `/proc/sys/vm/overcommit_memory` when it first shrinks the heap of a thread, which an executor
+/// can cause just after it has closed its last connection.
+fn descriptors() -> Vec<PathBuf> {
+    let entries = fs::read_dir("/proc/self/fd").unwrap();
+    // A descriptor that was closed since the listing has no link.
+    let targets = entries.filter_map(|entry| fs::read_link(entry.unwrap().path()).ok());
+    targets.filter(|target| !target.starts_with("/proc") && !target.starts_with("/sys")).collect()
 }
 
 #[test]
@@ -31,14 +42,20 @@ fn connections_that_come_and_go_leave_no_descriptor() {
         const CLIENTS: usize = 50;
         let (listener, mut connections) = listen();
         let address = listener.address();
+        let (report_accepted, accepted) = mpsc::channel();
         let server = one(|_| async move {
             while let Some(connection) = connections.receive().await {
                 spawn(echo(connection.into_stream().unwrap()));
+                report_accepted.send(()).unwrap();
             }
         });
         let round = || {
             let mut clients: Vec<ClientStream> =
                 (0..CLIENTS).map(|_| ClientStream::connect(address).unwrap()).collect();
+            // The listener does not count the connections in its backlog.
+            for _ in 0..CLIENTS {
+                accepted.recv_timeout(PATIENCE).unwrap();
+            }
             for (index, client) in clients.iter_mut().enumerate() {
                 // A third say nothing, a third are answered, a third leave with the answer unread.
                 if index % 3 > 0 {
@@ -49,6 +66,7 @@ fn connections_that_come_and_go_leave_no_descriptor() {
                 }
             }
         };
+        // A connection counts as open until its descriptors are closed.
         let settled = || {
             let deadline = Instant::now() + PATIENCE;
             while listener.open() > 0 {
@@ -85,9 +103,9 @@ fn executors_that_end_close_what_they_opened() {
             drop(client);
         };
         live();
-        let before = descriptors();
+        let before = descriptors().len();
         (0..STARTS).for_each(|_| live());
-        let after = descriptors();
+        let after = descriptors().len();
         // glommio never closes the eventfd of an executor, so one descriptor remains for each. An
         // executor opens more than five, and this test as many.
         assert!(after <= before + STARTS, "{before} descriptors before, {after} after");

@@ -62,7 +62,17 @@ fn members_and_administrators_need_the_secret_and_clients_do_not() {
             let limits = node["metadata"]["limits"].as_array().unwrap();
             limits.iter().find(|limit| limit["name"] == "connections_peers").unwrap()["used"].clone()
         };
-        assert_eq!(peers(&["--cluster-secret-file", ours]), peers(&[]));
+        // The links of some shards may still arrive, so the comparison waits for a steady count.
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let before = peers(&[]);
+            let with_secret = peers(&["--cluster-secret-file", ours]);
+            if peers(&[]) == before {
+                assert_eq!(with_secret, before);
+                break;
+            }
+            assert!(Instant::now() < deadline, "the number of peer connections keeps changing");
+        }
 
         for change in [&["remove", "n3"][..], &["transfer", "n2"], &["leave"]] {
             let (code, printed) = cluster.refused(0, change);
