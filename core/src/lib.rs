@@ -108,12 +108,17 @@ pub mod internal {
     };
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
+    #[cfg(feature = "mutations")]
+    pub use crate::mutation::switch::set_mutation;
     pub use crate::operation::typed::{
         Change, ChangeKind, Changes, Command, Content, Entry, Operation, Page, ReadOp, Reply, Request, Write,
     };
     pub use crate::output::{Effects, Output};
+    pub use crate::raft::LEADER_PRIORITY_DEFAULT;
     pub use crate::raft::marks::{mark_heartbeat, take_heartbeat_mark};
     pub use crate::released::Reason;
+    pub use crate::replica::lag::Lag;
+    pub use crate::replica::report::ReplicaReport;
     pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};

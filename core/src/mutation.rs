@@ -7,14 +7,14 @@
 //! and `docs/mutations.md` explains the method.
 
 macro_rules! mutations {
-    ($($name:ident = $number:literal, $text:literal;)*) => {
-        /// A mutation, named for the rule that it breaks.
+    ($(#[$attribute:meta])* $kind:ident: $($name:ident = $number:literal, $text:literal;)*) => {
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Mutation { $(#[doc = $text] $name = $number,)* }
+        pub enum $kind { $(#[doc = $text] $name = $number,)* }
 
-        impl Mutation {
+        impl $kind {
             /// All mutations, in the order of their declaration.
-            pub const ALL: &'static [Mutation] = &[$(Mutation::$name,)*];
+            pub const ALL: &'static [$kind] = &[$($kind::$name,)*];
 
             /// The number that the simulator's commands take and print.
             pub fn number(self) -> u8 {
@@ -23,13 +23,15 @@ macro_rules! mutations {
 
             /// The description, for people.
             pub fn text(self) -> &'static str {
-                match self { $(Mutation::$name => $text,)* }
+                match self { $($kind::$name => $text,)* }
             }
         }
     };
 }
 
 mutations! {
+    /// A mutation, named for the rule that it breaks.
+    Mutation:
     ReplyBeforeSync = 1, "a follower confirms entries before its log is synced";
     VoteBeforeSync = 2, "a vote is sent before it is synced";
     ReadIndexKept = 6, "a repeated read index request keeps its old context, and includes reads that came since";
@@ -90,8 +92,27 @@ mutations! {
     FailedPredecessorIgnored = 146, "a round is applied although the one on whose effects it ran has failed";
 }
 
+mutations! {
+    /// A further mutation. [`Mutation`] is released, and gets no new variant.
+    #[non_exhaustive]
+    ExtraMutation:
+    VoterLeavesDuringCopy = 147, "a running voter is removed while its replacement still copies the group";
+    StalledReplicaKeepsWatches = 148, "a replica that has stopped advancing keeps its watches open";
+}
+
+impl ExtraMutation {
+    /// Returns whether this mutation is on. Only for the sites of mutations.
+    #[inline(always)]
+    pub(crate) fn is_on(self) -> bool {
+        #[cfg(feature = "mutations")]
+        return switch::ON.get() == Some(self.number());
+        #[cfg(not(feature = "mutations"))]
+        false
+    }
+}
+
 #[cfg(feature = "mutations")]
-mod switch {
+pub(crate) mod switch {
     use std::cell::{Cell, RefCell};
     use std::panic::Location;
 
@@ -101,7 +122,7 @@ mod switch {
     const NUMBERS: usize = u8::MAX as usize + 1;
 
     thread_local! {
-        static ON: Cell<Option<Mutation>> = const { Cell::new(None) };
+        pub(super) static ON: Cell<Option<u8>> = const { Cell::new(None) };
         /// The reached sites of each mutation. Few mutations have more than one.
         static REACHED: RefCell<[Vec<Reached>; NUMBERS]> = const { RefCell::new([const { Vec::new() }; NUMBERS]) };
     }
@@ -135,14 +156,19 @@ mod switch {
 
     /// Switches this mutation on for this thread, or all of them off.
     pub fn set(mutation: Option<Mutation>) {
-        ON.set(mutation);
+        set_mutation(mutation.map(Mutation::number));
+    }
+
+    /// Like [`set`], with the number of a mutation of either type.
+    pub fn set_mutation(number: Option<u8>) {
+        ON.set(number);
     }
 
     /// Returns whether this mutation is on. Only for the sites of mutations.
     #[track_caller]
     pub fn is_on(mutation: Mutation) -> bool {
         reach(mutation, Location::caller());
-        ON.get() == Some(mutation)
+        ON.get() == Some(mutation.number())
     }
 }
 

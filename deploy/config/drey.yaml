@@ -120,6 +120,9 @@
 # Time that the cluster waits for a new member to start
 #join-timeout: "10m"
 
+# The healthy voters with the highest priority lead the groups; from 0 to 255
+#leader-priority: 1
+
 
 ## Limits for clients
 

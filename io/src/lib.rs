@@ -121,6 +121,7 @@ pub mod internal {
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;
     pub use crate::node::key_counts::{KeyCount, recent_count};
+    pub use crate::node::readiness::{Obstacle, ReplicaReadiness};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
     pub use crate::released::remedy_in;
@@ -133,6 +134,26 @@ pub mod internal {
     /// Returns which groups a node can serve now.
     pub fn readiness(node: &crate::NodeHandle) -> crate::Readiness {
         node.shared.readiness.now(node.groups())
+    }
+
+    /// Returns the replicas of a node that fulfill a condition, as of a moment ago. A node that stops has none.
+    pub fn replicas(node: &crate::NodeHandle, is_wanted: impl Fn(&ReplicaReadiness) -> bool) -> Vec<ReplicaReadiness> {
+        node.shared.readiness.replicas(is_wanted)
+    }
+
+    /// Returns whether a replica of a node has stopped advancing while its group may go on.
+    pub fn is_stalled(node: &crate::NodeHandle) -> bool {
+        !replicas(node, |replica| replica.report.lag == drey_core::internal::Lag::Stalled).is_empty()
+    }
+
+    /// Sets the priority of a node as a leader.
+    pub fn set_leader_priority(node: &crate::NodeHandle, priority: u8) {
+        node.shared.leader_priority.store(priority, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// Tells a node whether its disk is slow. If that lasts, it transfers its leaderships.
+    pub fn set_disk_slow(node: &crate::NodeHandle, is_slow: bool) {
+        node.shared.is_disk_slow.store(is_slow, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Returns the writes to the log of each shard of a node.

@@ -188,13 +188,16 @@ fn main() -> ExitCode {
         Command::Shrink { seed, driver, overrides } => shrink(&overrides.plan(seed), driver.of(seed)),
         #[cfg(feature = "mutations")]
         Command::Mutations { quickest, only, seeds, selection, threads } => {
-            use drey_sim::search::mutations::{all_found, chosen};
-            if let Some(number) = only.iter().find(|number| chosen(&[**number], None).is_empty()) {
+            use drey_sim::search::mutations::are_found;
+            use drey_sim::search::planted_bugs::all_bugs;
+            if let Some(number) = only.iter().find(|number| all_bugs().all(|bug| bug.number != **number)) {
                 eprintln!("no planted bug has the number {number}");
                 return ExitCode::FAILURE;
             }
             let seeds: Vec<u64> = selection.of(0..seeds).collect();
-            !all_found(&chosen(&only, quickest), &seeds, threads.unwrap_or_else(pool::cores))
+            let wanted = all_bugs().filter(|bug| only.is_empty() || only.contains(&bug.number));
+            let bugs: Vec<_> = wanted.take(quickest.unwrap_or(usize::MAX)).collect();
+            !are_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
         }
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);

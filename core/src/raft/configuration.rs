@@ -70,6 +70,11 @@ impl Configuration {
         self.0.voters.iter().filter(votes_in_both).map(|&id| NodeId(id)).collect()
     }
 
+    /// The previous voters of a joint configuration. Otherwise, there are none.
+    pub(crate) fn outgoing_voters(&self) -> Vec<NodeId> {
+        self.0.voters_outgoing.iter().map(|&id| NodeId(id)).collect()
+    }
+
     /// The current learners.
     pub fn learners(&self) -> Vec<NodeId> {
         self.0.learners.iter().map(|&id| NodeId(id)).collect()

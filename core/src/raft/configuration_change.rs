@@ -63,23 +63,6 @@ impl RaftNode {
         self.raw.raft.lead_transferee.is_some()
     }
 
-    /// Whether a member's log is nearly as long as this leader's, and grows with it.
-    pub(crate) fn has_caught_up(&self, id: NodeId) -> bool {
-        /// How many entries a member that keeps up may lack.
-        const BEHIND_MAX: u64 = 1_000;
-        let last = self.raw.raft.raft_log.last_index();
-        let keeps_up = |progress: &raft::Progress| match progress.state {
-            raft::ProgressState::Replicate => {
-                progress.matched + BEHIND_MAX >= last && progress.matched >= self.truncated().0.0
-            }
-            // The link broke and is up again. Without new entries to send, raft-rs does not notice
-            // that the member accepts appends.
-            raft::ProgressState::Probe => progress.matched == last && progress.recent_active,
-            raft::ProgressState::Snapshot => false,
-        };
-        self.is_leader() && self.raw.raft.prs().get(id.0).is_some_and(keeps_up)
-    }
-
     /// The current configuration.
     pub(crate) fn configuration(&self) -> Configuration {
         Configuration::sorted(self.raw.raft.prs().conf().to_conf_state())

@@ -9,7 +9,36 @@ use super::node::RaftNode;
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, NodeId};
 
+/// For how many election timeouts a member that keeps up may lack a committed entry. A number of
+/// entries would say little: they may have a few bytes or megabytes, and may arrive once a day.
+const BEHIND_TIMEOUTS_MAX: usize = 3;
+
 impl RaftNode {
+    /// Remembers the commit index of this tick.
+    pub(super) fn record_commit(&mut self) {
+        self.recent_commits.push_front(self.committed());
+        self.recent_commits.truncate(BEHIND_TIMEOUTS_MAX * self.timeout.base_ticks);
+    }
+
+    /// Returns the last entry that was committed so long ago that each member should have it.
+    pub(crate) fn overdue_index(&self) -> LogIndex {
+        self.recent_commits.back().map_or(self.committed(), |index| self.committed().min(*index))
+    }
+
+    /// Returns whether a follower answers, accepts appends, and lacks only recent entries. Known to
+    /// a leader only.
+    pub(crate) fn has_caught_up(&self, id: NodeId) -> bool {
+        let keeps_up = |progress: &raft::Progress| match progress.state {
+            _ if progress.pending_request_snapshot != raft::INVALID_INDEX => false,
+            raft::ProgressState::Replicate => progress.matched >= self.overdue_index().max(self.truncated().0).0,
+            // The link broke and is up again. Without new entries to send, raft-rs does not notice
+            // that the member accepts appends.
+            raft::ProgressState::Probe => progress.matched == self.raw.raft.raft_log.last_index(),
+            raft::ProgressState::Snapshot => false,
+        };
+        self.is_leader() && self.is_heard(id.0) && self.raw.raft.prs().get(id.0).is_some_and(keeps_up)
+    }
+
     /// Tells Raft that the link to a peer broke.
     pub(crate) fn unreachable(&mut self, peer: NodeId) {
         self.raw.report_unreachable(peer.0);

@@ -8,6 +8,7 @@
 //! - `election_timeout` makes the timeouts deterministic.
 //! - `terms`, `lost_entries` and `divergence` keep a group safe after a disk was rolled back.
 //! - `outdated_candidates` refuses candidates that do not know the current configuration.
+//! - `heartbeats` tells a follower that it is behind, and a leader which member should lead.
 //! - `fast_paths` saves messages of reads and commits.
 //! - `truncated_entries` sends entries that the log no longer has.
 
@@ -20,6 +21,7 @@ mod fast_paths;
 #[cfg(test)]
 mod fixtures;
 mod followers;
+mod heartbeats;
 mod log_in_memory;
 mod lost_entries;
 pub(crate) mod marks;
@@ -33,6 +35,8 @@ mod validation;
 
 pub use configuration::{Configuration, describe_change};
 pub(crate) use divergence::Diverged;
+pub use heartbeats::LEADER_PRIORITY_DEFAULT;
+pub(crate) use heartbeats::LeaderRank;
 pub(crate) use log_in_memory::ENTRY_OVERHEAD_BYTES;
 pub use message::{Message, MessageKind};
 pub(crate) use node::{ProposeError, RaftConfig, RaftNode};

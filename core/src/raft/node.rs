@@ -1,6 +1,6 @@
 //! One member of a Raft group: its elections, and the messages and proposals that it takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::MessageType;
 use raft::{RawNode, ReadOnlyOption, StateRole};
@@ -81,6 +81,8 @@ pub(crate) struct RaftNode {
     pub(super) ticks: u64,
     /// As leader: the tick in which each member last sent something.
     pub(super) heard: BTreeMap<NodeId, u64>,
+    /// The commit indexes of the last ticks, the latest first.
+    pub(super) recent_commits: VecDeque<LogIndex>,
     pub(super) quickest: Quickest,
 }
 
@@ -134,6 +136,7 @@ impl RaftNode {
             last_change: config.applied,
             ticks: 0,
             heard: BTreeMap::new(),
+            recent_commits: VecDeque::new(),
             quickest: Quickest::default(),
         };
         node.adjust_election();
@@ -143,6 +146,7 @@ impl RaftNode {
     /// Advances the time by one tick.
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
+        self.record_commit();
         self.wait_for_lost_entries();
         let term = self.raw.raft.term;
         let timed_out = self.raw.raft.election_elapsed + 1 >= self.timeout.ticks();

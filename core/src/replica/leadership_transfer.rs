@@ -1,8 +1,10 @@
 //! How a replica transfers its leadership, and to which member.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mutation::{Mutation, is_on};
+use crate::raft::LeaderRank;
+use crate::replica::lag::Lag;
 use crate::replica::{Replica, Turn};
 use crate::types::NodeId;
 
@@ -10,15 +12,59 @@ use crate::types::NodeId;
 /// steps down.
 const STALL_PATIENCE: u64 = 3;
 
+/// A member that is elected within this time after an operator asked for it counts as chosen.
+const CHOSEN_WITHIN_MS: u64 = 5_000;
+
+/// What a replica knows about who should lead its group.
+#[derive(Debug, Default)]
+pub(super) struct Succession {
+    /// The ranks that the followers have reported.
+    ranks: BTreeMap<NodeId, LeaderRank>,
+    /// When an operator last asked for this member as the leader.
+    chosen_ms: Option<u64>,
+}
+
 impl Replica {
-    /// Transfers the leadership to the linked voter that has most of the log, among those that
-    /// `may_lead`.
+    /// Returns the rank of this replica on a node with this rank.
+    pub(crate) fn own_rank(&self, of_node: LeaderRank) -> LeaderRank {
+        LeaderRank { is_healthy: of_node.is_healthy && self.lag.lag != Lag::Stalled, ..of_node }
+    }
+
+    /// As a leader: returns the rank of a follower, if it has answered a heartbeat.
+    pub(crate) fn rank_of(&self, follower: NodeId) -> Option<LeaderRank> {
+        self.succession.ranks.get(&follower).copied()
+    }
+
+    pub(super) fn hear_rank(&mut self, follower: NodeId, rank: LeaderRank) {
+        if self.succession.ranks.insert(follower, rank).is_none() {
+            self.succession.ranks.retain(|member, _| self.raft.has_peer(*member));
+        }
+    }
+
+    /// Takes an operator's request that a member leads. Both the leader and that member get it.
+    pub(crate) fn choose_leader(&mut self, chosen: NodeId, now_ms: u64) {
+        if chosen == self.node {
+            self.succession.chosen_ms = Some(now_ms);
+        } else if self.raft.is_leader() {
+            self.transfer_leadership_to(chosen);
+        }
+    }
+
+    /// Returns whether this member leads because an operator has chosen it. That ends with its term.
+    pub(crate) fn is_chosen_leader(&self) -> bool {
+        let times = self.led_since_ms().zip(self.succession.chosen_ms);
+        times.is_some_and(|(led_since_ms, chosen_ms)| led_since_ms <= chosen_ms + CHOSEN_WITHIN_MS)
+    }
+
+    /// Transfers the leadership to the best linked voter among those that `may_lead`: the one with
+    /// the highest rank that has caught up, or else the one that has most of the log.
     pub(crate) fn transfer_leadership(&mut self, peers_up: &BTreeSet<NodeId>, may_lead: impl Fn(NodeId) -> bool) {
         let voters = self.raft.configuration().voters();
         let able = self.raft.matched().into_iter();
         let able = able.filter(|(peer, _)| peers_up.contains(peer) && voters.contains(peer) && may_lead(*peer));
         let able = able.filter(|(peer, _)| !self.health.is_stateless(*peer));
-        if let Some((transferee, _)) = able.max_by_key(|(_, matched)| *matched) {
+        let rank = |peer| self.raft.has_caught_up(peer).then(|| self.rank_of(peer).unwrap_or_default());
+        if let Some((transferee, _)) = able.max_by_key(|&(peer, matched)| (rank(peer), matched)) {
             self.raft.transfer_leadership(transferee);
         }
     }

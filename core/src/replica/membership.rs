@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::disk_space::{DiskSpaceLevel, DiskSpaces};
 use crate::machine::entry::EntryBuilder;
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::system::reconcile::{self, Step};
+use crate::system::reconcile::{Replication, Step, View};
 use crate::system::{Founder, Members, SystemWrite};
 use crate::types::{LogIndex, NodeId, Term};
 
@@ -18,6 +19,8 @@ pub(super) struct Membership {
     confirmation: Confirmation,
     /// When this leader last reported to the system group that members have left.
     reported_ms: Option<u64>,
+    /// The members that must catch up before this leader removes a voter.
+    pub(super) awaited: Vec<NodeId>,
 }
 
 /// Whether a majority has the current configuration on disk.
@@ -42,7 +45,11 @@ impl Membership {
     pub(super) fn recovered(voters: Vec<NodeId>, founders: &[Founder]) -> Membership {
         let is_founded = voters.iter().copied().eq(founders.iter().map(|founder| founder.id));
         let is_wanted = !is_founded && !voters.is_empty();
-        Membership { confirmation: Confirmation { is_wanted, entry: None, voters }, reported_ms: None }
+        Membership {
+            confirmation: Confirmation { is_wanted, entry: None, voters },
+            reported_ms: None,
+            awaited: Vec::new(),
+        }
     }
 
     /// Starts again with the configuration of an installed snapshot.
@@ -61,17 +68,15 @@ impl Replica {
     /// Takes the next step towards the cluster's members, if this member leads and no other step is
     /// under way. Returns reports for the system group.
     pub(crate) fn reconcile(&mut self, members: &Members, turn: &mut Turn) -> Vec<SystemWrite> {
+        self.membership.awaited.clear();
         if !self.raft.is_settled() || self.is_installing() {
             return Vec::new();
         }
         let configuration = self.raft.configuration();
-        let is_linked = |id| turn.peers_up.contains(&id);
-        let caught_up = |id| is_linked(id) && self.raft.has_caught_up(id);
-        match reconcile::next(members, self.group, &configuration, self.node, is_linked, caught_up) {
+        match self.next_step(members, LogIndex(0), turn) {
             Step::Nothing => {}
-            // Majorities of two successive configurations overlap. Those of configurations that are
-            // two changes apart may not.
-            _ if !self.is_configuration_confirmed(turn) => {}
+            Step::WaitFor(awaited) => self.membership.awaited = awaited,
+            step if !self.is_step_confirmed(&step, members, turn) => {}
             Step::LeaveJoint => self.raft.leave_joint(),
             Step::HandOver => self.transfer_leadership(turn.peers_up, |peer| members.stays(peer)),
             Step::Change(changes) => self.raft.propose_change(&changes),
@@ -91,6 +96,49 @@ impl Replica {
         let reports: Vec<_> = gone.into_iter().map(|member| SystemWrite::Left { member, group: self.group }).collect();
         self.membership.reported_ms = Some(turn.now.mono_ms);
         reports
+    }
+
+    /// Decides on the next step. A member that lacks the entry at `required` has not caught up.
+    fn next_step(&self, members: &Members, required: LogIndex, turn: &Turn) -> Step {
+        let replication = &|id| {
+            if !turn.peers_up.contains(&id) {
+                Replication::Unreachable
+            } else if self.can_rely_on(id, turn.disk_spaces) && self.raft.matched_by(id) >= required {
+                Replication::CaughtUp
+            } else {
+                Replication::Behind
+            }
+        };
+        let configuration = &self.raft.configuration();
+        let voters_max = turn.config.voters_max;
+        let rank = |id| if id == self.node { Some(turn.leader_rank) } else { self.rank_of(id) };
+        let ids = members.iter().map(|member| member.id);
+        let joining: &Vec<_> = &ids.filter(|&id| rank(id).is_some_and(|rank| !rank.has_joined)).collect();
+        View { members, voters_max, group: self.group, configuration, leader: self.node, replication, joining }
+            .next_step()
+    }
+
+    /// As a leader: returns whether a follower has the group's data, and takes new entries.
+    pub(crate) fn can_rely_on(&self, id: NodeId, disk_spaces: &DiskSpaces) -> bool {
+        self.raft.has_caught_up(id)
+            && !self.health.is_stateless(id)
+            && disk_spaces.of_peer(id) != DiskSpaceLevel::Exhausted
+    }
+
+    /// Returns whether a recent entry shows that a step is safe, and proposes one if there is none.
+    ///
+    /// Its commit shows that a majority has the current configuration. Majorities of two successive
+    /// configurations overlap, but those that are two changes apart may not. The members that the
+    /// step relies on must have the entry, too: in an idle group, a member whose disk hangs lacks
+    /// nothing else.
+    fn is_step_confirmed(&mut self, step: &Step, members: &Members, turn: &Turn) -> bool {
+        self.membership.confirmation.entry.take_if(|(_, index)| *index <= self.raft.overdue_index());
+        self.is_configuration_confirmed(turn)
+            && self
+                .membership
+                .confirmation
+                .entry
+                .is_some_and(|(_, index)| self.next_step(members, index, turn) == *step)
     }
 
     /// Confirms each change of the configuration at once, so that a cluster soon tolerates as many

@@ -11,6 +11,14 @@ impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the
     /// peer sends it again.
     pub(crate) fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
+        if message.term() >= self.raft.term() {
+            if let Some(commit) = message.leader_commit() {
+                self.lag.hear(commit, &turn.config.timing);
+            }
+            if let Some(rank) = message.sender_rank() {
+                self.hear_rank(from, rank);
+            }
+        }
         if self.can_take(from, &message, turn) {
             self.step_raft(from, message, turn);
         }
@@ -63,7 +71,8 @@ impl Replica {
 
     /// Sends a message of this replica's Raft node. The announcement of a snapshot waits until the
     /// peer has received the snapshot.
-    pub(super) fn send_raft_message(&mut self, message: Message, turn: &mut Turn) {
+    pub(super) fn send_raft_message(&mut self, mut message: Message, turn: &mut Turn) {
+        message.annotate(self.raft.committed(), self.own_rank(turn.leader_rank));
         let peer = message.to();
         if message.is_timeout_now() {
             self.role.hand_over(message.term());

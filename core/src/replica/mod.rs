@@ -22,6 +22,7 @@
 //! - [`membership`] changes the group's voters and learners.
 //!
 //! State:
+//! - [`lag`] notices that it has stopped advancing. [`report`] describes it for the node.
 //! - [`group_clock`] is the clock for times to live, [`clock_sync`] keeps it in sync.
 //! - [`scrub`] compares the states of the replicas, [`scrub_steps`] has the messages for it.
 //! - [`snapshot`] sends, receives and installs snapshots.
@@ -32,6 +33,7 @@ mod apply;
 pub(crate) mod backlog;
 mod clock_sync;
 mod group_clock;
+pub(crate) mod lag;
 mod large_writes;
 mod leader_loss;
 mod leadership_transfer;
@@ -44,6 +46,7 @@ mod reachability;
 pub(crate) mod read_index;
 mod reads;
 mod ready;
+pub(crate) mod report;
 mod role;
 pub(crate) mod scrub;
 mod scrub_steps;
@@ -58,7 +61,9 @@ use crate::replica::admission::Admission;
 use crate::replica::apply::StoreProgress;
 use crate::replica::clock_sync::ProposedStamps;
 use crate::replica::group_clock::GroupClock;
+use crate::replica::lag::LagDetector;
 use crate::replica::leader_loss::LeaderLoss;
+use crate::replica::leadership_transfer::Succession;
 use crate::replica::long_writes::LongWrites;
 use crate::replica::membership::Membership;
 use crate::replica::proposals::Proposals;
@@ -90,6 +95,8 @@ pub(crate) struct Replica {
     /// Set while the group replaces a leader whose process is gone.
     leader_loss: Option<LeaderLoss>,
     pub reachability: Reachability,
+    succession: Succession,
+    lag: LagDetector,
     membership: Membership,
     admission: Admission,
     proposals: Proposals,
@@ -190,6 +197,8 @@ impl Replica {
             role: _,
             leader_loss: _,
             reachability: _,
+            succession: _,
+            lag: _,
             membership: _,
             admission: _,
             clock: _,

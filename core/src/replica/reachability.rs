@@ -41,6 +41,8 @@ pub(crate) struct Reachability {
     needs_relay: bool,
     /// The last relay that reached no leader, and the tick of its answer.
     failed_relay: Option<(NodeId, u64)>,
+    /// Neither a leader nor a quorum was heard for an election timeout.
+    is_cut_off: bool,
     /// There is neither a leader nor a relay for requests.
     is_lost: bool,
 }
@@ -75,13 +77,13 @@ impl Reachability {
         let silent_ticks = self.ticks - self.led;
         let election_ticks = timing.election_ticks as u64;
         let hears_quorum = self.hears_quorum(view, election_ticks);
-        let is_cut_off = !hears_quorum && silent_ticks >= election_ticks;
+        self.is_cut_off = !hears_quorum && silent_ticks >= election_ticks;
         // Most elections are over by then, so the others probably have a leader.
         let is_bypassed = hears_quorum && silent_ticks >= election_ticks * 3 / 2 && self.led > 0;
         let is_refused = self.refused.is_some_and(|(_, at)| self.ticks - at <= election_ticks);
         self.needs_relay = is_bypassed || is_refused;
         let is_leaderless = silent_ticks * timing.tick_ms >= timing.leader_wait_ms;
-        self.is_lost = is_cut_off || (is_leaderless && !self.needs_relay);
+        self.is_lost = self.is_cut_off || (is_leaderless && !self.needs_relay);
     }
 
     fn hears_quorum(&self, view: &RaftView, within_ticks: u64) -> bool {
@@ -109,6 +111,14 @@ impl Reachability {
     /// leader for too long.
     pub(crate) fn is_lost(&self) -> bool {
         self.is_lost
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off
+    }
+
+    pub(super) fn needs_relay(&self) -> bool {
+        self.needs_relay
     }
 
     /// Notes that a leader refused a request: it has lost its majority, or transfers its

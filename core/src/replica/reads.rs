@@ -4,6 +4,8 @@
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::ReadOp;
 use crate::output::{Output, ReadRound};
+use crate::placement::SYSTEM_GROUP;
+use crate::replica::lag::Lag;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
@@ -87,7 +89,12 @@ impl Replica {
         let left = if self.refuses_reads().is_some() || turn.is_log_stalled() || is_stamp_missing {
             self.reads.take_behind(LogIndex(0))
         } else {
-            let patience_ms = turn.config.timing.election_ms();
+            let patience_ms = match self.lag.lag {
+                Lag::Stalled => 0,
+                // A node must learn of a revoked token within a second.
+                Lag::Behind if self.group == SYSTEM_GROUP => 0,
+                Lag::Behind | Lag::None => turn.config.timing.election_ms(),
+            };
             let mut left = self.reads.take_late(turn.now.mono_ms.saturating_sub(patience_ms));
             if turn.disk_spaces.is_exhausted() {
                 left.append(&mut self.reads.take_behind(self.raft.last_index()));

@@ -75,6 +75,8 @@ impl Replica {
             role: Role::default(),
             leader_loss: None,
             reachability: Reachability::default(),
+            succession: Default::default(),
+            lag: Default::default(),
             membership,
             admission: Admission::default(),
             proposals,

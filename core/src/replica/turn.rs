@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
 use crate::output::{Output, ReadRound};
+use crate::raft::LeaderRank;
 use crate::replica::backlog::Backlog;
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
@@ -20,6 +21,8 @@ pub(crate) struct Turn<'a> {
     pub config: &'a Config,
     /// The format of the cluster, as far as this node knows.
     pub cluster_format: u16,
+    /// How suitable this node is as a leader.
+    pub leader_rank: LeaderRank,
     /// The peers that this node has a link to.
     pub peers_up: &'a BTreeSet<NodeId>,
     /// The format of the link to each of them.

@@ -33,7 +33,7 @@ impl Shard {
             }
             Operation::Write(command) => self.accept_write(now, id, deadline_ms, command),
             Operation::Transfer(group, to) => {
-                let answer = self.transfer(group, to, out);
+                let answer = self.transfer(now, group, to, out);
                 return out.push(Output::Reply(id, answer));
             }
             Operation::Read(group, mode, op) => self.accept_read(now, (id, deadline_ms), group, mode, op, out),
@@ -166,8 +166,8 @@ impl Shard {
         true
     }
 
-    /// Answers the requests of groups whose leader and majority are out of reach, so that clients
-    /// try another node. Called once per tick.
+    /// Answers the requests of groups whose leader and majority are out of reach, and the watches of
+    /// stalled replicas, so that clients try another node. Called once per tick.
     pub(super) fn refuse_cut_off(&mut self) {
         let (replicas, timing) = (&mut self.replicas, &self.config.timing);
         let is_lost = |group: &GroupId| replicas.get(group).is_some_and(|replica| replica.reachability.is_lost());
@@ -188,9 +188,12 @@ impl Shard {
                     continue;
                 }
                 // Another node may have further changes.
-                Stage::Watching { group, .. } if is_lost(group) => {
+                Stage::Watching { group, .. } => {
+                    let Some(replica) = replicas.get(group) else { continue };
+                    let lost = replica.reachability.is_lost().then_some(Error::NoLeader);
+                    let Some(error) = lost.or_else(|| replica.refuses_watches()) else { continue };
                     watches.push((id, *group));
-                    Error::NoLeader
+                    error
                 }
                 _ => continue,
             };

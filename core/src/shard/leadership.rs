@@ -3,13 +3,17 @@
 //!
 //! [`disk_space`](crate::shard::disk_space) does the same while disk space is low.
 
+use std::collections::BTreeSet;
+
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
+use crate::operation::GroupStatus;
 use crate::operation::typed::Reply;
 use crate::output::Output;
+use crate::raft::LeaderRank;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LED_MS_MIN, LeadershipOffer};
+use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
 use crate::types::{GroupId, NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};
 
@@ -17,16 +21,38 @@ use crate::wire::envelope::{Body, Envelope};
 pub(super) struct LeaderBalance {
     checked_ms: u64,
     last_offer: Option<LeadershipOffer>,
+    slow_disk: SlowDisk,
+    /// How suitable this node is as a leader.
+    pub(super) rank: LeaderRank,
 }
 
 impl LeaderBalance {
     pub(super) fn new(now_ms: u64) -> LeaderBalance {
-        LeaderBalance { checked_ms: now_ms, last_offer: None }
+        LeaderBalance {
+            checked_ms: now_ms,
+            last_offer: None,
+            slow_disk: SlowDisk::default(),
+            rank: LeaderRank::default(),
+        }
     }
 }
 
 impl Shard {
-    /// Transfers the leadership of one group to a member that leads fewer groups.
+    /// Sets this node's priority as a leader, and whether its disk is slow at the moment. The caller
+    /// repeats this at least once a second.
+    #[doc(hidden)]
+    pub fn set_leader_preference(&mut self, priority: u8, is_disk_slow: bool) {
+        let is_demoted = self.balance.slow_disk.is_demoted(is_disk_slow, self.last_tick_ms);
+        self.balance.rank = LeaderRank { is_healthy: !is_demoted, priority, ..self.balance.rank };
+    }
+
+    /// Sets whether this node still waits for its vote in a group of any shard.
+    #[doc(hidden)]
+    pub fn set_joining(&mut self, is_joining: bool) {
+        self.balance.rank.has_joined = !is_joining;
+    }
+
+    /// Transfers the leadership of one group to a member that has a higher rank, or leads fewer groups.
     pub(super) fn balance_leaders(&mut self, now: Tick) {
         if now.mono_ms < self.balance.checked_ms + BALANCE_EVERY_MS {
             return;
@@ -42,12 +68,21 @@ impl Shard {
         let has_declined = |id| last_offer.is_some_and(|offer| offer.was_declined_by(id, &groups, own, now.mono_ms));
         let has_space = |id| self.disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
         let may_lead = |id| members.stays(id) && self.peers_up.contains(&id) && !has_declined(id) && has_space(id);
-        let may_move = |group: GroupId| {
-            let replica = self.replicas.get(&group).filter(|replica| !replica.sends_copies());
-            let led_since_ms = replica.and_then(Replica::led_since_ms);
-            led_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + LED_MS_MIN)
+        let describe = |status: &GroupStatus| {
+            let replica = self.replicas.get(&status.group)?;
+            let led_ms = now.mono_ms.saturating_sub(replica.led_since_ms()?);
+            let able = status.voters.iter().filter(|&&id| may_lead(id) && replica.can_rely_on(id, &self.disk_spaces));
+            Some(LedGroup {
+                group: status.group,
+                rank: replica.own_rank(self.balance.rank),
+                led_ms,
+                is_chosen: replica.is_chosen_leader(),
+                sends_copies: replica.sends_copies(),
+                candidates: able.filter_map(|&id| Some((id, replica.rank_of(id)?))).collect(),
+            })
         };
-        if let Some((group, transferee)) = leader_balance::next(&groups, own, may_lead, may_move)
+        let led: Vec<LedGroup> = groups.iter().filter_map(describe).collect();
+        if let Some((group, transferee)) = leader_balance::next(&groups, own, &led)
             && let Some(replica) = self.replicas.get_mut(&group)
         {
             replica.transfer_leadership_to(transferee);
@@ -73,17 +108,25 @@ impl Shard {
     }
 
     /// Has the leader of a group transfer its leadership to this member.
-    pub(super) fn transfer(&mut self, group: GroupId, to: NodeId, out: &mut Vec<Output>) -> Result<Reply, Error> {
+    pub(super) fn transfer(
+        &mut self,
+        now: Tick,
+        group: GroupId,
+        to: NodeId,
+        out: &mut Vec<Output>,
+    ) -> Result<Reply, Error> {
         let shard = self.config.shard;
         let replica = self
             .replicas
             .get_mut(&group)
             .ok_or_else(|| Error::NotReady(format!("group {group} is not on shard {shard}")))?;
-        match replica.raft.leader() {
-            None => return Err(Error::NoLeader),
-            Some(leader) if leader == to => {}
-            Some(leader) if leader == self.config.node => replica.transfer_leadership_to(to),
-            Some(leader) => out.push(Output::Send(leader, Envelope { group, body: Body::Transfer { to } })),
+        let leader = replica.raft.leader().ok_or(Error::NoLeader)?;
+        for member in BTreeSet::from([leader, to]) {
+            if member == self.config.node {
+                replica.choose_leader(to, now.mono_ms);
+            } else if replica.raft.has_peer(member) || member == leader {
+                out.push(Output::Send(member, Envelope { group, body: Body::Transfer { to } }));
+            }
         }
         Ok(Reply::Done)
     }

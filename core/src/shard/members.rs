@@ -12,6 +12,27 @@ use crate::types::Tick;
 use crate::wire::envelope::{Body, Envelope};
 
 impl Shard {
+    /// Names the version of the members that this node knows to be current, or `None` until its replica
+    /// of the system group has caught up. After a crash, a store can have much older members than the
+    /// node had before, and with them an older format.
+    #[doc(hidden)]
+    pub fn require_member_changes(&mut self, changes: Option<u64>) {
+        self.required_member_changes = changes;
+    }
+
+    /// Returns whether the members that this shard has are not known to be outdated.
+    #[doc(hidden)]
+    pub fn has_current_members(&self) -> bool {
+        let changes = self.members.as_ref().map_or(0, |members| members.changes());
+        self.required_member_changes.is_some_and(|required| changes >= required)
+    }
+
+    /// Returns whether the cluster may use a newer format than this shard knows. Tasks wait meanwhile,
+    /// because they would fail for good at the limits of the older format.
+    pub(super) fn is_format_unknown(&self) -> bool {
+        !self.has_current_members() && !self.is_format_held_back(self.cluster_format() + 1)
+    }
+
     /// Takes the members from the system group's state on this node, if they have changed.
     pub(super) fn members_applied(&mut self, members: Option<Arc<Members>>) {
         let news = members.and_then(|members| self.known_members.applied(members));
@@ -72,6 +93,9 @@ impl Shard {
     /// cluster's members.
     pub(super) fn reconcile(&mut self, now: Tick, out: &mut Vec<Output>) {
         let Some(members) = self.members.clone().filter(|members| !members.has_unconfirmed()) else { return };
+        if !self.has_current_members() {
+            return;
+        }
         let mut reports = Vec::new();
         self.for_each_replica(now, out, |replica, turn| reports.extend(replica.reconcile(&members, turn)));
         out.extend(reports.into_iter().map(|report| Output::Submit(Command::system(report))));

@@ -102,6 +102,8 @@ pub struct Shard {
     /// The format of the link to each of them.
     formats: BTreeMap<NodeId, u16>,
     members: Option<Arc<Members>>,
+    /// See [`Shard::require_member_changes`].
+    required_member_changes: Option<u64>,
     /// On the shard with the system group: where `members` comes from.
     known_members: KnownMembers,
     /// New members that the other shards of this node do not know yet.
@@ -242,6 +244,7 @@ impl Shard {
             now,
             config: &self.config,
             cluster_format: self.cluster_format(),
+            leader_rank: self.balance.rank,
             peers_up: &self.peers_up,
             formats: &self.formats,
             log: &mut self.log,

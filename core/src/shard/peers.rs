@@ -25,7 +25,7 @@ impl Shard {
         match envelope.body {
             // For the replica.
             Body::Raft(message) => replica.receive_raft_message(from, message, turn),
-            Body::Transfer { to } => replica.transfer_leadership_to(to),
+            Body::Transfer { to } => replica.choose_leader(to, now.mono_ms),
             Body::SnapshotChunk { transfer, meta, chunk, last, data } => {
                 replica.receive_chunk(from, (transfer, chunk, last), &meta, data, turn);
             }

@@ -61,6 +61,9 @@ impl Shard {
             .ok_or_else(|| Error::NotReady(format!("group {group} is not on shard {shard}")))?;
         op.validate()?;
         let is_watch = op.is_watch();
+        if is_watch && let Some(error) = replica.refuses_watches() {
+            return Err(error);
+        }
         if is_watch && self.requests.watching() >= WATCHES_WAITING_MAX {
             return Err(Error::Overloaded(format!("{WATCHES_WAITING_MAX} watches are waiting, the maximum")));
         }

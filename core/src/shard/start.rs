@@ -161,6 +161,7 @@ impl Shard {
             peers_up: BTreeSet::new(),
             formats: BTreeMap::new(),
             members: None,
+            required_member_changes: Some(0),
             known_members: KnownMembers::new(found.members.clone()),
             members_to_tell: found.members,
             system_leader: SystemLeader::default(),

@@ -5,6 +5,7 @@ use crate::operation::{GroupStatus, LimitStatus, ShardStatus};
 use crate::placement::SYSTEM_GROUP;
 use crate::raft::Configuration;
 use crate::replica::Replica;
+use crate::replica::report::ReplicaReport;
 use crate::shard::Shard;
 use crate::types::{GroupId, NodeId, Version};
 
@@ -54,6 +55,14 @@ impl Shard {
     /// The groups whose leader this shard knows.
     pub fn led_groups(&self) -> impl Iterator<Item = GroupId> {
         self.replicas.iter().filter(|(_, replica)| replica.raft.leader().is_some()).map(|(group, _)| *group)
+    }
+
+    /// Describes all replicas.
+    #[doc(hidden)]
+    pub fn reports(&self) -> Vec<ReplicaReport> {
+        let will_vote =
+            self.members.as_ref().is_none_or(|members| members.will_vote(self.config.node, self.config.voters_max));
+        self.replicas.values().map(|replica| replica.report(will_vote)).collect()
     }
 
     /// The status of one group.

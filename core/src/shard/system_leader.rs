@@ -166,7 +166,10 @@ impl Shard {
         match (self.known_members.own(), self.replicas.get(&SYSTEM_GROUP)) {
             (Some(members), Some(replica)) if replica.raft.is_leader() => {
                 let voters = replica.raft.configuration().voters();
-                preflight::check(members, &voters, member, self.config.node, &self.peers_up)
+                // The link to a frozen member stays up.
+                let mut reachable = self.peers_up.clone();
+                reachable.retain(|&peer| replica.reachability.is_heard_lately(peer, &self.config.timing));
+                preflight::check(members, &voters, member, self.config.node, &reachable)
             }
             _ => Ok(()),
         }

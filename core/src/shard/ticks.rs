@@ -34,13 +34,15 @@ impl Shard {
         let is_stalled = self.log_disk.is_stalled(now, timing);
         let (earliest, highest) = (timing.earliest_term(now), highest_term(now));
         self.replicas.values_mut().for_each(|replica| replica.raft.see_time(earliest, highest));
-        // A replica must not campaign during an installation, when its log and its state do not
-        // match. While its disk is stalled, it would campaign in vain.
-        let ticking = self
-            .replicas
-            .values_mut()
-            .filter(|replica| !replica.is_installing() && (!is_stalled || replica.raft.is_leader()));
-        ticking.for_each(|replica| replica.tick(timing));
+        for replica in self.replicas.values_mut() {
+            // A replica must not campaign during an installation, when its log and its state do not
+            // match. While its disk is stalled, it would campaign in vain.
+            let is_ticking = !replica.is_installing() && (!is_stalled || replica.raft.is_leader());
+            if is_ticking {
+                replica.tick(timing);
+            }
+            replica.measure_lag(is_ticking, timing);
+        }
     }
 
     /// Answers the requests whose deadline has passed, or that have waited too long for a leader.

@@ -36,6 +36,7 @@ impl Shard {
             // These have a fixed size.
             config: _,
             failed: _,
+            required_member_changes: _,
             log_disk: _,
             low_space_transfer_ms: _,
             requests_refused: _,

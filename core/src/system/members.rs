@@ -168,6 +168,16 @@ impl Members {
         self.by_id.values().filter(|member| member.vote == Vote::Has).count()
     }
 
+    /// Returns whether a member stays, and has a vote or can get one without the removal of a voter.
+    pub(crate) fn will_vote(&self, id: NodeId, voters_max: usize) -> bool {
+        let gets_vote = |member: &Member| match member.vote {
+            Vote::Has => true,
+            Vote::Waits => self.votes() < voters_max,
+            Vote::Never => false,
+        };
+        self.stays(id) && self.get(id).is_some_and(gets_vote)
+    }
+
     /// Whether a group should remove a member now. The system group removes it last, since the
     /// member learns from it that it is leaving.
     pub(crate) fn is_to_go(&self, id: NodeId, group: GroupId) -> bool {

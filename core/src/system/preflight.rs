@@ -1,5 +1,6 @@
 //! Checks whether the cluster can do without a member. The system group's leader does this before
-//! it proposes to remove one.
+//! it proposes to remove one, so that a mistake is refused at once. The leader of each group then
+//! decides when the removal is safe there: see [`reconcile`](super::reconcile).
 
 use std::collections::BTreeSet;
 

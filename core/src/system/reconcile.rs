@@ -2,11 +2,16 @@
 //! members are.
 //!
 //! A new member learns before it votes, so that it never counts in a quorum that it cannot help.
-//! All changes that are possible now are made together, through a joint configuration. So while a
-//! member is replaced, the group never tolerates one failure less.
+//! All changes that are possible now are made together, through a joint configuration. Two rules
+//! hold for each group by itself, because one group may need hours for a copy that takes the others
+//! a moment:
+//! - After each change, a quorum of the voters is reachable and has caught up.
+//! - A running voter stays until the new members have the data. So while a member is replaced, the
+//!   group never tolerates one failure less. A dead voter helps no quorum, and may go first.
 
+use crate::mutation::ExtraMutation;
 use crate::raft::Configuration;
-use crate::system::{Members, Vote};
+use crate::system::{Member, Members, Vote};
 use crate::types::{GroupId, NodeId};
 
 /// One change of a configuration.
@@ -25,6 +30,8 @@ pub(crate) enum Change {
 pub(crate) enum Step {
     /// Nothing: the configuration is what it should be, as far as it can be now.
     Nothing,
+    /// A voter cannot leave before these members have caught up.
+    WaitFor(Vec<NodeId>),
     /// End the joint configuration.
     LeaveJoint,
     /// Transfer the leadership, because this leader is leaving.
@@ -33,48 +40,111 @@ pub(crate) enum Step {
     Change(Vec<Change>),
 }
 
-/// Compares the group's configuration `now` with the members. `own` is the leader. `is_linked` says
-/// whether it has a link to a member, and `caught_up` whether a learner has nearly all of the log.
-pub(crate) fn next(
-    members: &Members,
-    group: GroupId,
-    now: &Configuration,
-    own: NodeId,
-    is_linked: impl Fn(NodeId) -> bool,
-    caught_up: impl Fn(NodeId) -> bool,
-) -> Step {
-    if now.is_joint() {
-        return Step::LeaveJoint;
-    }
-    let (voters, learners) = (now.voters(), now.learners());
-    let has_vote = |id| members.get(id).is_some_and(|member| member.vote == Vote::Has);
-    let mut changes = Vec::new();
-    // A new member is added once there is a link to it: see `pending_members`.
-    for member in members.iter().filter(|member| member.leaving.is_none() && is_linked(member.id)) {
-        if !voters.contains(&member.id) && !learners.contains(&member.id) {
-            changes.push(Change::AddLearner(member.id));
+/// What a leader knows about a member of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replication {
+    /// There is no link to it.
+    Unreachable,
+    /// It runs, but could not acknowledge a write now.
+    Behind,
+    /// It has the group's data, and acknowledges new entries.
+    CaughtUp,
+}
+
+/// A leader's view of its group and of the cluster.
+pub(crate) struct View<'a> {
+    pub members: &'a Members,
+    pub voters_max: usize,
+    pub group: GroupId,
+    pub configuration: &'a Configuration,
+    pub leader: NodeId,
+    pub replication: &'a dyn Fn(NodeId) -> Replication,
+    /// The members that still wait for their votes in other groups. They are not ready for clients, so
+    /// a running voter stays in this group, too, and remains ready itself.
+    pub joining: &'a [NodeId],
+}
+
+impl View<'_> {
+    /// Compares the group's configuration with the members.
+    pub(crate) fn next_step(&self) -> Step {
+        if self.configuration.is_joint() {
+            return Step::LeaveJoint;
         }
-    }
-    for learner in learners {
-        if members.is_to_go(learner, group) {
-            changes.push(Change::Remove(learner));
-        } else if members.stays(learner) && has_vote(learner) && caught_up(learner) {
-            changes.push(Change::Promote(learner));
-        }
-    }
-    let promoted = changes.iter().filter(|change| matches!(change, Change::Promote(_))).count();
-    let staying = voters.iter().filter(|voter| members.stays(**voter)).count();
-    if staying + promoted == 0 {
-        // No other member could take over yet.
-        changes.retain(|change| matches!(change, Change::AddLearner(_)));
-    } else if staying < voters.len() {
-        if !members.stays(own) && staying > 0 {
+        let members = self.members;
+        let mut promoted = self.configuration.learners();
+        promoted.retain(|&id| members.stays(id) && self.has_vote(id) && self.is_caught_up(id));
+        let (staying, mut leaving): (Vec<_>, Vec<_>) =
+            self.configuration.voters().into_iter().partition(|&voter| members.stays(voter));
+        let awaited = if leaving.is_empty() { Vec::new() } else { self.awaited(&[&staying[..], &promoted].concat()) };
+        // A transfer waits, too, because the next leader would begin each copy again.
+        let may_running_go = awaited.is_empty() && !staying.is_empty();
+        if may_running_go && leaving.contains(&self.leader) && staying.iter().any(|&id| self.is_caught_up(id)) {
             return Step::HandOver;
         }
-        let leaving = voters.iter().filter(|voter| members.is_to_go(**voter, group) && **voter != own);
-        changes.extend(leaving.map(|voter| Change::Remove(*voter)));
+        let may_go = |voter: &mut NodeId| {
+            *voter != self.leader
+                && members.is_to_go(*voter, self.group)
+                && (may_running_go || !self.is_running(*voter))
+        };
+        let removed: Vec<NodeId> = leaving.extract_if(.., may_go).collect();
+
+        let mut changes = self.changes_of_learners();
+        if self.has_quorum(&[&staying[..], &promoted, &leaving].concat()) {
+            changes.extend(promoted.into_iter().map(Change::Promote));
+            changes.extend(removed.into_iter().map(Change::Remove));
+        }
+        if !changes.is_empty() {
+            Step::Change(changes)
+        } else if awaited.is_empty() {
+            Step::Nothing
+        } else {
+            Step::WaitFor(awaited)
+        }
     }
-    if changes.is_empty() { Step::Nothing } else { Step::Change(changes) }
+
+    fn changes_of_learners(&self) -> Vec<Change> {
+        // A new member is added once there is a link to it: see `pending_members`.
+        let is_new = |id: &NodeId| self.members.stays(*id) && self.is_running(*id) && !self.configuration.has(*id);
+        let added = self.members.iter().map(|member| member.id).filter(is_new);
+        let removed = self.configuration.learners().into_iter().filter(|&id| self.members.is_to_go(id, self.group));
+        added.map(Change::AddLearner).chain(removed.map(Change::Remove)).collect()
+    }
+
+    /// Returns the members that must catch up before `remaining` may be the only voters.
+    fn awaited(&self, remaining: &[NodeId]) -> Vec<NodeId> {
+        let has_quorum = self.has_quorum(remaining);
+        let is_awaited = |member: &&Member| match remaining.contains(&member.id) {
+            true if !has_quorum && !self.is_caught_up(member.id) => true,
+            _ if ExtraMutation::VoterLeavesDuringCopy.is_on() => false,
+            true => self.joining.contains(&member.id),
+            false => self.is_unfinished_replacement(member),
+        };
+        self.members.iter().filter(is_awaited).map(|member| member.id).collect()
+    }
+
+    /// Returns whether a member that does not vote in this group yet is meant to.
+    fn is_unfinished_replacement(&self, member: &Member) -> bool {
+        // If all votes are taken, the successor gets its own only after the removal.
+        let may_succeed = member.vote == Vote::Waits && member.leaving.is_none();
+        self.members.will_vote(member.id, self.voters_max)
+            || (may_succeed && (self.replication)(member.id) == Replication::Behind)
+    }
+
+    fn has_quorum(&self, voters: &[NodeId]) -> bool {
+        2 * voters.iter().filter(|&&voter| self.is_caught_up(voter)).count() > voters.len()
+    }
+
+    fn has_vote(&self, id: NodeId) -> bool {
+        self.members.get(id).is_some_and(|member| member.vote == Vote::Has)
+    }
+
+    fn is_caught_up(&self, id: NodeId) -> bool {
+        id == self.leader || (self.replication)(id) == Replication::CaughtUp
+    }
+
+    fn is_running(&self, id: NodeId) -> bool {
+        (self.replication)(id) != Replication::Unreachable
+    }
 }
 
 #[cfg(test)]
@@ -95,7 +165,30 @@ mod tests {
         own: NodeId,
         caught_up: impl Fn(NodeId) -> bool,
     ) -> Step {
-        super::next(members, group, now, own, |_| true, caught_up)
+        let replication = &|id| if caught_up(id) { Replication::CaughtUp } else { Replication::Behind };
+        View { members, voters_max: 3, group, configuration: now, leader: own, replication, joining: &[] }.next_step()
+    }
+
+    /// Decides as node 1. The members that are not named have caught up.
+    fn next_with(members: &Members, configuration: &Configuration, behind: &[u64], dead: &[u64]) -> Step {
+        let replication = &|NodeId(id)| match id {
+            _ if dead.contains(&id) => Replication::Unreachable,
+            _ if behind.contains(&id) => Replication::Behind,
+            _ => Replication::CaughtUp,
+        };
+        View { members, voters_max: 3, group: GROUP, configuration, leader: NodeId(1), replication, joining: &[] }
+            .next_step()
+    }
+
+    fn without(mut members: Members, leaving: &[u64]) -> Members {
+        for &id in leaving {
+            members.leave(NodeId(id), [SYSTEM_GROUP, GROUP].into_iter()).unwrap();
+        }
+        members
+    }
+
+    fn wait_for(ids: &[u64]) -> Step {
+        Step::WaitFor(ids.iter().copied().map(NodeId).collect())
     }
 
     fn members(count: u64) -> Members {
@@ -115,7 +208,7 @@ mod tests {
         assert_eq!(next(&wanted, GROUP, &of(&[1, 2, 3], &[]), own, |_| true), Step::Nothing);
         wanted.join("n4", "h:4", Some(Incarnation(4))).unwrap();
         let four = NodeId(4);
-        let before_it_comes = super::next(&wanted, GROUP, &of(&[1, 2, 3], &[]), own, |id| id != four, |_| false);
+        let before_it_comes = next_with(&wanted, &of(&[1, 2, 3], &[]), &[], &[4]);
         assert_eq!(before_it_comes, Step::Nothing);
         assert_eq!(
             next(&wanted, GROUP, &of(&[1, 2, 3], &[]), own, |_| true),
@@ -160,6 +253,45 @@ mod tests {
     }
 
     #[test]
+    fn running_voters_stay_until_their_replacements_have_the_data() {
+        let wanted = without(members(5), &[2, 3]);
+        let copying = of(&[1, 2, 3], &[4, 5]);
+        assert_eq!(next_with(&wanted, &copying, &[4, 5], &[]), wait_for(&[4, 5]));
+        assert_eq!(next_with(&wanted, &copying, &[], &[4, 5]), wait_for(&[4, 5]), "they may be restarting");
+        assert_eq!(next_with(&wanted, &copying, &[5], &[]), Step::Change(vec![Change::Promote(NodeId(4))]));
+        let only_the_dead = Step::Change(vec![Change::Remove(NodeId(3))]);
+        assert_eq!(next_with(&wanted, &copying, &[4, 5], &[3]), only_the_dead);
+        let leader_leaves = without(members(5), &[1]);
+        assert_eq!(next_with(&leader_leaves, &copying, &[4, 5], &[]), wait_for(&[4, 5]), "it finishes its copies");
+    }
+
+    #[test]
+    fn a_removal_leaves_a_quorum_that_has_caught_up() {
+        let three = of(&[1, 2, 3], &[]);
+        let wanted = without(members(3), &[3]);
+        assert_eq!(next_with(&wanted, &three, &[2], &[]), wait_for(&[2]));
+        assert_eq!(next_with(&wanted, &three, &[], &[2]), wait_for(&[2]));
+        let removal = Step::Change(vec![Change::Remove(NodeId(3))]);
+        assert_eq!(next_with(&wanted, &three, &[3], &[]), removal);
+        assert_eq!(next_with(&without(members(4), &[3]), &of(&[1, 2, 3, 4], &[]), &[2], &[]), removal);
+    }
+
+    #[test]
+    fn a_voter_waits_for_a_running_read_replica_that_will_get_its_vote() {
+        let mut wanted = members(3);
+        wanted.raise_format(crate::wire::format::FORMAT_WITH_READ_REPLICAS, 0);
+        let four = wanted.join("n4", "h:4", Some(Incarnation(4))).unwrap();
+        let mut wanted = without(wanted, &[3]);
+        let now = of(&[1, 2, 3], &[4]);
+        let removal = Step::Change(vec![Change::Remove(NodeId(3))]);
+        assert_eq!(next_with(&wanted, &now, &[4], &[]), wait_for(&[4]));
+        assert_eq!(next_with(&wanted, &now, &[], &[]), removal);
+        assert_eq!(next_with(&wanted, &now, &[], &[4]), removal);
+        wanted.exclude_from_votes(four);
+        assert_eq!(next_with(&wanted, &now, &[4], &[]), removal);
+    }
+
+    #[test]
     fn the_only_voter_waits_for_a_successor() {
         let mut wanted = members(1);
         let two = wanted.join("n2", "h:2", Some(Incarnation(2))).unwrap();
@@ -168,7 +300,7 @@ mod tests {
             next(&wanted, GROUP, &of(&[1], &[]), NodeId(1), |_| false),
             Step::Change(vec![Change::AddLearner(two)])
         );
-        assert_eq!(next(&wanted, GROUP, &of(&[1], &[2]), NodeId(1), |_| false), Step::Nothing);
+        assert_eq!(next(&wanted, GROUP, &of(&[1], &[2]), NodeId(1), |_| false), wait_for(&[2]));
         assert_eq!(
             next(&wanted, GROUP, &of(&[1], &[2]), NodeId(1), |_| true),
             Step::Change(vec![Change::Promote(two)])

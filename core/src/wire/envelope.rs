@@ -53,7 +53,7 @@ pub enum Body {
         /// The reply.
         reply: Result<Reply, Error>,
     },
-    /// Asks the leader to transfer its leadership to this member.
+    /// Asks the leader to transfer its leadership to this member, or that member to keep it.
     Transfer {
         /// The new leader.
         to: NodeId,

@@ -328,6 +328,12 @@ impl Node {
         }
     }
 
+    pub(crate) fn require_member_changes(&mut self, changes: Option<u64>) {
+        for executor in self.running.iter_mut().flat_map(|running| &mut running.shards) {
+            executor.shard.require_member_changes(changes);
+        }
+    }
+
     /// Receives a frame. Returns false if it was ignored.
     pub(crate) fn receive(&mut self, from: u64, frame: Frame) -> bool {
         let shards = self.shards;

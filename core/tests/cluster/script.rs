@@ -204,6 +204,7 @@ impl Script {
                 };
                 cluster.node(words.number(1)).tell(&Input::Settings(settings));
             }
+            "doubt-members" => cluster.node(words.number(1)).require_member_changes(None),
             "alter" => alter(cluster.node(words.number(1)), words.at(2)),
             "copy-disk" => {
                 let node = cluster.node(words.number(1));

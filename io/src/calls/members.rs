@@ -38,7 +38,8 @@ impl fmt::Display for MemberRef {
 pub async fn remove<A: Ask>(node: &A, member: MemberRef) -> Result<(NodeId, Arc<Members>), Error> {
     let member = match member {
         MemberRef::Id(id) => id,
-        MemberRef::Name(name) => find(node, &name).await?,
+        // In this node's own list, the name may still belong to a member that was replaced.
+        MemberRef::Name(name) => find_now(node, &name).await?,
     };
     let write = SystemWrite::Leave { member };
     match node.request(Operation::Write(Command::system(write))).await? {
@@ -54,6 +55,11 @@ pub async fn find<A: Ask>(node: &A, name: &str) -> Result<NodeId, Error> {
     if let Some(member) = known.into_iter().find(|member| member.name == name) {
         return Ok(member.id);
     }
+    find_now(node, name).await
+}
+
+/// Finds a member by its name in the system group.
+async fn find_now<A: Ask>(node: &A, name: &str) -> Result<NodeId, Error> {
     let members = members_now(node).await?;
     let named = members.iter().find(|member| member.name == name).map(|member| member.id);
     named.ok_or_else(|| Error::NotFound(format!("there is no member named {:?}", printable(name, NODE_NAME_BYTES_MAX))))

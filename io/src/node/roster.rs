@@ -14,6 +14,7 @@ pub(crate) struct Roster {
     /// The version of the list in `known`. Calls read it without taking the lock.
     changes: AtomicU64,
     is_alone: AtomicBool,
+    is_current: AtomicBool,
 }
 
 struct MemberList {
@@ -28,7 +29,8 @@ impl Roster {
     pub(crate) fn new(members: Members) -> Roster {
         let changes = AtomicU64::new(members.changes());
         let is_alone = AtomicBool::new(members.iter().count() == 1);
-        Roster { known: Mutex::new(MemberList { members: Arc::new(members), certain: false }), changes, is_alone }
+        let known = Mutex::new(MemberList { members: Arc::new(members), certain: false });
+        Roster { known, changes, is_alone, is_current: AtomicBool::new(false) }
     }
 
     /// Replaces the list by that of the system group.
@@ -36,6 +38,16 @@ impl Roster {
         self.changes.store(members.changes(), Ordering::Relaxed);
         self.is_alone.store(members.iter().count() == 1, Ordering::Relaxed);
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = MemberList { members, certain: true };
+    }
+
+    /// Returns whether the list has everything that the system group had decided before this node
+    /// started, and has followed the group since then while it could reach a quorum.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_current(&self, is_current: bool) {
+        self.is_current.store(is_current, Ordering::Release);
     }
 
     /// Returns all members.

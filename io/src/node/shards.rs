@@ -209,7 +209,8 @@ pub(super) fn run(
                 segments: Rc::new(RefCell::new(HashMap::new())),
                 earlier_segments: ready.earlier_segments,
                 read_rounds: ReadRounds::default(),
-                catch_up: CatchUp::new(handle.node.shared.node()),
+                catch_up: CatchUp::default(),
+                members: Default::default(),
                 now_ms: 0,
             };
             effects.link(&handle.node.shared.roster.members());

@@ -1,7 +1,7 @@
 //! The state that all executors of a node share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -81,8 +81,10 @@ pub(crate) struct Shared {
     pub admissions: Arc<Admissions>,
     /// The groups that the shards can serve.
     pub readiness: ShardReadiness,
-    /// Whether the system group was ready at some time since the start.
-    pub has_caught_up: AtomicBool,
+    /// The node's `--leader-priority`.
+    pub leader_priority: AtomicU8,
+    /// Whether the node has the finding `slow_disk`.
+    pub is_disk_slow: AtomicBool,
     /// The maximum number of open files of the process.
     pub open_files_max: usize,
     /// The resource usage when it was last measured.
@@ -135,15 +137,6 @@ impl Shared {
     /// Returns the resource usage when it was last measured.
     pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether this node has applied everything that the system group had decided before it
-    /// started.
-    pub(crate) fn has_caught_up(&self) -> bool {
-        if !self.has_caught_up.load(Ordering::Relaxed) && self.readiness.now(self.identity.groups).cluster {
-            self.has_caught_up.store(true, Ordering::Relaxed);
-        }
-        self.has_caught_up.load(Ordering::Relaxed)
     }
 
     /// Returns this node's id.

@@ -17,6 +17,7 @@ use drey_core::wire::Notice;
 use drey_core::{DiskSpace, DiskSpaceLevel, Event, GroupId, NodeId, ReadRound, Ticket};
 
 use super::catch_up::CatchUp;
+use super::current_members::CurrentMembers;
 use super::handle::ShardHandle;
 use super::mail::Mail;
 use super::storage_jobs::StorageJobs;
@@ -47,6 +48,7 @@ pub(crate) struct ShardEffects {
     pub earlier_segments: Vec<SegmentId>,
     pub read_rounds: ReadRounds,
     pub catch_up: CatchUp,
+    pub members: CurrentMembers,
     pub questions: Questions,
     /// The time of the current turn.
     pub now_ms: u64,
@@ -76,7 +78,11 @@ impl Effects for ShardEffects {
                 }
             }
             Output::Storage(job) => self.storage.push(job),
-            Output::Members(members) => self.send_members(members),
+            Output::Members(members) => {
+                if let Some(members) = self.members.take_own(members) {
+                    self.send_members(members);
+                }
+            }
             Output::Link(members) => self.link(&members),
             Output::Submit(command) => self.submit(command),
             Output::Wake(after_ms) => {
@@ -157,7 +163,7 @@ impl ShardEffects {
     }
 
     /// Passes a new list of members to all shards.
-    fn send_members(&self, members: Arc<Members>) {
+    pub(super) fn send_members(&self, members: Arc<Members>) {
         self.handle.node.shared.roster.learn(Arc::clone(&members));
         for (shard, mailbox) in self.handle.node.mailboxes.iter().enumerate() {
             if shard == self.handle.shard.0 as usize {

@@ -114,11 +114,11 @@ impl ShardHandle {
     /// change.
     pub fn access(&self) -> Rc<AccessRules> {
         let roster = &self.node.shared.roster;
+        let has_caught_up = roster.is_current();
         let mut access = self.access.borrow_mut();
         match &*access {
-            Some(rules) if rules.is_current() && rules.changes == roster.changes() => Rc::clone(rules),
+            Some(rules) if has_caught_up && rules.is_current() && rules.changes == roster.changes() => Rc::clone(rules),
             _ => {
-                let has_caught_up = self.node.shared.has_caught_up();
                 let (members, is_known) = roster.certain_members();
                 let rules = Rc::new(self.node.shared.trust.access(members, is_known, has_caught_up));
                 *access = Some(Rc::clone(&rules));
@@ -225,15 +225,26 @@ impl ShardHandle {
         });
     }
 
-    /// Requests the read index of a group, by a read whose result is ignored. It does not count as
-    /// a request of a client.
+    /// Requests the read index of a group, by a read whose result is ignored.
     pub(crate) fn ask_for_read_index(&self, group: GroupId) {
         // No bucket has a name with this prefix.
         let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
-        let operation = Operation::Read(group, ReadMode::Linearizable, nothing);
-        self.enqueue(ClientId::default(), READ_INDEX_TIMEOUT_MS, reply().0, |inbox, id, deadline_ms| {
+        drop(self.read_for_node(group, nothing, READ_INDEX_TIMEOUT_MS));
+    }
+
+    /// Starts a linearizable read of one of this shard's groups. It does not count as a request of a client.
+    pub(crate) fn read_for_node(
+        &self,
+        group: GroupId,
+        op: ReadOp,
+        timeout_ms: u64,
+    ) -> mailbox::Reply<Result<Reply, Error>> {
+        let operation = Operation::Read(group, ReadMode::Linearizable, op);
+        let (sender, answer) = reply();
+        self.enqueue(ClientId::default(), timeout_ms, sender, |inbox, id, deadline_ms| {
             inbox.add_request(id, Request { deadline_ms, operation })
         });
+        answer
     }
 
     fn enqueue(

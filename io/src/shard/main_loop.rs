@@ -1,9 +1,11 @@
 //! The main loop of a shard, which runs turns until the node stops, and the tasks that feed it.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::internal::{Input, turn};
+use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{Inbox, Shard, Tick};
 
 use super::effects::ShardEffects;
@@ -22,6 +24,8 @@ const HAND_OVER_MS_MAX: u64 = 1_000;
 const LAST_REPLIES_WITHIN: Duration = Duration::from_millis(5);
 /// How often a shard reports which groups it can serve.
 const REPORT_EVERY_MS: u64 = 100;
+/// For this long after its start, a shard that is not ready reports after each turn.
+const STARTS_WITHIN_MS: u64 = 10_000;
 
 /// Runs turns until the node stops. Returns `None` if it was asked to stop, and otherwise the
 /// reason.
@@ -40,6 +44,8 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
     let mut out = Vec::new();
     let mut inbox = Inbox::default();
     let mut report_at_ms = 0;
+    let started_ms = now().mono_ms;
+    shard.require_member_changes(None);
     // The time limit of the shutdown, once it has begun.
     let mut stop_by_ms = None;
     loop {
@@ -62,12 +68,10 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
                 StopReason::LeftBehind(why) => Some(EndError::LeftBehind(why.clone())),
             };
         }
-        if now.mono_ms >= report_at_ms || effects.catch_up.is_waiting() {
-            report_at_ms = now.mono_ms + REPORT_EVERY_MS;
-            let served = effects.catch_up.served_groups(&shard, now.mono_ms, |group| handle.ask_for_read_index(group));
-            // A node that stops is not ready, so that clients use other nodes.
-            let served = served.into_iter().filter(|_| !handle.stopping.get());
-            handle.node.shared.readiness.report(handle.shard.0, served, effects.catch_up.is_waiting());
+        if now.mono_ms >= report_at_ms {
+            let is_ready = report(&mut shard, &mut effects);
+            let is_starting = !is_ready && now.mono_ms < started_ms + STARTS_WITHIN_MS;
+            report_at_ms = if is_starting { 0 } else { now.mono_ms + REPORT_EVERY_MS };
         }
         if handle.stopping.get() {
             if stop_by_ms.is_none() {
@@ -82,6 +86,38 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
         }
         handle.arrived.notified().await;
     }
+}
+
+/// Publishes the readiness of a shard's replicas, and tells the shard what only its node knows. Returns
+/// whether all replicas are ready.
+fn report(shard: &mut Shard, effects: &mut ShardEffects) -> bool {
+    let handle = Rc::clone(&effects.handle);
+    let shared = &handle.node.shared;
+    let roster = &shared.roster;
+    shard.require_member_changes(roster.is_current().then(|| roster.changes()));
+    let ask = |group| handle.ask_for_read_index(group);
+    let judge = |report| effects.catch_up.judge(report, shard.has_current_members(), effects.now_ms, ask);
+    let mut replicas: Vec<_> = shard.reports().into_iter().map(judge).collect();
+    if let Some(system) = replicas.iter().find(|replica| replica.report.group == SYSTEM_GROUP) {
+        if let Some(members) = effects.members.follow(system, &handle, effects.now_ms) {
+            effects.send_members(members);
+        }
+        let is_current = effects.members.are_current(&system.report);
+        if is_current != roster.is_current() {
+            roster.set_current(is_current);
+            // The readiness of all shards depends on this. One whose mailbox is full has a turn anyway.
+            handle.node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::Visit(Box::new(|_| {})))));
+        }
+    }
+    let is_ready = replicas.iter().all(|replica| replica.obstacle.is_none());
+    if handle.stopping.get() {
+        // A node that stops is not ready, so that clients use other nodes, and no operator relies on it.
+        replicas.clear();
+    }
+    shared.readiness.report(handle.shard.0, replicas);
+    shard.set_joining(shared.readiness.is_joining());
+    shard.set_leader_preference(shared.leader_priority.load(Relaxed), shared.is_disk_slow.load(Relaxed));
+    is_ready
 }
 
 /// Returns the current time for a turn.

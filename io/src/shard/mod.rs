@@ -4,6 +4,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod copies;
+mod current_members;
 pub(crate) mod effects;
 pub(crate) mod handle;
 pub(crate) mod incoming;

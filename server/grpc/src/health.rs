@@ -64,8 +64,8 @@ pub(crate) async fn watch(call: &Call, request: HealthCheckRequest) -> Result<Me
 fn status(backend: &AnyBackend, service: &str) -> ServingStatus {
     let ready = backend.readiness();
     let serves = match service {
-        "" => ready.cluster && ready.buckets,
-        "drey.v1.Kv" | "drey.v1.Buckets" => ready.buckets,
+        "" => ready.is_ready(),
+        "drey.v1.Kv" | "drey.v1.Buckets" => ready.buckets && !ready.is_catching_up,
         "drey.v1.Cluster" => ready.cluster,
         "liveness" | "grpc.health.v1.Health" => true,
         _ => match (service.strip_prefix(CLUSTER_SERVICE_PREFIX), backend.node()) {

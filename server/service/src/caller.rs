@@ -369,6 +369,7 @@ impl Caller {
     fn rights(&self, rules: &AccessRules) -> Rights {
         if let Some((changes, rights)) = &*self.0.cached_rights.borrow()
             && *changes == rules.changes
+            && rules.is_certain
         {
             return match rights {
                 Rights::Identity(identity, _) if identity.is_expired(runtime::now().wall_ms) => Rights::None(EXPIRED),

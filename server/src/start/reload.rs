@@ -53,7 +53,7 @@ impl Reloader {
         let mut state = self.state();
         if let Some(node) = &node {
             // The settings may have changed while the node started.
-            node.change(live_settings(&state.args.live));
+            apply(&state.args, node);
         }
         state.node = node;
     }
@@ -72,7 +72,7 @@ impl Reloader {
         logging::change(args.live.log_level.clone(), args.live.log_lines_per_minute);
         self.budgets.change(&args.budgets);
         if let Some(node) = &state.node {
-            node.change(live_settings(&args.live));
+            apply(&args, node);
         }
         state.args.live = args.live;
         state.args.budgets = args.budgets;
@@ -83,6 +83,12 @@ impl Reloader {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Gives a node the settings that can change while it runs.
+fn apply(args: &StartArgs, node: &NodeHandle) {
+    node.change(live_settings(&args.live));
+    drey_io::internal::set_leader_priority(node, drey_cli::internal::leader_priority(args));
 }
 
 /// Converts the settings that can change to those of the node itself.

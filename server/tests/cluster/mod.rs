@@ -10,3 +10,4 @@ mod moved_nodes;
 mod other_clusters;
 mod quorum;
 mod read_replicas;
+mod routine;

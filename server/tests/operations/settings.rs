@@ -30,10 +30,11 @@ fn outcome(options: &[String]) -> String {
     let memory = args.memory();
     let script_time = drey_cli::internal::max_script_time(&args);
     let metrics_port = drey_cli::internal::metrics_port(&args);
+    let priority = drey_cli::internal::leader_priority(&args);
     let failover = drey_cli::internal::FailoverArgs::of(&args);
     let etcd = drey_cli::internal::etcd_limits(&args);
     format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {failover:?} {etcd:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {etcd:?} {:?}",
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }

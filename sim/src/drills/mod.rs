@@ -20,11 +20,13 @@ mod invalid_requests;
 mod keys;
 mod lagging_follower;
 mod large_copy;
+mod leader_ranks;
 mod leases;
 mod members;
 mod overload;
 mod rare_operations;
 mod recovery;
+mod replacement;
 mod snapshots;
 mod stalls;
 mod steady_use;
@@ -220,7 +222,7 @@ impl Drill {
             Drill::LargeReplies => cached_replies::large_replies(client),
             Drill::Restores => buckets::restores(client),
             Drill::Mistakes => invalid_requests::invalid_requests(client),
-            Drill::Settings => administration::settings(client),
+            Drill::Settings => administration::settings(client).and_then(|()| leader_ranks::leader_ranks(client)),
             Drill::NextDay => expiry::next_day(client),
             Drill::MissingFiles => damage::missing_files(client),
             Drill::ForgetfulFollower => damage::forgetful_follower(client),
@@ -240,8 +242,16 @@ impl Drill {
             Drill::TwoLosses => recovery::two_losses(client),
             Drill::CorrectedClocks => clocks::corrected_clocks(client).and_then(|()| leases::unrenewed_leases(client)),
             Drill::SteadyUse => steady_use::steady_use(client),
-            Drill::SlowSnapshot => steady_use::slow_snapshot(client).and_then(|()| large_copy::large_copy(client)),
-            Drill::LaggingFollower => lagging_follower::lagging_follower(client).and_then(|()| rare_operations(client)),
+            Drill::SlowSnapshot => {
+                steady_use::slow_snapshot(client)?;
+                large_copy::large_copy(client)?;
+                replacement::slow_replacement(client)
+            }
+            Drill::LaggingFollower => {
+                lagging_follower::lagging_follower(client)?;
+                rare_operations(client)?;
+                stalls::stalled_watch(client)
+            }
         }
     }
 }

@@ -5,8 +5,9 @@ use drey_core::limits::SCAN_PAGE_BYTES_MAX;
 use drey_core::name::KeyRange;
 use drey_core::operation::{Operation, Page, ReadOp, Reply};
 
-use super::client::{DrillClient, Stop, all_served, ensure, put};
+use super::client::{DrillClient, Stop, all_served, ensure, put, violated};
 use super::damage::await_passes;
+use crate::faults::disk_space::{AMPLE, FULL, STALE_REPORT_MS};
 use crate::world::TICK_MS;
 
 /// The time between two scrubs, and before the first one of a leader.
@@ -78,4 +79,60 @@ fn send_with_short_deadlines(client: &mut DrillClient<'_>, reads: Vec<Operation>
     answers.retain(|answer| !matches!(answer, Err(Error::DeadlineExceeded | Error::NotReady(_))));
     all_served(&answers)?;
     Ok(answers.into_iter().flatten().collect())
+}
+
+const NO_SILENT_WATCH: &str = "a watch gets each change, or ends";
+
+/// What keeps a follower from applying changes.
+#[derive(Clone, Copy, Debug)]
+enum Stall {
+    FullDisk,
+    HangingLog,
+    HangingStore,
+    NoLinkToLeader,
+}
+
+/// A follower stops advancing while a watch waits there, and its group goes on. The watch must not stay silent.
+pub(super) fn stalled_watch(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.use_new_bucket();
+    let (leader, follower) = client.leader_and_follower()?;
+    client.host = follower;
+    let created = client.create(None, None)?.created_version;
+    let stall = *client.rng.pick(&[Stall::FullDisk, Stall::HangingLog, Stall::HangingStore, Stall::NoLinkToLeader]);
+    let timeouts = if matches!(stall, Stall::HangingStore) { 20 } else { 10 };
+    let length_ms = timeouts * client.plan.timing.election_ms();
+    let watch = client.watch(KeyRange::default(), created.next());
+    let waiting = client.send_within(watch.clone(), 2 * length_ms);
+    client.world.run_for(INTERVAL_MS)?;
+
+    let until_ms = client.world.now_ms() + length_ms;
+    match stall {
+        Stall::FullDisk => client.world.set_disk_space(follower, FULL),
+        Stall::HangingLog => client.world.hang_disk(follower, until_ms + TICK_MS),
+        Stall::HangingStore => client.world.stall_store(follower, length_ms + TICK_MS),
+        Stall::NoLinkToLeader => client.world.block_messages(leader, follower, true),
+    }
+    client.host = leader;
+    let written = client.apply([put("key", "value")]);
+    client.world.run_until(|world| world.now_ms() + INTERVAL_MS >= until_ms)?;
+    client.host = follower;
+    let later = client.send_within(watch, length_ms);
+    client.world.run_until(|world| world.now_ms() >= until_ms)?;
+    let answers = [waiting, later].map(|id| client.world.shared.borrow_mut().exchange.take_drill_reply(id));
+    match stall {
+        Stall::FullDisk => client.world.set_disk_space(follower, AMPLE),
+        Stall::NoLinkToLeader => client.world.block_messages(leader, follower, false),
+        Stall::HangingLog | Stall::HangingStore => {}
+    }
+    client.world.run_for(STALE_REPORT_MS)?;
+    written?;
+    for answer in answers {
+        match answer {
+            Some(Err(Error::NotReady(_) | Error::NoLeader)) => {}
+            // A new leader may have a link to the follower.
+            Some(Ok(Reply::Changes(changes))) if !changes.changes.is_empty() => {}
+            _ => return Err(violated(NO_SILENT_WATCH, format!("host {follower} with {stall:?} answers {answer:?}"))),
+        }
+    }
+    client.await_agreement()
 }

@@ -321,7 +321,7 @@ impl fmt::Display for Overrides {
 /// Refuses a number that no mutation has. Otherwise, the run would pass without a bug.
 #[cfg(feature = "mutations")]
 fn parse_mutation(text: &str) -> Result<u8, &'static str> {
-    let is_planted = |number: &u8| drey_core::mutation::Mutation::ALL.iter().any(|it| it.number() == *number);
+    let is_planted = |number: &u8| crate::search::planted_bugs::all_bugs().any(|bug| bug.number == *number);
     text.parse().ok().filter(is_planted).ok_or("no planted bug has this number")
 }
 
@@ -341,8 +341,8 @@ impl Overrides {
     /// Plants the mutation, if there is one, for this thread, until the returned guard is dropped.
     pub fn mutate(&self) -> Option<MutationGuard> {
         let number = self.mutation?;
-        let mutation = *drey_core::mutation::Mutation::ALL.iter().find(|mutation| mutation.number() == number)?;
-        drey_core::mutation::set(Some(mutation));
+        let bug = crate::search::planted_bugs::all_bugs().find(|bug| bug.number == number)?;
+        drey_core::internal::set_mutation(Some(bug.number));
         Some(MutationGuard)
     }
 }

@@ -42,7 +42,15 @@ pub(super) fn idle_cluster(world: &mut World, plan: &Plan, hosts: &[usize]) -> R
     for shard in all_groups(plan.groups).map(|group| shard_of(group, shards[0])) {
         let counts = hosts.iter().map(|&host| led.get(&(shard, Some(host))).copied().unwrap_or_default());
         let counts: Vec<usize> = counts.collect();
-        let (most, fewest) = (counts.iter().max(), counts.iter().min());
+        // A leader that a client has chosen keeps its group.
+        let may_transfer = |host: usize| {
+            let node = world.nodes[host - 1].borrow();
+            let mut groups = all_groups(plan.groups).filter(|&group| shard_of(group, shards[0]) == shard);
+            let is_chosen = |group| node.process.as_ref().is_some_and(|process| process.is_chosen_leader(group));
+            groups.any(|group| world.leader_host(group) == Some(host) && !is_chosen(group))
+        };
+        let most = hosts.iter().zip(&counts).filter(|(host, _)| may_transfer(**host)).map(|(_, count)| count).max();
+        let fewest = counts.iter().min();
         if most > fewest.map(|fewest| fewest + 1).as_ref() {
             let seen = format!("shards {shard} of the hosts {hosts:?} lead {counts:?} groups");
             return Err(Violation::new("leaders are spread evenly", seen));

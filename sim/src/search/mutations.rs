@@ -1,12 +1,13 @@
-//! Proves that the simulator finds bugs: plants each bug of [`PLANTED_BUGS`], and runs seeds until
+//! Proves that the simulator finds bugs: plants each of [`all_bugs`], and runs seeds until
 //! one breaks the bug's invariant.
 
-use drey_core::mutation::{self, Mutation};
+use drey_core::internal::set_mutation;
+use drey_core::mutation::Mutation;
 
 use crate::checkers::Violation;
 use crate::driver::DriverKind;
 use crate::run::run;
-use crate::search::planted_bugs::{PLANTED_BUGS, PlantedBug};
+use crate::search::planted_bugs::{NumberedBug, PLANTED_BUGS, all_bugs};
 use crate::search::pool;
 use crate::trace::Text;
 
@@ -33,14 +34,19 @@ pub fn chosen(numbers: &[u8], count_max: Option<usize>) -> Vec<Mutation> {
 /// Like [`all_found`] for all bugs, but only with their known seeds.
 #[doc(hidden)]
 pub fn all_regressions_found(threads: usize) -> bool {
-    all_found(&chosen(&[], None), &[], threads)
+    are_found(&all_bugs().collect::<Vec<_>>(), &[], threads)
+}
+
+/// Like [`are_found`], for the bugs with these mutations.
+pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool {
+    let bugs = all_bugs().filter(|bug| mutations.iter().any(|mutation| mutation.number() == bug.number));
+    are_found(&bugs.collect::<Vec<_>>(), seeds, threads)
 }
 
 /// Plants each bug, and prints a table of the seeds that find them. A change of core gives a seed
 /// other races. So if a bug's known seed misses it, `seeds` are searched. Returns false if a bug
 /// was not found, or if a seed fails without its bug.
-pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool {
-    let bugs: Vec<PlantedBug> = PLANTED_BUGS.iter().copied().filter(|bug| mutations.contains(&bug.mutation)).collect();
+pub fn are_found(bugs: &[NumberedBug], seeds: &[u64], threads: usize) -> bool {
     // A panic is one way to find a bug.
     std::panic::set_hook(Box::new(|_| {}));
     let mut outcomes = Vec::new();
@@ -62,20 +68,20 @@ pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool 
         found += usize::from(matches!(result, Some((_, Outcome::Found))));
         let seed = match result {
             Some((seed, Outcome::Found)) if seed == bug.seed => seed.to_string(),
-            Some((seed, Outcome::Found)) => format!("{seed} (new: enter it in PLANTED_BUGS)"),
+            Some((seed, Outcome::Found)) => format!("{seed} (new: enter it in planted_bugs.rs)"),
             Some((seed, Outcome::FailsWithoutBug(violation))) => {
                 format!("**{seed} fails without the bug, too**: {}", shown(&violation))
             }
             Some((_, Outcome::Missed(_))) | None => format!("**not found** by {} seeds", seeds.len()),
         };
-        println!("| {} | {} | {} | {seed} |", bug.mutation.number(), bug.mutation.text(), bug.invariant);
+        println!("| {} | {} | {} | {seed} |", bug.number, bug.text, bug.invariant);
     }
     println!("\nfound {found} of {} planted bugs", bugs.len());
     found == bugs.len()
 }
 
 /// Returns the first seed that does not miss the bug. It does not depend on the number of threads.
-fn search(bug: PlantedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcome)> {
+fn search(bug: NumberedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcome)> {
     let mut results = Vec::new();
     pool::each(
         seeds.iter().copied(),
@@ -85,7 +91,7 @@ fn search(bug: PlantedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcom
             match outcome {
                 Outcome::Missed(None) => {}
                 Outcome::Missed(Some(other)) => {
-                    eprintln!("    bug {}, seed {seed} breaks another invariant: {}", bug.mutation.number(), other.law);
+                    eprintln!("    bug {}, seed {seed} breaks another invariant: {}", bug.number, other.law);
                 }
                 outcome => results.push((seed, outcome)),
             }
@@ -96,8 +102,8 @@ fn search(bug: PlantedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcom
     results.into_iter().min_by_key(|(seed, _)| *seed)
 }
 
-fn try_seed(bug: PlantedBug, seed: u64) -> Outcome {
-    match verdict(seed, Some(bug.mutation)) {
+fn try_seed(bug: NumberedBug, seed: u64) -> Outcome {
+    match verdict(seed, Some(bug.number)) {
         Err(violation) if violation.law == bug.invariant => {
             verdict(seed, None).map_or_else(Outcome::FailsWithoutBug, |()| Outcome::Found)
         }
@@ -106,10 +112,10 @@ fn try_seed(bug: PlantedBug, seed: u64) -> Outcome {
 }
 
 /// Runs a seed with a mutation, or with none.
-fn verdict(seed: u64, mutation: Option<Mutation>) -> Result<(), Violation> {
-    mutation::set(mutation);
+fn verdict(seed: u64, mutation: Option<u8>) -> Result<(), Violation> {
+    set_mutation(mutation);
     let report = run(seed, DriverKind::Queue, Text::None);
-    mutation::set(None);
+    set_mutation(None);
     report.verdict
 }
 

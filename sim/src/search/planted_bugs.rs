@@ -1,6 +1,6 @@
 //! The invariant that each planted bug breaks, and the invariants that have no planted bug.
 
-use drey_core::mutation::Mutation;
+use drey_core::mutation::{ExtraMutation, Mutation};
 
 /// A planted bug, and what finds it.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,7 @@ const fn bug(mutation: Mutation, invariant: &'static str, seed: u64) -> PlantedB
     PlantedBug { mutation, invariant, seed }
 }
 
-/// All planted bugs, in the order of their numbers.
+/// The planted bugs of each [`Mutation`], in the order of their numbers.
 pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReplyBeforeSync, "what was confirmed stays on disk", 0),
     bug(Mutation::VoteBeforeSync, "one leader per term", 87),
@@ -78,6 +78,34 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::LargeWriteHalved, "an owner finds what it wrote", 28),
     bug(Mutation::FailedPredecessorIgnored, "a round takes effect only after its predecessor", 129),
 ];
+
+/// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
+const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
+    (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 0),
+    (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 0),
+];
+
+/// A planted bug with a mutation of either type.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct NumberedBug {
+    /// The number of its mutation.
+    pub number: u8,
+    /// Its description.
+    pub text: &'static str,
+    /// The invariant that it breaks.
+    pub invariant: &'static str,
+    /// A seed that finds it on the queue driver.
+    pub seed: u64,
+}
+
+/// Returns all planted bugs, in the order of their numbers.
+pub fn all_bugs() -> impl Iterator<Item = NumberedBug> {
+    let first = PLANTED_BUGS.iter().map(|bug| (bug.mutation.number(), bug.mutation.text(), bug.invariant, bug.seed));
+    let extra =
+        EXTRA_BUGS.iter().map(|&(mutation, invariant, seed)| (mutation.number(), mutation.text(), invariant, seed));
+    first.chain(extra).map(|(number, text, invariant, seed)| NumberedBug { number, text, invariant, seed })
+}
 
 #[cfg(test)]
 mod tests {
@@ -192,13 +220,14 @@ mod tests {
     fn each_mutation_is_listed_with_an_invariant_of_its_own() {
         let listed: Vec<Mutation> = PLANTED_BUGS.iter().map(|bug| bug.mutation).collect();
         assert_eq!(listed, Mutation::ALL);
-        let invariants: BTreeSet<&str> = PLANTED_BUGS.iter().map(|bug| bug.invariant).collect();
-        assert_eq!(invariants.len(), PLANTED_BUGS.len());
+        let invariants: BTreeSet<&str> = all_bugs().map(|bug| bug.invariant).collect();
+        assert_eq!(invariants.len(), all_bugs().count());
+        assert!(EXTRA_BUGS.iter().map(|(mutation, ..)| mutation).eq(ExtraMutation::ALL));
     }
 
     #[test]
     fn each_invariant_has_a_planted_bug_or_a_reason() {
-        let mut listed: BTreeSet<&str> = PLANTED_BUGS.iter().map(|bug| bug.invariant).collect();
+        let mut listed: BTreeSet<&str> = all_bugs().map(|bug| bug.invariant).collect();
         listed.extend(FalseReply::ALL.iter().map(|reply| reply.law()));
         for (reason, invariants) in WITHOUT_BUG {
             for invariant in *invariants {

@@ -109,6 +109,11 @@ impl Call {
 }
 
 impl Calls {
+    /// Returns whether a task for this bucket is under way that its leader cannot run.
+    pub(super) fn has_own_task(&self, bucket: &BucketName) -> bool {
+        self.sent.values().any(|(call, _)| matches!(&call.work, Work::OwnTask(task) if task.bucket == *bucket))
+    }
+
     pub(super) fn len(&self) -> usize {
         self.unsent.len() + self.paused.len() + self.sent.len()
     }
@@ -197,6 +202,9 @@ impl Shard {
         let (term, peer) = (replica.raft.term(), replica.route_to_leader(&self.peers_up, &self.config.timing, true));
         if peer.is_none() && self.led_term(group).is_none() {
             return if replica.reachability.is_lost() { Err(Error::NoLeader) } else { Ok(None) };
+        }
+        if self.is_format_unknown() {
+            return Ok(None);
         }
         let is_for_leader = matches!(call.work, Work::Task(_)) && self.has_executors();
         let needs_id = is_for_leader || matches!(call.work, Work::Write(_));

@@ -99,7 +99,9 @@ impl Shard {
         }
         if name.term.is_none() {
             if has_scanned {
-                return Err(self.lack_of(FORMAT_WITH_TASKS, NO_FENCE));
+                // If the format was raised while the round ran, the next attempt goes to the leader.
+                let is_outdated = self.has_executors() && !self.execution.calls.has_own_task(&name.bucket);
+                return Err(if is_outdated { Error::NoLeader } else { self.lack_of(FORMAT_WITH_TASKS, NO_FENCE) });
             }
             self.execution.calls.push(
                 Requester::Executor(name.clone(), number),

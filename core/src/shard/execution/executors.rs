@@ -203,6 +203,9 @@ impl Shard {
 
     /// Lets each idle executor take the tasks that wait.
     pub(in crate::shard) fn form_rounds(&mut self, now: Tick, out: &mut Vec<Output>) {
+        if self.is_format_unknown() {
+            return;
+        }
         let Execution { executors, proposed_rounds, .. } = &self.execution;
         let beginning = executors.iter().filter(|(_, executor)| executor.can_begin(*proposed_rounds));
         for name in beginning.map(|(name, _)| name.clone()).collect::<Vec<_>>() {

@@ -1,7 +1,10 @@
 //! Declares the commands about nodes and members, and implements those that change the cluster.
 
+pub(crate) mod can_stop;
 pub(crate) mod status;
+mod survey;
 mod verdict;
+mod waiting;
 
 use std::time::Duration;
 
@@ -19,8 +22,10 @@ use crate::access::tokens;
 use crate::output::shell_word;
 use crate::output::spinner::Spinner;
 use crate::{Context, Exit, Failure};
+use survey::{Survey, summarize};
+use waiting::Waiting;
 
-/// The longest time to wait until a member has left, or until a transfer is complete.
+/// The longest time to wait until a transfer is complete, or for any answer about a removal.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to request a transfer again. A leader ignores the request while the member lags
@@ -44,9 +49,12 @@ pub enum ClusterCommand {
     Leave(LeaveArgs),
     /// Remove a member from the cluster, whether it runs or not
     ///
-    /// drey refuses if the remaining members would have no majority.
+    /// drey refuses if the remaining members would have no majority. A running member stays until the new
+    /// members have all data. The command waits for that, and the removal continues if you interrupt it.
     Remove(RemoveArgs),
     /// Make a member the leader
+    ///
+    /// It leads until the next election, unless its disk is slow or another member has a higher --leader-priority.
     Transfer(TransferArgs),
     /// Decide who may use the cluster
     #[command(subcommand)]
@@ -140,7 +148,7 @@ pub(crate) async fn leave(context: &mut Context, args: &LeaveArgs) -> Result<(),
     let answer = context.client.remove(left).await;
     let answer = answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?;
     let remaining_members = remaining_members(context, what, &status, &answer)?;
-    wait_until_gone(context, &remaining_members, status.node, &name, "left").await
+    wait_until_gone(context, &remaining_members, &status, status.node, &name, "left").await
 }
 
 pub(crate) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(), Failure> {
@@ -161,7 +169,7 @@ pub(crate) async fn remove(context: &mut Context, args: &RemoveArgs) -> Result<(
         })
     })?;
     let remaining_members = remaining_members(context, &what, &status, &answer)?;
-    wait_until_gone(context, &remaining_members, answer.id, &args.name, "removed").await
+    wait_until_gone(context, &remaining_members, &status, answer.id, &args.name, "removed").await
 }
 
 /// Creates a client for the remaining members. The leaving node stops, so it cannot report that it
@@ -185,44 +193,71 @@ fn remaining_members(
         .map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
 }
 
-/// Waits until the remaining members no longer list a member.
+/// Waits until the remaining members no longer list a member. `before` is a status from before the removal.
 async fn wait_until_gone(
     context: &mut Context,
     client: &Client,
+    before: &StatusResponse,
     id: u64,
     name: &str,
     state: &'static str,
 ) -> Result<(), Failure> {
-    let until = Instant::now() + WAIT_MAX;
-    let spinner = Spinner::new(format!("waiting for {name} to hand over its groups"));
+    let mut answered_at = Instant::now();
+    let mut waiting = Waiting::new(format!("waiting for {name} to leave"));
+    // A member that lags may never have heard of the leaving one.
+    let is_gone = |status: &StatusResponse| {
+        status.member_changes >= before.member_changes && status.members.iter().all(|member| member.id != id)
+    };
     loop {
         // After an error, the next call may reach another member. The addresses of the members may
         // mean nothing on this side of a tunnel.
-        let gone = |status: &StatusResponse| !status.members.iter().any(|member| member.id == id);
-        let status = match client.status().await {
-            Err(_) => context.client.status().await,
-            status => status,
+        let (client, answer) = match client.status().await {
+            Err(_) => (&context.client, context.client.status().await),
+            answer => (client, answer),
         };
-        if status.as_ref().is_ok_and(gone) {
-            break;
-        }
-        if Instant::now() >= until {
-            if let Err(error) = status {
+        match answer {
+            Ok(status) if is_gone(&status) => break,
+            Ok(status) if waiting.is_due() => {
+                answered_at = Instant::now();
+                let survey = Survey::around(status, client).await;
+                if is_gone(survey.newest()) {
+                    break;
+                }
+                waiting.show(&obstacles_to_removal(&survey));
+            }
+            Err(error) if answered_at.elapsed() >= WAIT_MAX => {
                 let what = format!("{name} is leaving, but no remaining member tells whether it has left");
                 let next = "drey cluster --server HOST:PORT, with an address that reaches a remaining member";
                 return Err(Failure::new(Exit::Unavailable, what, error.message, next));
             }
-            let what = format!("{name} has not left after {} s", WAIT_MAX.as_secs());
-            let why = "a group has no majority at the moment; the removal continues when it has one again";
-            return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
+            _ => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    drop(spinner);
     if context.output.is_json() {
         return Ok(context.output.json(&MemberLine { id, name, state })?);
     }
     Ok(context.output.line(&format!("{name} (id {id}) {state}"))?)
+}
+
+/// Says what the leaders of the groups wait for.
+fn obstacles_to_removal(survey: &Survey) -> Vec<String> {
+    let mut obstacles = Vec::new();
+    for group in survey.own.groups.iter().map(|group| group.id) {
+        let Some((_, led)) = survey.leader_of(group) else {
+            obstacles.push((group, "no leader answers".to_owned()));
+            continue;
+        };
+        // A leader also waits for a new member that lacks only other groups. Those groups name it.
+        let lags_here = |member: &&u64| {
+            let replica = survey.of(**member).and_then(|status| survey::replica_of(status, group));
+            let is_joining = |it: &Member| it.id == **member && it.role() == Role::Learner;
+            replica.is_none_or(|replica| replica.ready != Some(true)) || !survey.own.members.iter().any(is_joining)
+        };
+        let awaited = led.removal_waits_for.iter().filter(lags_here);
+        obstacles.extend(awaited.map(|&member| (group, survey.describe_lag(member, group))));
+    }
+    summarize(obstacles)
 }
 
 pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Result<(), Failure> {
@@ -264,7 +299,10 @@ pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Resu
         }
         if Instant::now() >= until {
             let left: Vec<_> = left.iter().map(|group| group.id.to_string()).collect();
-            let why = format!("groups {} still have other leaders", left.join(", "));
+            let why = format!(
+                "groups {} still have other leaders: it may lag, or another member may outrank it",
+                left.join(", ")
+            );
             return Err(Failure::new(Exit::Unavailable, what, why, context.suggest("cluster")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,7 +1,5 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
-use std::time::Duration;
-
 use drey_client::proto::{Finding, StatusResponse};
 use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
@@ -9,16 +7,14 @@ use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
 use drey_service::text::duration;
 use drey_service::text::numbers::format_bytes;
-use futures_util::future::join_all;
 use serde::Serialize;
 
+use super::status;
+use super::survey::Survey;
 use super::verdict::Verdict;
 use crate::live::formats::clock;
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
-
-/// How long `drey cluster` waits for the other members to report their copies and findings.
-const REPORTS_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
@@ -73,13 +69,12 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
         #[serde(flatten)]
         cluster: &'a WithCopies<'a, ClusterView<'a>>,
     }
-    let mut status = status(context, "cannot show the cluster").await?;
-    let is_complete = add_reports_of_others(context, &mut status).await;
+    let survey = Survey::around(status(context, "cannot show the cluster").await?, &context.client).await;
+    let status = merged(&survey);
     let cluster = WithCopies::of(cluster_view(&status), &status);
-    let (view, verdict) = (&cluster.view, Verdict::of(&status));
-    // A member that does not answer may have findings.
-    let fails =
-        |accepted: &[String]| !is_complete || status.findings.iter().any(|finding| !accepted.contains(&finding.kind));
+    let view = &cluster.view;
+    let verdict = Verdict::of(&survey);
+    let fails = |accepted: &[String]| status.findings.iter().any(|finding| !accepted.contains(&finding.kind));
     let exit =
         if verdict.exit == Exit::Success && accepted.is_some_and(fails) { Exit::ConditionFailed } else { verdict.exit };
     if context.output.is_json() {
@@ -87,7 +82,7 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
         return Ok(exit);
     }
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;
-    if !is_complete {
+    if !survey.is_complete() {
         context.output.line("some members did not answer in time, so their findings are missing")?;
     }
     if !status.findings.is_empty() {
@@ -129,22 +124,15 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     Ok(exit)
 }
 
-/// Adds what only other members know: their findings, and the copies that they send. Returns whether all that are
-/// reachable have answered.
-async fn add_reports_of_others(context: &Context, status: &mut StatusResponse) -> bool {
-    let client = context.client.with_timeout(REPORTS_WITHIN);
-    let others = status.members.iter().filter(|member| member.id != status.node && member.reachable);
-    let names: Vec<String> = others.map(|member| member.name.clone()).collect();
-    let answers = join_all(names.iter().map(|name| client.status_of(name))).await;
-    let reports = || answers.iter().flatten();
-    let findings = findings_of_cluster([&*status].into_iter().chain(answers.iter().flatten()));
-    status.findings = findings;
-    for leader in reports() {
+/// Adds what only other members know to a node's status: their findings, and the copies that they send.
+fn merged(survey: &Survey) -> StatusResponse {
+    let mut status = StatusResponse { findings: findings_of_cluster(survey.all()), ..survey.own.clone() };
+    for leader in &survey.others {
         status.copies.retain(|copy| copy.from != leader.node);
         status.copies.extend(leader.copies.iter().filter(|copy| copy.from == leader.node).cloned());
     }
     status.copies.sort_by_key(|copy| (copy.group, copy.to));
-    answers.iter().all(Result::is_ok)
+    status
 }
 
 fn show_findings(context: &mut Context, findings: &[Finding]) -> Result<(), Failure> {
@@ -169,11 +157,6 @@ fn show_copies(context: &mut Context, copies: &[CopyView<'_>]) -> Result<(), Fai
         context.output.line("")?;
     }
     Ok(())
-}
-
-async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {
-    let answer = context.client.status().await;
-    answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
 }
 
 fn describe_runtime(node: &Metadata<'_>) -> String {

@@ -1,10 +1,10 @@
-//! The health of a cluster in one line, as one node sees it.
+//! The health of a cluster in one line.
 
 use drey_client::proto::{Member, StatusResponse, member::Role};
-use drey_service::json::status::node_view;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
+use super::survey::{Survey, lacks_space};
 use crate::Exit;
 
 #[derive(Debug, Serialize)]
@@ -18,7 +18,8 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn of(status: &StatusResponse) -> Verdict {
+    pub(super) fn of(survey: &Survey) -> Verdict {
+        let status = &survey.own;
         let mut problems = Vec::new();
         let mut name = |state: &str, is_so: &dyn Fn(&Member) -> bool| {
             let names: Vec<&str> = status.members.iter().filter(|it| is_so(it)).map(|it| it.name.as_str()).collect();
@@ -26,17 +27,22 @@ impl Verdict {
                 problems.push(format!("{} {} {state}", names.join(", "), if names.len() == 1 { "is" } else { "are" }));
             }
         };
-        let lacks_space = matches!(node_view(status).metadata.disk_space, "low" | "exhausted");
         name("not reachable", &|member| !member.reachable);
         name("still joining", &|member| member.reachable && member.role() == Role::Learner);
         name("leaving", &|member| member.reachable && member.role() == Role::Leaving);
-        name("short of disk space", &|member| member.id == status.node && lacks_space);
+        name("short of disk space", &|member| survey.of(member.id).is_some_and(lacks_space));
+        name("not answering", &|member| member.reachable && survey.of(member.id).is_none());
 
         let voters = || status.members.iter().filter(|member| member.role() == Role::Voter);
         let (all, reachable) = (voters().count(), voters().filter(|voter| voter.reachable).count());
         let (groups, leaderless) =
             (status.groups.len(), status.groups.iter().filter(|group| group.leader == 0).count());
-        let (health, exit, conclusion) = if all > 0 && 2 * reachable <= all {
+        let lacks_quorum = all > 0 && 2 * reachable <= all;
+        if !lacks_quorum {
+            let has_joined = |member: &Member| matches!(member.role(), Role::Voter | Role::ReadReplica);
+            name("not ready", &|member| has_joined(member) && survey.of(member.id).is_some_and(|it| !is_ready(it)));
+        }
+        let (health, exit, conclusion) = if lacks_quorum {
             ("unavailable", Exit::Unavailable, format!("a majority needs {} of the {all} voters", all / 2 + 1))
         } else if leaderless > 0 || groups == 0 {
             ("unavailable", Exit::Unavailable, format!("{leaderless} of {groups} groups have no leader"))
@@ -49,4 +55,9 @@ impl Verdict {
         problems.push(conclusion);
         Verdict { health, verdict: problems.join("; "), exit }
     }
+}
+
+/// An older version does not say whether it is ready, but shows the copies that it receives.
+fn is_ready(status: &StatusResponse) -> bool {
+    status.ready.unwrap_or_else(|| status.copies.iter().all(|copy| copy.to != status.node))
 }

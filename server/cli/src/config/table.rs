@@ -149,6 +149,8 @@ impl<'a> Setting<'a> {
         let live = [LiveArgs::group_id(), Settings::group_id()];
         let groups = self.start.get_groups().filter(|group| live.iter().flatten().any(|id| id == group.get_id()));
         groups.flat_map(|group| group.get_args()).any(|id| id == self.arg.get_id())
+            // An option without a field belongs to no group.
+            || self.key() == crate::options::start::LEADER_PRIORITY
     }
 
     /// Checks whether the setting can have these values. The error says what would be valid.

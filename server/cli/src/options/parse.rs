@@ -9,6 +9,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMa
 
 use super::{other_systems, paths};
 use crate::buckets::import::CompareCommand;
+use crate::cluster::can_stop::CanStop;
 use crate::config::command::ConfigCommand;
 use crate::config::{ConfigFile, Origins, Table, stray_variables, variables};
 use crate::contexts::command::ContextCommand;
@@ -117,10 +118,16 @@ pub(super) fn definition() -> Command {
     let except =
         except.action(ArgAction::Append).value_delimiter(',').value_parser(FINDING_KINDS).hide_possible_values(true);
     let except = except.help("A kind of finding that --strict accepts, such as no_backup; can be repeated");
+    let can_stop = Arg::new("can-stop").long("can-stop").value_name("NAME").help_heading(None);
+    let can_stop = can_stop.conflicts_with_all(["check", "strict"]);
+    let can_stop = can_stop.help("Exit with 0 if every group keeps its quorum without this member, and with 4 if not");
+    let wait = Arg::new("wait").long("wait").action(ArgAction::SetTrue).requires("can-stop").help_heading(None);
+    let wait = wait.conflicts_with_all(["check", "strict"]);
+    let wait = wait.help("With --can-stop, wait until the member can stop, however long that takes");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
     let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
     let drey = LoadCommand::augment_subcommands(drey);
-    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except])))
+    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except, can_stop, wait])))
 }
 
 /// A valid command line.
@@ -128,6 +135,7 @@ enum Parsed {
     Cli(Box<Cli>, Given),
     /// With `--strict`, it has the kinds of findings that are accepted.
     CheckCluster(CommonArgs, Given, Option<Vec<String>>),
+    CanStop(CommonArgs, Given, CanStop),
     Load(CommonArgs, Given, LoadCommand),
     Context(CommonArgs, Given, ContextCommand),
     History(CommonArgs, Given, HistoryCommand),
@@ -157,6 +165,10 @@ impl Parsed {
                 given.apply(&mut common)?;
                 let check = async |it: &mut _| crate::cluster::status::cluster(it, accepted.as_deref()).await;
                 crate::context::run_with(&common, false, check).map(Err)
+            }
+            Parsed::CanStop(mut common, given, question) => {
+                given.apply(&mut common)?;
+                crate::context::run_with(&common, false, async |it| question.answer(it).await).map(Err)
             }
             Parsed::Load(mut common, given, command) => {
                 given.apply(&mut common)?;
@@ -208,6 +220,10 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
         Some(("cluster", options)) if options.get_flag("check") || options.get_flag("strict") => {
             let accepted = options.get_many("except").into_iter().flatten().cloned();
             return Ok(Parsed::CheckCluster(common()?, given, options.get_flag("strict").then(|| accepted.collect())));
+        }
+        Some(("cluster", options)) if options.contains_id("can-stop") => {
+            let name = options.get_one::<String>("can-stop").cloned().unwrap_or_default();
+            return Ok(Parsed::CanStop(common()?, given, CanStop { name, waits: options.get_flag("wait") }));
         }
         Some((name, _)) if LoadCommand::has_subcommand(name) => {
             let asked = LoadCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Arg, Args, ValueEnum};
+use drey_core::internal::LEADER_PRIORITY_DEFAULT;
 use drey_io::MEMORY_BUDGET_MIN;
 use drey_service::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
 use drey_service::logging::{Levels, LogFormat};
@@ -230,10 +231,30 @@ pub fn metrics_port(args: &StartArgs) -> Option<u16> {
     value.text.parse().ok()
 }
 
+pub(crate) const LEADER_PRIORITY: &str = "leader-priority";
+
+/// Defines `--leader-priority`. It has no field, for the same reason as `--memory`.
+fn leader_priority_option() -> Arg {
+    Arg::new(LEADER_PRIORITY)
+        .long(LEADER_PRIORITY)
+        .env("DREY_LEADER_PRIORITY")
+        .hide_env_values(true)
+        .value_name("NUMBER")
+        .default_value(LEADER_PRIORITY_DEFAULT.to_string())
+        .value_parser(clap::value_parser!(u8))
+        .help("The healthy voters with the highest priority lead the groups; from 0 to 255")
+}
+
+/// Returns the value of `--leader-priority`.
+pub fn leader_priority(args: &StartArgs) -> u8 {
+    let value = args.origins.values.iter().find(|value| value.key == LEADER_PRIORITY);
+    value.and_then(|value| value.text.parse().ok()).unwrap_or(LEADER_PRIORITY_DEFAULT)
+}
+
 /// The options that a running node takes over when it reads its configuration file again, besides
 /// the limits for clients.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Operation")]
+#[command(next_help_heading = "Operation", arg = leader_priority_option())]
 pub struct LiveArgs {
     /// What to log: error, warn, info, debug, trace or off; also for parts: info,drey_io=debug
     #[arg(long, env = "DREY_LOG_LEVEL", value_name = "LEVEL", default_value = "info", value_parser = Levels::parse, hide_env_values = true)]

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use drey_core::system::Vote;
 use drey_core::{Error, NodeId};
 use drey_io::NodeHandle;
-use drey_io::internal::{members, readiness};
+use drey_io::internal::{is_stalled, members, readiness};
 use drey_service::{Backend, Call};
 use futures_lite::future::block_on;
 use prost::Message;
@@ -131,8 +131,10 @@ impl Majority {
         let mut state = state();
         state.naming.own = place_of(node, &state.settings);
         state.naming.keep_only(|id| members.get(NodeId(id)).is_some());
+        let is_unfit = is_cut_off || state.is_stopping || !is_member || !self.has_been_ready;
+        state.naming.is_last_resort = !is_unfit && is_stalled(node);
         state.naming.health = match is_ready {
-            _ if is_cut_off || state.is_stopping || !is_member || !self.has_been_ready => Health::Unfit,
+            _ if is_unfit || state.naming.is_last_resort => Health::Unfit,
             true => Health::Ready,
             false => Health::Electing,
         };
@@ -199,7 +201,8 @@ pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
         }
         IS_WANTED.store(true, Relaxed);
         // The thread may not have noticed it yet.
-        if !state.is_stopping && state.naming.named.is_none() && call.backend().readiness().buckets {
+        if !state.is_stopping && state.naming.named.is_none() && call.backend().readiness().buckets && !is_stalled(node)
+        {
             state.naming.health = Health::Ready;
         }
         state.naming.named.is_some()
@@ -208,14 +211,16 @@ pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
         exchange_beats(node).await;
     }
     let state = state();
-    let Naming { own, named, health, epoch, .. } = &state.naming;
+    let Naming { own, named, health, epoch, is_last_resort, .. } = &state.naming;
     match named {
-        Some(named) if *health != Health::Unfit || (state.is_stopping && named.id != own.id) => Ok(Topology {
-            own: own.clone(),
-            named: named.clone(),
-            others: state.naming.others(now_ms()),
-            epoch: *epoch,
-        }),
+        Some(named) if *health != Health::Unfit || *is_last_resort || (state.is_stopping && named.id != own.id) => {
+            Ok(Topology {
+                own: own.clone(),
+                named: named.clone(),
+                others: state.naming.others(now_ms()),
+                epoch: *epoch,
+            })
+        }
         _ => Err(Error::NotReady("this node cannot tell which one serves clients: ask another".into())),
     }
 }

@@ -23,6 +23,9 @@ struct Peer {
 pub(super) struct Naming {
     pub own: Place,
     pub health: Health,
+    /// Whether this node is unfit only because a replica is stalled. It still forwards commands, so it
+    /// is named if no other node is fit.
+    pub is_last_resort: bool,
     pub epoch: u64,
     pub named: Option<Place>,
     /// When the named node is replaced, unless somebody hears it before.
@@ -76,24 +79,45 @@ impl Naming {
         self.confirm(&self.own.clone(), self.health, now_ms);
         if self.health == Health::Ready && (self.named.is_none() || now_ms >= self.due_ms) {
             self.name_another(now_ms);
+        } else if self.is_last_resort {
+            self.decide_as_last_resort(now_ms);
+        }
+    }
+
+    fn decide_as_last_resort(&mut self, now_ms: u64) {
+        if self.is_named(&self.own) {
+            self.due_ms = now_ms + SILENT_MS_MAX;
+            self.name_another(now_ms);
+        } else if self.named.is_none() || now_ms >= self.due_ms {
+            self.name(self.best_ready(now_ms).unwrap_or_else(|| self.own.clone()), now_ms);
         }
     }
 
     /// Takes this node out of the choice. If it is the named one, it names its successor.
     pub(super) fn resign(&mut self, now_ms: u64) {
         self.health = Health::Unfit;
+        self.is_last_resort = false;
         if self.is_named(&self.own) {
             self.name_another(now_ms);
         }
     }
 
     fn name_another(&mut self, now_ms: u64) {
+        if let Some(chosen) = self.best_ready(now_ms) {
+            self.name(chosen, now_ms);
+        }
+    }
+
+    fn best_ready(&self, now_ms: u64) -> Option<Place> {
         // The last beat of a node that has gone can be more recent than the last one that counted.
         let peers = self.heard(now_ms).filter(|peer| !self.is_named(&peer.place));
         let all = peers.map(|peer| (&peer.place, peer.health)).chain([(&self.own, self.health)]);
         let ready = all.filter(|(_, health)| *health == Health::Ready).map(|(place, _)| place);
-        let Some(chosen) = ready.min_by_key(|place| (place.is_read_replica, place.id)) else { return };
-        self.named = Some(chosen.clone());
+        ready.min_by_key(|place| (place.is_read_replica, place.id)).cloned()
+    }
+
+    fn name(&mut self, chosen: Place, now_ms: u64) {
+        self.named = Some(chosen);
         self.epoch = self.epoch.saturating_add(1);
         self.due_ms = now_ms + SILENT_MS_MAX;
     }
@@ -165,6 +189,22 @@ mod tests {
         assert_eq!(nodes.run(250, &[]), [1, 1, 1]);
         nodes.all[0] = started(0);
         assert_eq!(nodes.run(5_000, &[]), [1, 1, 1]);
+    }
+
+    #[test]
+    fn a_stalled_node_is_named_only_while_no_other_is_fit() {
+        let mut nodes = Nodes::agreed();
+        let stall = |node: &mut Naming| {
+            node.health = Health::Unfit;
+            node.is_last_resort = true;
+        };
+        stall(&mut nodes.all[0]);
+        assert_eq!(nodes.run(500, &[]), [1, 1, 1]);
+        stall(&mut nodes.all[1]);
+        stall(&mut nodes.all[2]);
+        assert_eq!(nodes.run(10_000, &[]), [1, 1, 1]);
+        nodes.all[2] = started(2);
+        assert_eq!(nodes.run(500, &[]), [2, 2, 2]);
     }
 
     #[test]

@@ -47,7 +47,12 @@ impl Examiner {
                 // A node whose shards do not answer keeps its last findings.
                 if let Ok(sample) = block_on(Sample::of(&node)) {
                     samples.push(sample);
-                    replace(&mut locked(&published), rules::apply(&samples));
+                    let found = rules::apply(&samples);
+                    drey_io::internal::set_disk_slow(
+                        &node,
+                        found.iter().any(|finding| finding.kind == rules::SLOW_DISK),
+                    );
+                    replace(&mut locked(&published), found);
                 }
                 if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
                     return;

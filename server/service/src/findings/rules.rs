@@ -18,10 +18,12 @@ use crate::text::numbers::{format_bytes, format_count, format_quantity};
 
 type Rule = fn(&Samples) -> Vec<Finding>;
 
+pub(super) const SLOW_DISK: &str = "slow_disk";
+
 /// The most likely causes come first.
 const RULES: [(&str, Rule); 11] = [
     ("little_disk", little_disk),
-    ("slow_disk", slow_disk),
+    (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
     ("slow_link", slow_links),
     ("stalled_copy", stalled_copies),

@@ -100,7 +100,7 @@ impl Snapshot {
         let uptime = status.uptime_ms as f64 / 1e3;
         out.gauge("drey_uptime", "Time since the node started.", Some(&Unit::Seconds), uptime)?;
         let help = "Whether the node can serve clients, as /readyz says: 1 or 0.";
-        out.gauge("drey_ready", help, None, u64::from(readiness.cluster && readiness.buckets))?;
+        out.gauge("drey_ready", help, None, u64::from(readiness.is_ready()))?;
         out.gauge("drey_members", "Members of the cluster.", None, status.members.len() as u64)?;
         let reachable = status.members.iter().filter(|member| status.is_reachable(member.id)).count() as u64;
         out.gauge("drey_reachable_members", "Members that this node can reach, itself included.", None, reachable)

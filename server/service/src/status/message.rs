@@ -8,6 +8,7 @@ use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::Member;
 use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
 use drey_io::calls::buckets::join_all;
+use drey_io::internal::ReplicaReadiness;
 use drey_io::{NodeStatus, Role, runtime};
 use futures_lite::future;
 
@@ -43,9 +44,14 @@ pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse>
 }
 
 async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
-    let status = response(super::status(call).await?);
+    let mut status = response(super::status(call).await?);
     let Ok(node) = call.backend().node() else { return Ok(status) };
+    let replicas = drey_io::internal::replicas(node, |_| true);
+    for group in &mut status.groups {
+        add_readiness(group, replicas.iter().find(|replica| replica.report.group.0 == group.id));
+    }
     Ok(StatusResponse {
+        ready: Some(call.backend().readiness().is_ready()),
         // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
         cluster: node.founding_id(),
         unique_id: Some(node.cluster_id().unwrap_or_default()),
@@ -74,6 +80,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         memory_bytes: node.memory_bytes,
         cluster: node.cluster,
         unique_id: None,
+        ready: None,
         copies: Vec::new(),
         backup: None,
         findings: Vec::new(),
@@ -125,7 +132,17 @@ fn group((shard, status): &(ShardId, GroupStatus)) -> proto::GroupStatus {
         shard: shard.0,
         match_index: status.matched.iter().map(|(member, index)| (member.0, index.0)).collect(),
         scrub: status.scrub.as_ref().map(scrub),
+        ..proto::GroupStatus::default()
     }
+}
+
+fn add_readiness(group: &mut proto::GroupStatus, replica: Option<&ReplicaReadiness>) {
+    group.ready = Some(replica.is_some_and(|replica| replica.obstacle.is_none()));
+    let Some(ReplicaReadiness { report, .. }) = replica else { return };
+    let ids = |members: &[NodeId]| members.iter().map(|member| member.0).collect();
+    group.voters = ids(&report.voters);
+    group.outgoing_voters = ids(&report.outgoing_voters);
+    group.removal_waits_for = ids(&report.removal_waits_for);
 }
 
 fn scrub(scrub: &ScrubStatus) -> proto::Scrub {

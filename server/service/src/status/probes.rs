@@ -3,6 +3,7 @@
 
 use drey_core::Error;
 use drey_io::Readiness;
+use drey_io::internal::{Obstacle, replicas};
 
 use crate::Backend;
 
@@ -11,7 +12,7 @@ use crate::Backend;
 pub enum Probe {
     /// `/livez`: the process answers.
     Live,
-    /// `/readyz`: it can serve.
+    /// `/readyz`: it can serve, and has caught up in every group.
     Ready,
     /// `/health`: it can serve, and has space for writes.
     Health,
@@ -32,8 +33,8 @@ pub const NO_SPACE: &str = "NOSPACE";
 const LEADER_CHECK: &str = "linearizable_read";
 
 impl Probe {
-    /// Returns the names of its checks in etcd. Only that for a leader can fail here: a damaged node stops or
-    /// repairs itself, and a learner forwards all calls.
+    /// Returns the names of its checks in etcd. Only that for a leader can fail here, and it also covers a
+    /// learner. A damaged node stops or repairs itself.
     pub fn checks(self) -> &'static [&'static str] {
         match self {
             Probe::Live => &["serializable_read"],
@@ -59,15 +60,28 @@ impl Probe {
             Probe::Ready => !is_excluded(LEADER_CHECK),
             Probe::Health => !exclusions.is_serializable,
         };
-        let why = match backend.readiness() {
-            _ if !needs_leader => return Ok(()),
-            Readiness { cluster: true, buckets: true, .. } => return Ok(()),
-            Readiness { is_catching_up: true, .. } => "this node is still copying what was written while it was away",
-            Readiness { cluster: true, .. } => "some buckets have no majority of members that this node can reach",
-            _ => "the cluster has no majority of members that this node can reach",
-        };
-        Err(Error::NotReady(why.to_owned()))
+        match why_not_ready(backend) {
+            Some(why) if needs_leader => Err(Error::NotReady(why)),
+            _ => Ok(()),
+        }
     }
+}
+
+fn why_not_ready(backend: &impl Backend) -> Option<String> {
+    Some(match backend.readiness() {
+        readiness if readiness.is_ready() => return None,
+        Readiness { is_catching_up: true, .. } => {
+            let hindered = backend.node().map(|node| replicas(node, |replica| replica.obstacle.is_some()));
+            match hindered.iter().flatten().find_map(|replica| Some((replica.report.group, replica.obstacle?))) {
+                Some((group, obstacle)) => format!("in group {group}, this node {obstacle}"),
+                None => format!("this node {}", Obstacle::Behind),
+            }
+        }
+        Readiness { cluster: true, .. } => {
+            "some buckets have no majority of members that this node can reach".to_owned()
+        }
+        _ => "the cluster has no majority of members that this node can reach".to_owned(),
+    })
 }
 
 /// Returns whether the node's disk is below its reserve.

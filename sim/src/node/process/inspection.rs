@@ -115,6 +115,11 @@ impl Process {
         (machine.map_or(0, |machine| machine.applied().0), configuration.unwrap_or_default())
     }
 
+    /// Returns whether it leads a group because a client has asked for that.
+    pub(crate) fn is_chosen_leader(&self, group: GroupId) -> bool {
+        self.shards[self.shard_of(group)].shard.reports().iter().any(|it| it.group == group && it.is_chosen_leader)
+    }
+
     /// Returns the current term of a group.
     pub fn term(&self, group: GroupId) -> Option<u64> {
         Some(self.shards[self.shard_of(group)].shard.group_status(group)?.term.0)

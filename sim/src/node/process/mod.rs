@@ -97,6 +97,7 @@ pub struct Process {
     /// Requests of clients that are not answered, with their deadlines.
     unanswered: BTreeMap<RequestId, u64>,
     /// Requests that all shards answer together.
+    joining_shared_ms: u64,
     statuses: Vec<StatusRequest>,
     /// The number of requests that it has made for itself.
     submitted: u64,
@@ -172,6 +173,7 @@ impl Process {
             pending: Pending::default(),
             tasks: tasks::Tasks::new(plan, host),
             unanswered: BTreeMap::new(),
+            joining_shared_ms: 0,
             statuses: Vec::new(),
             submitted: 0,
             replies: Vec::new(),
@@ -467,6 +469,7 @@ impl Process {
             if self.is_dead() {
                 return true;
             }
+            self.share_joining(shared.now_ms);
             self.check_shard(number, shared);
             if self.is_dead() {
                 return true;

@@ -6,6 +6,8 @@ use drey_core::{Error, RequestId};
 use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
 use crate::world::shared::Shared;
 
+const SHARE_EVERY_MS: u64 = 300;
+
 /// A request that all shards answer together.
 pub(super) struct StatusRequest {
     id: RequestId,
@@ -15,6 +17,21 @@ pub(super) struct StatusRequest {
 }
 
 impl Process {
+    /// Tells all shards whether one of them waits for a vote, as the real server does.
+    pub(super) fn share_joining(&mut self, now_ms: u64) {
+        if now_ms < self.joining_shared_ms + SHARE_EVERY_MS {
+            return;
+        }
+        self.joining_shared_ms = now_ms;
+        let is_joining = self.shards.iter().flat_map(|running| running.shard.reports()).any(|it| it.awaits_vote);
+        self.shards.iter_mut().for_each(|running| running.shard.set_joining(is_joining));
+    }
+
+    /// Sets the priority of the node as a leader, and whether its disk is slow.
+    pub(crate) fn set_leader_preference(&mut self, priority: u8, is_disk_slow: bool) {
+        self.shards.iter_mut().for_each(|running| running.shard.set_leader_preference(priority, is_disk_slow));
+    }
+
     /// Sends a request to all shards.
     pub(super) fn ask_all(&mut self, id: RequestId, operation: &Operation, shared: &mut Shared) {
         let deadline_ms = self.clock.read(shared.now_ms).mono_ms + SUBMIT_TIMEOUT_MS;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use drey_core::name::BucketName;
 use drey_core::{Error, Version};
 use drey_io::calls::watch::Watch;
+use drey_io::internal::is_stalled;
 use drey_io::runtime;
 use drey_service::internal::watch::{ChangeStream, ChangesWithCall, watch};
-use drey_service::{AnyBackend, Call, TIMEOUT_DEFAULT_MS, buckets};
+use drey_service::{AnyBackend, Backend, Call, TIMEOUT_DEFAULT_MS, buckets};
 use futures_lite::{Stream, StreamExt, stream};
 
 use crate::databases::is_unwritten;
@@ -34,7 +35,8 @@ pub(crate) enum Start {
     WhenCreated,
 }
 
-/// Changes without an end. The only errors are that the client may not read the bucket.
+/// Changes without an end. The only errors are that the client may not read the bucket, and that the node
+/// has stopped applying changes.
 pub(crate) type EndlessChanges = Pin<Box<dyn Stream<Item = Result<Followed, Error>>>>;
 
 #[allow(clippy::large_enum_variant, reason = "nearly all items are changes")]
@@ -139,6 +141,8 @@ impl State {
         tracing::debug!(target: LOG_TARGET, bucket = %self.bucket, %error, "the watch for a Redis subscriber begins again");
         match error.plain() {
             Error::Unauthenticated(_) | Error::PermissionDenied(_) => return Err(error),
+            // The connection ends, so that the client moves to a node that has the changes.
+            Error::NotReady(_) if self.call.backend().node().is_ok_and(is_stalled) => return Err(error),
             Error::Compacted(_) => self.start = Start::Now,
             Error::BucketNotFound(_) => self.start = Start::WhenCreated,
             _ => {}

@@ -179,8 +179,8 @@ impl Tracking {
         }
     }
 
-    /// Sends invalidations. Returns only if the client may no longer read a bucket. Continues where
-    /// it was if it is called again.
+    /// Sends invalidations. Returns only if the connection must end. Continues where it was
+    /// if it is called again.
     pub(crate) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) {
         let mut slice = TimeSlice::begin();
         loop {

@@ -1,0 +1,57 @@
+//! What a node needs to know about a replica to decide whether it is ready, and whether a member can stop.
+
+use crate::replica::Replica;
+use crate::replica::lag::Lag;
+use crate::types::{GroupId, LogIndex, NodeId};
+
+/// The state of a replica at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaReport {
+    /// The group.
+    pub group: GroupId,
+    /// Whether the replica knows a leader.
+    pub has_leader: bool,
+    /// Whether it has reached no quorum for an election timeout.
+    pub is_cut_off: bool,
+    /// If it leads: the last entry of its log.
+    pub led_until: Option<LogIndex>,
+    /// The last entry that it has applied.
+    pub applied: LogIndex,
+    /// Whether its state is missing or wrong.
+    pub lacks_state: bool,
+    /// Whether it knows of committed entries that it has not applied.
+    pub lacks_entries: bool,
+    /// Whether it follows its group.
+    pub lag: Lag,
+    /// Whether this node is meant to vote, and does not vote in this group yet.
+    pub awaits_vote: bool,
+    /// The voters.
+    pub voters: Vec<NodeId>,
+    /// The previous voters, while a joint configuration needs their quorum, too.
+    pub outgoing_voters: Vec<NodeId>,
+    /// If it leads: the members that must catch up before a leaving voter is removed.
+    pub removal_waits_for: Vec<NodeId>,
+    /// Whether it leads because an operator has chosen it.
+    pub is_chosen_leader: bool,
+}
+
+impl Replica {
+    pub(crate) fn report(&self, will_vote: bool) -> ReplicaReport {
+        let configuration = self.raft.configuration();
+        ReplicaReport {
+            group: self.group,
+            has_leader: self.raft.leader().is_some(),
+            is_cut_off: self.reachability.is_cut_off(),
+            led_until: self.raft.is_leader().then(|| self.raft.last_index()),
+            applied: self.applied_index(),
+            lacks_state: self.applied_index() == LogIndex(0) || self.refuses_reads().is_some(),
+            lacks_entries: self.lacks_entries(),
+            lag: self.lag.lag,
+            awaits_vote: will_vote && !configuration.steady_voters().contains(&self.node),
+            voters: configuration.voters(),
+            outgoing_voters: configuration.outgoing_voters(),
+            removal_waits_for: self.membership.awaited.clone(),
+            is_chosen_leader: self.is_chosen_leader(),
+        }
+    }
+}
