@@ -93,6 +93,7 @@ impl Message {
                 let (id, deadline_in_ms, owner) = (take_id(&mut input)?, input.u64()?, Owner(input.u64()?));
                 let task = Task {
                     extra_ms: 0,
+                    settle_ms: 0,
                     bucket: take_bucket(&mut input)?,
                     owner,
                     program: bounded_rest(input, TASK_BYTES_MAX)?,

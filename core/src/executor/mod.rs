@@ -52,12 +52,15 @@ pub struct Task {
     /// How much longer than usual it may take. Its node waits so much longer before it doubts the leader.
     #[doc(hidden)]
     pub extra_ms: u64,
+    /// How long after its deadline its node still tries to learn the outcome. No attempt begins in that time.
+    #[doc(hidden)]
+    pub settle_ms: u64,
 }
 
 impl Task {
     /// Creates a task.
     pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
-        Task { bucket, owner, program, waiter: None, extra_ms: 0 }
+        Task { bucket, owner, program, waiter: None, extra_ms: 0, settle_ms: 0 }
     }
 }
 

@@ -86,6 +86,11 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
+    /// Returns until when its origin waits for this executor. Without an id, it cannot settle the task itself.
+    pub(crate) fn awaited_until_ms(&self) -> u64 {
+        if self.id.is_some() { self.deadline_ms } else { self.deadline_ms.saturating_add(self.task.settle_ms) }
+    }
+
     /// After a refusal, each task gets a round of its own, so that only those fail that cause it.
     fn is_alone(&self) -> bool {
         self.refusals > 0

@@ -75,8 +75,8 @@ impl<T> Turns<T> {
         self.0.iter_mut().for_each(|(_, items)| items.make_contiguous().sort_by_cached_key(&key));
     }
 
-    pub(crate) fn retain(&mut self, keep: impl Fn(&T) -> bool) {
-        self.0.iter_mut().for_each(|(_, items)| items.retain(&keep));
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
+        self.0.iter_mut().for_each(|(_, items)| items.retain(&mut keep));
         self.0.retain(|(_, items)| !items.is_empty());
     }
 

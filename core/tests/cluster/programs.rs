@@ -9,13 +9,14 @@ use drey_core::executor::{Interpreter, Outcome, Overlay, Task, ViewPages, Waiter
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::Owner;
 
-use super::words::{Words, key, number};
+use super::words::{Words, duration_ms, key, number};
 use super::writes::range;
 
-/// Parses `task NODE BUCKET STEP… [waiter=N]`.
+/// Parses `task NODE BUCKET STEP… [waiter=N] [settle=DURATION]`.
 pub(crate) fn task(words: &Words) -> Task {
     let mut task = Task::new(words.bucket(2), Owner::ANONYMOUS, words.plain[3..].join(" ").into());
     task.waiter = words.option("waiter").map(|place| Waiter { since_us: number(place), number: 0 });
+    task.settle_ms = words.option("settle").map_or(0, duration_ms);
     task
 }
 

@@ -4,6 +4,7 @@
 //! Each attempt has an id of its own, and is sent once. If its outcome is in doubt, the node
 //! *settles* it with a write that has the same id and no effect. Either the group returns the reply
 //! to the attempt, or the id is now used up: the attempt can never be applied, and a new one follows.
+//! A task with [`Task::settle_ms`] is also settled after its deadline.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -99,6 +100,14 @@ impl Work {
 }
 
 impl Call {
+    /// Returns when the call ends even if its outcome is unknown.
+    fn end_ms(&self) -> u64 {
+        match &self.work {
+            Work::Task(task) | Work::OwnTask(task) => self.deadline_ms.saturating_add(task.settle_ms),
+            Work::Write(_) => self.deadline_ms,
+        }
+    }
+
     fn scope(&self) -> Scope {
         match &self.work {
             Work::Write(command) if self.overflows => Scope::Overflow(command.bucket.clone()),
@@ -132,6 +141,11 @@ impl Calls {
     pub(super) fn into_requests(self) -> Vec<RequestId> {
         let all = self.unsent.into_iter().chain(self.paused).chain(self.sent.into_values().map(|(call, _)| *call));
         all.filter_map(|call| if let Requester::Client(id) = call.requester { Some(id) } else { None }).collect()
+    }
+
+    /// Takes back an attempt that an executor of this shard will not run.
+    pub(super) fn withdraw(&mut self, attempt: u64) {
+        self.paused.extend(self.sent.remove(&attempt).map(|(call, _)| *call));
     }
 
     /// Takes back the attempts whose answers may never come.
@@ -188,7 +202,8 @@ impl Shard {
         call: &mut Call,
         out: &mut Vec<Output>,
     ) -> Result<Option<Awaits>, Error> {
-        let Call { group, deadline_ms, .. } = *call;
+        let group = call.group;
+        let deadline_ms = if call.id.is_some() { call.end_ms() } else { call.deadline_ms };
         let until_ms = deadline_ms.min(now.mono_ms + DOUBT_AFTER_MS + (call.bytes / SLOW_BYTES_PER_MS) as u64);
         if now.mono_ms >= deadline_ms {
             return Err(if call.id.is_some() { Error::DeadlineExceeded } else { Error::NoLeader });
@@ -334,12 +349,15 @@ impl Shard {
         let calls = &mut self.execution.calls;
         calls.unsent.append(&mut calls.paused);
         calls.doubt(|call, awaits| {
-            let Awaits::Peer { peer, term, until_ms } = awaits else { return false };
+            let Awaits::Peer { peer, term, until_ms } = awaits else {
+                let is_late = (call.deadline_ms..call.end_ms()).contains(&now.mono_ms);
+                return is_late && awaits == Awaits::Shard && call.id.is_some();
+            };
             let replica = self.replicas.get(&call.group).filter(|replica| replica.raft.term() == term);
             now.mono_ms >= until_ms
                 || replica.is_none_or(|replica| !replica.reachability.is_heard_lately(peer, &self.config.timing))
         });
-        let late: Vec<_> = calls.sent.extract_if(.., |_, (call, _)| now.mono_ms >= call.deadline_ms).collect();
+        let late: Vec<_> = calls.sent.extract_if(.., |_, (call, _)| now.mono_ms >= call.end_ms()).collect();
         for (_, (call, _)) in late {
             self.end_call(now, *call, Err(Error::DeadlineExceeded), out);
         }

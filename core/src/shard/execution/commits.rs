@@ -5,7 +5,7 @@ use super::calls::{Requester, Work};
 use super::executors::{LEAD_MS_MAX, Ran};
 use crate::error::Error;
 use crate::executor::predecessor::Predecessor;
-use crate::executor::round::{ExecutorName, RoundWrite};
+use crate::executor::round::{ExecutorName, Queued, RoundWrite};
 use crate::knobs::Knob;
 use crate::machine::rounds::links::Link;
 use crate::operation::typed::{Command, Reply};
@@ -54,7 +54,9 @@ impl Shard {
         let Some(executor) = self.execution.executors.get_mut(name) else { return };
         self.execution.proposed_rounds += 1;
         let number = self.execution.proposed_rounds;
-        let deadline_ms = ran.iter().map(|(queued, _)| queued.deadline_ms).max().unwrap_or_default();
+        // A stand-in repeats its write, which must end at the deadline. A leader only waits for the outcome.
+        let end_ms = |queued: &Queued| if name.term.is_some() { queued.awaited_until_ms() } else { queued.deadline_ms };
+        let deadline_ms = ran.iter().map(|(queued, _)| end_ms(queued)).max().unwrap_or_default();
         write.receipts.link = (predecessor.is_some() || effects.is_some()).then_some(Link { number, predecessor });
         effects.iter_mut().for_each(|effects| effects.number = number);
         executor.predecessor = effects;

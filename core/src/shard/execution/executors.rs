@@ -221,7 +221,12 @@ impl Shard {
             return self.with_replica(now, group, out, |_, turn| turn.wake_at(at_ms));
         }
         let mut tasks = mem::take(&mut executor.waiting);
-        tasks.retain(|queued| now.mono_ms < queued.deadline_ms);
+        tasks.retain(|queued| {
+            if (queued.deadline_ms..queued.awaited_until_ms()).contains(&now.mono_ms) {
+                self.execution.calls.withdraw(queued.attempt);
+            }
+            now.mono_ms < queued.deadline_ms
+        });
         if is_deposed || tasks.is_empty() {
             return self.refuse_tasks(now, tasks, out);
         }
@@ -361,7 +366,7 @@ impl Shard {
     /// Drops the tasks for which nobody waits any more, and the executors without work.
     pub(super) fn tick_executors(&mut self, now: Tick) {
         self.execution.executors.retain(|_, executor| {
-            executor.waiting.retain(|queued| now.mono_ms < queued.deadline_ms);
+            executor.waiting.retain(|queued| now.mono_ms < queued.awaited_until_ms());
             executor.fence_until_ms.take_if(|until_ms| now.mono_ms >= *until_ms);
             executor.waiters.advance(now.mono_ms);
             mem::take(&mut executor.has_run_since_tick) || !executor.is_idle() || !executor.waiters.is_empty()
