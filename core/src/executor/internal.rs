@@ -2,3 +2,4 @@
 
 pub use super::meter::{STEPS_PER_COMMAND_MAX, TimeCheck};
 pub use super::overlay::limits::TaskView;
+pub use crate::machine::deletions::TaskPosition;

@@ -17,6 +17,7 @@ use crate::collection::internal::steps_for;
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_BYTES_MAX, TASK_READ_BYTES_MAX};
+use crate::machine::deletions::{Deletions, TaskPosition};
 use crate::machine::keys::DataPrefix;
 use crate::machine::{Failure, ScanEnd, StoredPages, ValueRecord};
 use crate::name::{BucketName, Key, KeyRange};
@@ -264,6 +265,17 @@ impl Source {
             *functions = Some(entry.map(|entry| entry.value).unwrap_or_default());
         }
         Ok(functions.clone().unwrap_or_default())
+    }
+
+    /// Returns the data version of the bucket, and the position of the round after so many writes.
+    pub(super) fn position(&self, writes: u64) -> Option<(Version, TaskPosition)> {
+        let catalog = self.view.catalog(self.group).ok()?;
+        let position = TaskPosition { applied: catalog.applied, predecessor: self.predecessor.number, writes };
+        Some((catalog.bucket(&self.bucket).ok()?.data_version(), position))
+    }
+
+    pub(super) fn deletions(&self) -> Option<&Deletions> {
+        Some(&self.view.catalog(self.group).ok()?.deletions)
     }
 
     pub(super) fn default_ttl_ms(&self) -> Option<u64> {

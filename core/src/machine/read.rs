@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::Failure;
+use crate::machine::deletions::Deletions;
 use crate::machine::history::Histories;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
@@ -42,12 +43,15 @@ pub(crate) struct Catalog {
     /// The sizes of the buckets with a bound, by data version.
     pub(super) sizes: BTreeMap<Version, u64>,
     members: Option<Arc<Members>>,
+    /// Unlike the other fields, this one also shows later entries.
+    pub(crate) deletions: Deletions,
 }
 
 impl Machine {
     pub(crate) fn catalog(&self) -> Catalog {
         Catalog {
             group: self.group,
+            deletions: self.deletions.clone(),
             applied: self.applied(),
             term: self.meta.term,
             version: self.version(),

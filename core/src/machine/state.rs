@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::collections::{Heap, Prepared};
+use crate::machine::deletions::Deletions;
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
@@ -36,8 +37,8 @@ use crate::types::{GroupId, LogIndex, Term, Version};
 use crate::wire::format::FORMAT;
 
 /// The state machine of one replica. All that it holds is also in the store, and changes there in
-/// the same write sets as the data. [`Machine::load`] restores it. Only the recent changes are
-/// nowhere else.
+/// the same write sets as the data. [`Machine::load`] restores it. Only the recent changes and
+/// deletions are nowhere else.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub(super) group: GroupId,
@@ -63,6 +64,7 @@ pub struct Machine {
     /// By data version.
     pub(super) heaps: BTreeMap<Version, Heap>,
     pub(super) prepared: Vec<Prepared>,
+    pub(super) deletions: Deletions,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
@@ -130,6 +132,7 @@ impl Machine {
             sizes: Sizes::default(),
             heaps: BTreeMap::new(),
             prepared: Vec::new(),
+            deletions: Deletions::default(),
             recent_changes: RecentChanges::default(),
             long_work: 0,
         };

@@ -80,6 +80,7 @@ impl Overlay {
             // Its first page can have a copy of the elements, in two tables.
             self.head_bytes += HEAD_BYTES + TABLE_BYTES * head.kind.tables() + 2 * collection.edits.len().min(4 << 10);
         }
+        self.saved_ttl_ms = ttl_ms;
         self.pending.growth += bytes as i64 - before.unwrap_or(0) as i64;
         self.set_head(key, head.exists().then(|| collection.pages.with_head(head)), ttl_ms);
         let (new, edits) = (before.is_none().then_some(collection.kind()), mem::take(&mut collection.edits).into());

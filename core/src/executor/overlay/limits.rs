@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::executor::meter::TimeCheck;
 use crate::executor::source::Source;
 use crate::limits::BATCH_BYTES_MAX;
+use crate::machine::deletions::TaskPosition;
 use crate::name::Key;
 use crate::types::Version;
 
@@ -70,6 +71,16 @@ pub trait TaskView {
     /// Says that the task begins by taking something out of its bucket, as the worker of a queue
     /// does. It may then use the reserve of a full bucket.
     fn mark_as_worker(&mut self);
+
+    /// Returns the data version of the bucket, and the position of the last write.
+    fn position(&self) -> Option<(Version, TaskPosition)>;
+
+    /// Returns whether this replica knows that a list, set or sorted set was deleted or replaced since an
+    /// earlier [`TaskView::position`], alone or with its bucket. The removal of its elements does not count.
+    fn was_deleted_since(&self, key: &Key, data_version: Version, since: TaskPosition) -> bool;
+
+    /// Returns the time to live of the collection that was saved last, even if that has ended it.
+    fn saved_ttl_ms(&self) -> Option<u64>;
 }
 
 impl TaskView for Overlay {
@@ -149,5 +160,19 @@ impl TaskView for Overlay {
 
     fn mark_as_worker(&mut self) {
         self.is_worker = true;
+    }
+
+    fn position(&self) -> Option<(Version, TaskPosition)> {
+        self.source.as_ref()?.position(self.write_count)
+    }
+
+    fn was_deleted_since(&self, key: &Key, data_version: Version, since: TaskPosition) -> bool {
+        let deletions = self.source.as_ref().and_then(Source::deletions);
+        self.position().is_none_or(|(present, _)| present != data_version)
+            || deletions.is_some_and(|deletions| deletions.has_since(data_version, key.as_bytes(), since))
+    }
+
+    fn saved_ttl_ms(&self) -> Option<u64> {
+        self.saved_ttl_ms
     }
 }

@@ -20,6 +20,7 @@ use crate::Version;
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
+use crate::machine::deletions::Deleted;
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::typed::{Content, Entry};
@@ -64,6 +65,8 @@ pub struct Overlay {
     probed: BTreeMap<Key, Version>,
     savepoint: Savepoint,
     write_count: u64,
+    /// See [`TaskView::saved_ttl_ms`].
+    saved_ttl_ms: Option<u64>,
     /// The collections among the keys that were read, or that earlier tasks have written.
     heads: BTreeMap<Key, ViewHead>,
     /// The writes of the current task that come before those in [`Writes::by_key`].
@@ -211,6 +214,11 @@ impl Overlay {
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let existed = self.entry(key)?.is_some();
+        match self.head(key) {
+            Some(found) => self.note_deletion(Deleted::Collection(key.as_bytes(), found.head.kind)),
+            None if !existed => self.note_deletion(Deleted::MissingKey(key.as_bytes())),
+            None => {}
+        }
         if existed {
             self.write(
                 key,
@@ -218,6 +226,15 @@ impl Overlay {
             );
         }
         Ok(existed)
+    }
+
+    /// Later tasks run before a deletion is applied, and the deletion of a missing key never reaches the log.
+    fn note_deletion(&self, deleted: Deleted<'_>) {
+        if let Some(deletions) = self.source.as_ref().and_then(Source::deletions)
+            && let Some((data_version, position)) = self.position()
+        {
+            deletions.note(data_version, deleted, position);
+        }
     }
 
     /// Returns the writes so far.

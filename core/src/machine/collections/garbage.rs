@@ -8,6 +8,7 @@ use crate::codec::Codec;
 use crate::collection::page::{Page, Subtree};
 use crate::knobs::Knob;
 use crate::machine::applier::{Applier, Failure, TargetBucket};
+use crate::machine::deletions::Deleted;
 use crate::machine::record::damaged;
 use crate::mutation::{Mutation, is_on};
 use crate::store::StoreError;
@@ -48,6 +49,7 @@ impl Applier<'_> {
             let unused = if is_on(Mutation::ReplacedCollectionStays) { Vec::new() } else { head.subtrees() };
             self.put_heap(target.data_version, Heap { collections: heap.collections - 1, ..heap }, &unused);
             self.remove_sweep(target, store_key, head.sweep_ms, record.expiry_ms);
+            self.note_deletion(target, Deleted::Collection(&store_key[target.data.len()..], head.kind));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@
 //! Each entry of the log removes some garbage, so replicas agree on all of this.
 
 mod check;
+pub(crate) mod deletions;
 mod edits;
 mod garbage;
 mod prepared;

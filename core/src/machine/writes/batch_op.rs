@@ -24,6 +24,7 @@ use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX, WRITE_STORED_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
+use crate::machine::deletions::Deleted;
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::CommandWriter;
@@ -261,6 +262,8 @@ impl Applier<'_> {
                 if existing.record.is_some() {
                     let store_key = batch.target.store_key(key);
                     self.change(batch.target, store_key, existing.expiry_ms, NewValue::Delete, batch.version)?;
+                } else {
+                    self.note_deletion(batch.target, Deleted::MissingKey(key.as_bytes()));
                 }
                 Ok(affected(u64::from(existing.record.is_some())))
             }

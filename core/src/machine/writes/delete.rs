@@ -9,6 +9,7 @@ use bytes::BufMut;
 
 use crate::codec::{Cursor, DecodeError};
 use crate::machine::applier::{Applier, NewValue, Outcome};
+use crate::machine::deletions::Deleted;
 use crate::machine::fields::take_key;
 use crate::machine::reply_entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, RETURN_PREVIOUS};
@@ -54,6 +55,8 @@ impl Applier<'_> {
                 NewValue::Delete,
                 self.version_of(&target).next(),
             )?;
+        } else if applied {
+            self.note_deletion(&target, Deleted::MissingKey(key.as_bytes()));
         }
         let version = self.version_of(&target);
         let previous = existing.record.filter(|_| return_previous).map(|record| self.entry_of(key, record));

@@ -23,6 +23,7 @@ use crate::limits::{
     REPLY_BYTES_MAX,
 };
 use crate::machine::applier::{Applier, Outcome, TargetBucket};
+use crate::machine::deletions::Deleted;
 use crate::machine::feed::RecentKind;
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
 use crate::machine::record::{Bucket, ValueRecord, damaged};
@@ -231,7 +232,9 @@ impl Applier<'_> {
 
     fn empty_bucket(&mut self, target: &TargetBucket) -> Outcome {
         let is_empty = self.is_empty(target.data_version)?;
-        if !is_empty {
+        if is_empty {
+            self.note_deletion(target, Deleted::EmptyBucket);
+        } else {
             self.empty_at_once(target, self.version_of(target).next())?;
         }
         let (deleted, version) = (is_empty.then_some(0), self.version_of(target));
