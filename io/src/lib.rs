@@ -125,6 +125,7 @@ pub mod internal {
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
     pub use crate::released::remedy_in;
+    pub use crate::runtime::stalls::ReadTime;
 
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {

@@ -52,6 +52,15 @@ impl Stream {
         }
     }
 
+    /// Returns whether the other side sends no more. This takes a system call.
+    #[doc(hidden)]
+    pub fn is_closed_by_peer(&self) -> bool {
+        match self {
+            Stream::Plain(stream) => stream.is_closed_by_peer(),
+            Stream::Tls(stream, _) => stream.get_ref().0.is_closed_by_peer(),
+        }
+    }
+
     /// Returns whether the other side has proved to be a member or an operator.
     pub fn is_authenticated(&self) -> bool {
         matches!(self, Stream::Tls(_, Proof::Secret | Proof::NodeCertificate(_)))

@@ -7,6 +7,7 @@ mod executor;
 mod file;
 mod kind;
 mod net;
+pub(crate) mod stalls;
 mod task;
 #[cfg(test)]
 mod tests;

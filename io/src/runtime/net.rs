@@ -13,6 +13,7 @@ use std::{
 };
 
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 
 use super::{RuntimeKind, epoll, kind, uring};
@@ -76,6 +77,20 @@ impl TcpStream {
     /// Returns the address of the peer.
     pub fn peer(&self) -> SocketAddr {
         self.peer
+    }
+
+    /// Asks the kernel whether the peer has closed its side, even behind data that was not read yet.
+    pub(crate) fn is_closed_by_peer(&self) -> bool {
+        #[cfg(target_os = "linux")]
+        const CLOSED: PollFlags = PollFlags::RDHUP;
+        #[cfg(not(target_os = "linux"))]
+        const CLOSED: PollFlags = PollFlags::HUP;
+        let descriptor = match &self.stream {
+            Socket::IoUring(socket) => socket.as_fd(),
+            Socket::Epoll(socket) => socket.as_fd(),
+        };
+        let at_once = Timespec::default();
+        rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&descriptor, CLOSED)], Some(&at_once))) == Ok(1)
     }
 
     /// Returns the next bytes without consuming them: later reads return them again. Waits until

@@ -4,6 +4,7 @@ use std::{
     future::Future,
     io,
     net::SocketAddr,
+    os::fd::{AsFd, BorrowedFd},
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -82,6 +83,12 @@ impl Socket {
 
 pub(super) async fn connect(_address: SocketAddr, _timeout: Duration) -> io::Result<Socket> {
     unsupported()
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match *self {}
+    }
 }
 
 impl AsyncRead for Socket {

@@ -148,6 +148,7 @@ impl Watch {
                 drop(before);
             }
             heart.beat();
+            super::stalls::beat();
             Poll::Pending
         })
     }

@@ -3,6 +3,7 @@
 use std::{
     io,
     net::SocketAddr,
+    os::fd::{AsFd, BorrowedFd},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -29,6 +30,12 @@ pub(in crate::runtime) async fn connect(address: SocketAddr, timeout: Duration) 
     let stream = tokio::time::timeout(timeout, tokio::net::TcpStream::connect(address)).await??;
     set_dialed(&stream)?;
     Ok(Socket { stream })
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
 }
 
 impl AsyncRead for Socket {

@@ -5,7 +5,7 @@ use std::{
     io::{self, ErrorKind, Read, Write},
     marker::PhantomData,
     net::{Shutdown, SocketAddr, TcpStream},
-    os::fd::AsRawFd,
+    os::fd::{AsFd, AsRawFd, BorrowedFd},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -83,6 +83,12 @@ pub(in crate::runtime) async fn connect(address: SocketAddr, timeout: Duration) 
     futures_lite::future::or(connected, late).await?;
     set_dialed(&socket.stream)?;
     Ok(socket)
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
 }
 
 impl AsyncRead for Socket {
