@@ -82,7 +82,8 @@ pub async fn edit_element(call: &Call, bucket: &BucketName, edit: &ElementEdit) 
 impl ElementEdit {
     /// Returns the command of the edit. If that has no effect, it replies with 0.
     fn command(&self) -> Result<Line, Error> {
-        let line = |name: &'static str, arguments| Ok(Line { name: name.into(), arguments, refusal: None });
+        let line =
+            |name: &'static str, arguments| Ok(Line { name: name.into(), arguments, refusal: None, undoes: None });
         let key = self.key.as_bytes();
         let single = |name, arguments: &[Bytes]| line(name, [key].into_iter().chain(arguments).cloned().collect());
         let checked = |(read, place): (&'static str, &Bytes), expected: &Bytes, write: &'static str, rest: &[Bytes]| {

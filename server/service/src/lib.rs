@@ -96,7 +96,7 @@ pub mod internal {
 
     /// The messages of tasks.
     pub mod programs {
-        pub use crate::programs::{Line, Program, Reply, Report, Wait, Watch};
+        pub use crate::programs::{Line, Pop, Program, Reply, Report, Wait, Watch};
     }
 
     /// The objects of Kubernetes, for people.

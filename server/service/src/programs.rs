@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::LogIndex;
 use drey_core::collection::Kind;
+use drey_core::executor::internal::TaskPosition;
 use prost::Message;
 
 use crate::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
@@ -58,7 +60,7 @@ impl Program {
 }
 
 /// A command.
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub struct Line {
     #[prost(bytes = "bytes", tag = "1")]
     pub name: Bytes,
@@ -67,6 +69,32 @@ pub struct Line {
     /// Its reply, if the client's node has refused it.
     #[prost(string, optional, tag = "3")]
     pub refusal: Option<String>,
+    /// The pop whose elements it puts back. An earlier version also runs it after a deletion of the key.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub undoes: Option<Box<Pop>>,
+}
+
+/// What it takes to undo a pop, apart from its command and its reply.
+#[derive(Clone, Message)]
+pub struct Pop {
+    /// The data version of its bucket.
+    #[prost(uint64, tag = "1")]
+    pub data_version: u64,
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
+    #[prost(uint64, tag = "3")]
+    pub predecessor: u64,
+    #[prost(uint64, tag = "4")]
+    pub writes: u64,
+    /// The time to live that its key had.
+    #[prost(uint64, optional, tag = "5")]
+    pub ttl_ms: Option<u64>,
+}
+
+impl Pop {
+    pub fn position(&self) -> TaskPosition {
+        TaskPosition { applied: LogIndex(self.applied), predecessor: self.predecessor, writes: self.writes }
+    }
 }
 
 #[derive(Message)]
@@ -112,6 +140,9 @@ pub struct Reply {
     /// The same, for sharded channels.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub published_to_shards: Vec<Bytes>,
+    /// Set if a pop outside of a transaction has taken elements. An earlier version never sets it.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub pop: Option<Box<Pop>>,
 }
 
 /// What a blocked command waits for.

@@ -28,6 +28,20 @@ impl<B: Backend> Call<B> {
         program: Bytes,
         waiter: Option<Waiter>,
     ) -> Result<Bytes, Error> {
+        let send = |task, timeout_ms| self.backend().execute(task, timeout_ms);
+        self.execute_with(bucket, first_key, program, waiter, send).await
+    }
+
+    /// Like [`Call::execute`], with `send` in place of [`Backend::execute`].
+    #[doc(hidden)]
+    pub async fn execute_with<F: Future<Output = Result<Bytes, Error>>>(
+        &self,
+        bucket: &BucketName,
+        first_key: Option<Key>,
+        program: Bytes,
+        waiter: Option<Waiter>,
+        send: impl FnOnce(Task, u64) -> F,
+    ) -> Result<Bytes, Error> {
         self.require(Permission::Read, bucket, "txn")?;
         let (started, mut subject) = {
             let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
@@ -54,7 +68,7 @@ impl<B: Backend> Call<B> {
         self.note_sending();
         let mut task = Task::new(bucket.clone(), self.owner(), program);
         (task.waiter, task.extra_ms) = (waiter, left_ms.saturating_sub(TIMEOUT_DEFAULT_MS));
-        let reply = self.backend().execute(task, left_ms).await;
+        let reply = send(task, left_ms).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         self.end_operation(subject, took, reply.as_ref().err());
         reply

@@ -18,7 +18,7 @@ use drey_service::internal::connect_deferred;
 use drey_service::{Backend, Budgets, Caller, Reload, Shards};
 use futures_lite::{AsyncRead, AsyncWrite};
 
-use protocol::Protocol;
+use protocol::{Protocol, Rewound};
 
 /// The time limit for the first bytes of a connection, which show its protocol.
 const PROTOCOL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,8 @@ pub(crate) async fn serve_with(
             let late = detect_unauthenticated(backend.clone(), caller.clone());
             let is_only_redis = redis_ports.contains(&Some(stream.local_port()));
             let deferred = deferred_admission(&stream);
-            let served = serve_protocols(backend, budgets, caller, stream, is_only_redis, deferred);
+            let served =
+                serve_protocols(backend, budgets, caller, stream, Stream::is_closed_by_peer, is_only_redis, deferred);
             futures_lite::future::or(served, late).await;
         }
         Err(why) => refuse::refuse(stream, &refuse::Reason::Full(why)).await,
@@ -97,7 +98,7 @@ where
     B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    serve_protocols(backend, budgets, caller, stream, false, None).await;
+    serve_protocols(backend, budgets, caller, stream, |_| false, false, None).await;
 }
 
 async fn serve_protocols<B, S>(
@@ -105,6 +106,7 @@ async fn serve_protocols<B, S>(
     budgets: Arc<Budgets>,
     caller: Caller,
     stream: S,
+    is_closed_by_peer: fn(&S) -> bool,
     is_only_redis: bool,
     deferred: Option<Admission>,
 ) where
@@ -112,7 +114,8 @@ async fn serve_protocols<B, S>(
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let backend = backend.into_any();
-    let outcome = match protocol::detect(stream, PROTOCOL_TIMEOUT).await {
+    let guard = |(protocol, stream)| (protocol, Rewound::ending_after_stalls(stream, is_closed_by_peer));
+    let outcome = match protocol::detect(stream, PROTOCOL_TIMEOUT).await.map(guard) {
         detected @ Ok((Protocol::Http1 | Protocol::Http2, _)) if is_only_redis => {
             return Box::pin(refuse::refuse_as(detected, &refuse::Reason::NotRedis)).await;
         }
@@ -153,7 +156,7 @@ async fn serve_protocols<B, S>(
         Ok((Protocol::Text, stream)) => {
             let _connected = backend.metrics().connect(metrics::Protocol::Redis);
             let client = connect_deferred(&budgets, deferred);
-            if let Err(error) = drey_redis::serve(backend, client, caller, Box::new(stream)).await {
+            if let Err(error) = drey_redis::internal::serve_transport(backend, client, caller, Box::new(stream)).await {
                 tracing::debug!(%error, "a Redis connection failed");
             }
             return;

@@ -8,6 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use drey_io::internal::ReadTime;
+use drey_redis::internal::Transport;
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// The first bytes of an HTTP/2 client (RFC 9113, section 3.4).
@@ -60,7 +62,7 @@ where
         Err(io::Error::from(io::ErrorKind::TimedOut))
     };
     let protocol = futures_lite::future::or(reading, late).await?;
-    Ok((protocol, Rewound { buffered, start: 0, stream }))
+    Ok((protocol, Rewound { buffered, start: 0, stream, is_closed_by_peer: |_| false }))
 }
 
 /// Returns the protocol, or `None` if more bytes are needed.
@@ -107,9 +109,22 @@ pub(super) struct Rewound<S> {
     buffered: Vec<u8>,
     start: usize,
     stream: S,
+    is_closed_by_peer: fn(&S) -> bool,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Transport for Rewound<S> {
+    fn is_closed_by_peer(&self) -> bool {
+        (self.is_closed_by_peer)(&self.stream)
+    }
 }
 
 impl<S> Rewound<S> {
+    /// Lets reads fail if the client has left during a stall of this node. It has gone on at another node,
+    /// so its requests would overwrite its later ones.
+    pub(super) fn ending_after_stalls(self, is_closed_by_peer: fn(&S) -> bool) -> Rewound<S> {
+        Rewound { is_closed_by_peer, ..self }
+    }
+
     /// Returns the bytes that were already read.
     pub(super) fn first_bytes(&self) -> &[u8] {
         &self.buffered
@@ -118,6 +133,9 @@ impl<S> Rewound<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Rewound<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        if ReadTime::now().has_met_stall() && (self.is_closed_by_peer)(&self.stream) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         if self.start == self.buffered.len() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }

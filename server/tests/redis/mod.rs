@@ -14,4 +14,5 @@ mod others;
 mod scripts;
 pub(crate) mod server;
 mod sessions;
+mod stalls;
 mod tracking;

@@ -246,6 +246,19 @@ impl Cluster {
         }
     }
 
+    /// Sends SIGSTOP, and waits until all threads of the node have stopped.
+    pub(crate) fn freeze(&self, node: usize) {
+        let pid = Pid::from_child(self.processes[node].as_ref().unwrap());
+        rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
+        rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::UNTRACED).unwrap();
+    }
+
+    /// Sends SIGCONT.
+    pub(crate) fn thaw(&self, node: usize) {
+        let pid = Pid::from_child(self.processes[node].as_ref().unwrap());
+        rustix::process::kill_process(pid, rustix::process::Signal::CONT).unwrap();
+    }
+
     /// Sends SIGTERM, and expects a clean exit.
     pub(crate) fn stop(&mut self, node: usize) {
         if let Some(mut process) = self.processes[node].take() {

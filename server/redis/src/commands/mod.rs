@@ -283,11 +283,17 @@ impl Command {
     pub(crate) fn takes(&self) -> bool {
         matches!(self.name, "DEL" | "DELETE" | "UNLINK" | "GETDEL" | "RENAME" | "RENAMENX" | "HDEL")
             || matches!(self.name, "HEXPIRE" | "HPEXPIRE" | "HEXPIREAT" | "HPEXPIREAT")
-            || matches!(self.name, "LPOP" | "RPOP" | "BLPOP" | "BRPOP" | "LMPOP" | "BLMPOP" | "LREM" | "LTRIM")
-            || matches!(self.name, "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" | "SPOP" | "SREM" | "SMOVE")
-            || matches!(self.name, "ZPOPMIN" | "ZPOPMAX" | "BZPOPMIN" | "BZPOPMAX" | "ZMPOP" | "BZMPOP")
+            || self.is_pop()
+            || matches!(self.name, "LREM" | "LTRIM")
+            || matches!(self.name, "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" | "SREM" | "SMOVE")
             || matches!(self.name, "ZREM" | "ZREMRANGEBYRANK" | "ZREMRANGEBYSCORE" | "ZREMRANGEBYLEX")
             || matches!(self.name, "XDEL" | "XTRIM" | "XACK" | "XREADGROUP" | "XCLAIM" | "XAUTOCLAIM")
+    }
+
+    /// Returns whether the command removes elements that are then only in its reply.
+    pub(crate) fn is_pop(&self) -> bool {
+        matches!(self.name, "LPOP" | "RPOP" | "BLPOP" | "BRPOP" | "LMPOP" | "BLMPOP" | "SPOP")
+            || matches!(self.name, "ZPOPMIN" | "ZPOPMAX" | "BZPOPMIN" | "BZPOPMAX" | "ZMPOP" | "BZMPOP")
     }
 
     /// Returns whether the command needs the values of its keys, and not only their existence.

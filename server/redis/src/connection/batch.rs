@@ -17,6 +17,7 @@ use drey_core::{Error, Version};
 use drey_service::internal::{kv, wrong_reply};
 use drey_service::{Call, buckets};
 
+use super::pops::UnsentPops;
 use super::subscriptions::publish::publish_of_script;
 use super::task;
 use crate::commands::{Action, Command, Direct, Invocation, Outcome, key};
@@ -29,13 +30,15 @@ use crate::value::{Protocol, Value};
 const OPERATIONS_MAX: usize = 2_048;
 
 /// Commands on keys, from one client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Batch<'a> {
     pub bucket: &'a BucketName,
     pub protocol: Protocol,
     pub invocations: &'a [Invocation<'a>],
     /// The watched keys of a transaction. None in a pipeline.
     pub watched: Option<&'a [(Key, Version)]>,
+    /// None if the elements of its pops never go back.
+    pub unsent_pops: Option<&'a UnsentPops>,
 }
 
 impl Batch<'_> {

@@ -7,6 +7,7 @@
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`batch`] runs commands on keys, [`keyspace`] those on whole buckets, and [`moves`] those on two;
 //! - [`task`] brings commands to their bucket's executor, and [`blocking`] lets them wait for elements;
+//! - [`pops`] puts back the elements whose replies reach no client;
 //! - `functions` manages the libraries of a bucket;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
 //! - [`tracking`] invalidates the copies that a client keeps of keys;
@@ -23,6 +24,7 @@ mod info;
 mod keyspace;
 mod moves;
 mod output;
+mod pops;
 mod request;
 mod sent;
 mod session;
@@ -51,6 +53,7 @@ use crate::failover::Mode;
 use crate::refusal::Refusal;
 use crate::value::Value;
 use output::Connection;
+pub use output::Transport;
 use request::memory::RequestMemory;
 use request::{ARGUMENT_BYTES, FREE_BYTES_MAX, Parser, Request};
 use session::Session;
@@ -75,6 +78,16 @@ pub fn serve(
     caller: Caller,
     stream: Socket,
 ) -> BoxedLocal<io::Result<()>> {
+    serve_transport(backend, (client, closed), caller, Box::new(stream))
+}
+
+/// Like [`serve`], for a stream that can tell whether its client has left.
+pub fn serve_transport(
+    backend: AnyBackend,
+    (client, closed): (Rc<Client>, Closed),
+    caller: Caller,
+    stream: Box<dyn Transport>,
+) -> BoxedLocal<io::Result<()>> {
     backend.node().into_iter().for_each(extend);
     let closed = async {
         // An error means that the connection will never be closed from here.
@@ -86,10 +99,15 @@ pub fn serve(
     Box::pin(future::or(client.in_turns(serve_client(backend, Rc::clone(&client), caller, stream)), closed))
 }
 
-async fn serve_client(backend: AnyBackend, client: Rc<Client>, caller: Caller, stream: Socket) -> io::Result<()> {
+async fn serve_client(
+    backend: AnyBackend,
+    client: Rc<Client>,
+    caller: Caller,
+    stream: Box<dyn Transport>,
+) -> io::Result<()> {
     // A client that reads late waits for itself, before its replies lack memory.
     let queue_bytes_max = client.limits().client_reply_bytes.max().min(client.limits().reply_bytes.max() / 2);
-    let connection = Connection::new(stream, queue_bytes_max as usize);
+    let connection = Connection::new(backend.clone(), stream, queue_bytes_max as usize);
     let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
     let has_waited = Cell::new(false);
     let mut serving = pin!(serve_requests(&call, &connection, &has_waited));
@@ -246,6 +264,9 @@ async fn run(
     let mut slice = None;
     while !rest.is_empty() {
         connection.wait_for_room().await;
+        if connection.has_left_during_stall() {
+            return false;
+        }
         let timeout_ms = task::timeout_ms(call);
         let began = call.begin_request();
         let call = call.new_part(timeout_ms);

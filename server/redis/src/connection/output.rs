@@ -3,6 +3,9 @@
 //! Clients send many commands before they read the first reply. So commands run while earlier
 //! replies wait to be sent. The size of the waiting replies is limited, and counts towards the
 //! budgets of the client and the node.
+//!
+//! A client that has closed its side may still read, as `nc` does. So that alone means that it has left only
+//! if its requests have waited long enough for a failover.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,10 +16,12 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use drey_core::Error;
+use drey_io::internal::ReadTime;
 use drey_service::budgets::{Held, Resource};
-use drey_service::{Call, Outgoing, Socket};
+use drey_service::{AnyBackend, Call, Duplex, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
+use super::pops::UnsentPops;
 use crate::failover;
 use crate::value::{Protocol, Value};
 
@@ -24,11 +29,28 @@ use crate::value::{Protocol, Value};
 const COLLECTED_BYTES_MAX: usize = 16 << 10;
 /// What a blocked client sends is kept in parts of this size. The first one is free.
 const AHEAD_PART_BYTES: usize = 4 << 10;
+/// The size of a TLS record. If a larger write fails, the client may still have got a part of it.
+const RECORD_BYTES_MAX: usize = 16 << 10;
+
+/// The stream of a client.
+pub trait Transport: Duplex {
+    /// Returns whether the client is known to have closed its side, even behind data that was not read yet.
+    fn is_closed_by_peer(&self) -> bool;
+}
+
+impl Transport for Socket {
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
+}
 
 /// A client's connection: what it sends, and its replies. Reading and writing take turns on one
 /// task.
 pub(crate) struct Connection {
-    stream: RefCell<Socket>,
+    stream: RefCell<Box<dyn Transport>>,
+    /// When the present requests were read.
+    read_at: Cell<ReadTime>,
+    unsent_pops: UnsentPops,
     /// What has arrived while a command was blocked.
     ahead: RefCell<VecDeque<(BytesMut, Option<Held>)>>,
     /// The memory of the parsed requests, which a blocked command keeps.
@@ -52,9 +74,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Socket, queue_bytes_max: usize) -> Connection {
+    pub(crate) fn new(backend: AnyBackend, stream: Box<dyn Transport>, queue_bytes_max: usize) -> Connection {
         Connection {
             stream: RefCell::new(stream),
+            read_at: Cell::new(ReadTime::now()),
+            unsent_pops: UnsentPops::new(backend),
             ahead: RefCell::default(),
             pending_bytes: Cell::new(0),
             collected: RefCell::default(),
@@ -66,6 +90,21 @@ impl Connection {
             is_muted: Cell::new(false),
             is_for_sentinel_clients: Cell::new(false),
         }
+    }
+
+    /// Returns where pops are kept until their replies are sent. A client that wants no replies discards them.
+    pub(crate) fn unsent_pops(&self) -> Option<&UnsentPops> {
+        if self.is_muted.get() { None } else { Some(&self.unsent_pops) }
+    }
+
+    /// Returns whether no further request may run, because the client has gone on at another node.
+    pub(crate) fn has_left_during_stall(&self) -> bool {
+        self.read_at.get().has_met_stall() && self.stream.borrow().is_closed_by_peer()
+    }
+
+    /// Returns whether the client has stopped waiting for its replies, whatever has delayed them.
+    fn has_given_up(&self) -> bool {
+        self.read_at.get().is_overdue() && self.stream.borrow().is_closed_by_peer()
     }
 
     /// Receives data from the client. Returns 0 at the end of the stream.
@@ -127,7 +166,13 @@ impl Connection {
     }
 
     async fn receive(&self, space: &mut [u8]) -> io::Result<usize> {
-        poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, space)).await
+        // What such a client has left in the socket has waited, too.
+        let has_given_up = self.has_given_up();
+        let received = poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_read(context, space)).await?;
+        if received > 0 && !has_given_up {
+            self.read_at.set(ReadTime::now());
+        }
+        Ok(received)
     }
 
     /// Adds the replies of a call, if the client wants them.
@@ -160,6 +205,7 @@ impl Connection {
                 }
                 value => value.encode(protocol, &mut collected),
             }
+            self.unsent_pops.count_output(collected.len() - start);
             if collected.get(start) == Some(&b'-') {
                 self.has_failed.set(true);
             }
@@ -208,11 +254,20 @@ impl Connection {
             }
             let mut queue = self.queue.borrow_mut();
             let Some(next) = queue.front_mut() else { continue };
-            let sent = ready!(Pin::new(&mut *self.stream.borrow_mut()).poll_write(context, next.chunk()))?;
+            let mut chunk = next.chunk();
+            if !self.unsent_pops.is_empty() {
+                chunk = &chunk[..chunk.len().min(RECORD_BYTES_MAX)];
+                // The kernel would accept the reply, and its elements could then not go back.
+                if self.has_given_up() {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+                }
+            }
+            let sent = ready!(Pin::new(&mut *self.stream.borrow_mut()).poll_write(context, chunk))?;
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             next.advance(sent);
+            self.unsent_pops.count_sent(sent);
             self.queue_bytes.set(self.queue_bytes.get() - sent);
             if !next.has_remaining() {
                 queue.pop_front();

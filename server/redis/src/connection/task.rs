@@ -16,6 +16,7 @@ use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
 use super::batch::Batch;
+use super::pops::{self, UnsentPops};
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::extension::Redis;
 use crate::interpreter::{extra_time, script};
@@ -55,7 +56,14 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     if let Some(refusals) = refusals.collect::<Option<_>>().filter(|_| program.watched.is_empty()) {
         return Ok(Some(refusals));
     }
-    Encoded::new(call, batch, program, sources).await?.execute(call, batch.bucket).await
+    let mut encoded = Encoded::new(call, batch, program, sources).await?;
+    let report = encoded.complete(call, batch.bucket, None, unsent_pops_of(batch)).await?;
+    encoded.replies_in(report)
+}
+
+/// Returns where the pops of a batch are kept, if it has any.
+fn unsent_pops_of(batch: Batch<'_>) -> Option<&UnsentPops> {
+    if batch.invocations.iter().any(|invocation| invocation.command.is_pop()) { batch.unsent_pops } else { None }
 }
 
 /// Runs a blocking command once.
@@ -67,8 +75,9 @@ pub(crate) async fn attempt(
     is_poll: bool,
 ) -> Result<Attempt, Error> {
     let program = Program { may_block: true, waited, is_poll, ..prepare(call, batch).await?.0 };
-    let Report { wait, mut replies, .. } =
-        Encoded::new(call, batch, program, Vec::new()).await?.complete(call, batch.bucket, Some(waiter)).await?;
+    let unsent_pops = if is_poll { None } else { unsent_pops_of(batch) };
+    let mut encoded = Encoded::new(call, batch, program, Vec::new()).await?;
+    let Report { wait, mut replies, .. } = encoded.complete(call, batch.bucket, Some(waiter), unsent_pops).await?;
     match (wait, replies.pop()) {
         (Some(wait), _) => Ok(Attempt::Blocked(wait)),
         (None, Some(reply)) => Ok(Attempt::Done(Value::Encoded(reply.encoded))),
@@ -115,7 +124,7 @@ fn line_of(
 ) -> Result<Line, Error> {
     let Invocation { command, arguments } = invocation;
     let mut line =
-        Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), refusal: None };
+        Line { name: Bytes::from_static(command.name.as_bytes()), arguments: arguments.to_vec(), ..Line::default() };
     if matches!(command.action, Action::Script) && !command.calls_function() {
         match script::resolve(call, command.name, arguments) {
             Ok((name, source)) => {
@@ -154,7 +163,11 @@ impl Encoded {
     }
 
     pub(super) async fn execute(&mut self, call: &Call, bucket: &BucketName) -> Result<Option<Vec<Value>>, Error> {
-        let report = self.complete(call, bucket, None).await?;
+        let report = self.complete(call, bucket, None, None).await?;
+        self.replies_in(report)
+    }
+
+    fn replies_in(&self, report: Report) -> Result<Option<Vec<Value>>, Error> {
         if report.has_watched_changed {
             return Ok(None);
         }
@@ -164,16 +177,25 @@ impl Encoded {
         if !self.replies.contains(&report.replies.len()) {
             return Err(unreadable());
         }
-        let value = |Reply { encoded, published, published_to_shards }| {
+        let value = |Reply { encoded, published, published_to_shards, .. }| {
             Value::encoded(encoded, Published { plain: published, sharded: published_to_shards })
         };
         Ok(Some(report.replies.into_iter().map(value).collect()))
     }
 
     /// Sends it until its executor has its scripts, and its reply has room.
-    async fn complete(&mut self, call: &Call, bucket: &BucketName, waiter: Option<Waiter>) -> Result<Report, Error> {
+    async fn complete(
+        &mut self,
+        call: &Call,
+        bucket: &BucketName,
+        waiter: Option<Waiter>,
+        unsent_pops: Option<&UnsentPops>,
+    ) -> Result<Report, Error> {
         let report = loop {
-            let report = self.send(call, bucket, waiter).await?;
+            let report = match unsent_pops {
+                Some(unsent_pops) if self.uses_bucket => self.send_pops(call, bucket, waiter, unsent_pops).await?,
+                _ => self.send(call, bucket, waiter).await?,
+            };
             let mut changes = Program::default();
             if report.lacks_source && !self.sources.is_empty() {
                 changes.sources = std::mem::take(&mut self.sources);
@@ -196,6 +218,20 @@ impl Encoded {
             // The replies have the error already. This adds it to the audit log.
             let _ = call.require(Permission::Write, bucket, "txn");
         }
+        Ok(report)
+    }
+
+    async fn send_pops(
+        &self,
+        call: &Call,
+        bucket: &BucketName,
+        waiter: Option<Waiter>,
+        unsent_pops: &UnsentPops,
+    ) -> Result<Report, Error> {
+        let send = |task, timeout_ms| pops::execute(call.backend(), task, timeout_ms);
+        let encoded = call.execute_with(bucket, self.first_key.clone(), self.program.clone(), waiter, send).await?;
+        let report = Report::decode(encoded.clone()).map_err(|_| unreadable())?;
+        unsent_pops.keep(call, Task::new(bucket.clone(), call.owner(), self.program.clone()), encoded, &report);
         Ok(report)
     }
 

@@ -4,10 +4,12 @@
 //! or the transaction around it.
 //!
 //! - [`context`] runs each command with the client's permissions, within its [`time_limit`];
-//! - [`script`] runs scripts, and [`listing`] their `SCAN` and `KEYS`.
+//! - [`script`] runs scripts, and [`listing`] their `SCAN` and `KEYS`;
+//! - [`pops`] undoes the pops whose replies have reached no client.
 
 mod context;
 mod listing;
+mod pops;
 #[cfg(feature = "scripts")]
 pub(crate) mod script;
 #[cfg(not(feature = "scripts"))]
@@ -127,7 +129,9 @@ fn run(
                 return Ok(refuse_transaction(program, &error.into(), view));
             }
         }
+        let writes = view.writes();
         let reply = run_line(command, line, sources, context, view);
+        let has_popped = !program.is_transaction && reply.is_ok() && view.writes() != writes && command.is_pop();
         time_limit.apply();
         if let Err(Stop::Refused(refusal)) = &reply
             && refusal.is_limit()
@@ -165,7 +169,8 @@ fn run(
             return Err(Error::invalid(format!("the commands write too much; the maximum is {BATCH_BYTES_MAX} bytes")));
         }
         reply.encode(protocol, &mut encoded);
-        replies.push(Reply { encoded: encoded.split().freeze(), published: plain, published_to_shards: sharded });
+        let pop = if has_popped { pops::describe(view).map(Box::new) } else { None };
+        replies.push(Reply { encoded: encoded.split().freeze(), published: plain, published_to_shards: sharded, pop });
     }
     if is_worker && context.begins_by_taking.unwrap_or(true) {
         view.mark_as_worker();
@@ -190,7 +195,10 @@ fn run_line(
         None if is_script(command, line) => {
             script::run(command, &line.arguments, sources, context, view).map_err(Stop::from)
         }
-        None => context.run(command, &line.arguments, view),
+        None => match &line.undoes {
+            Some(pop) => pops::undo(pop, command, &line.arguments, context, view),
+            None => context.run(command, &line.arguments, view),
+        },
     };
     if matches!(reply, Err(Stop::Refused(_))) {
         view.roll_back();

@@ -53,8 +53,13 @@ impl Session {
         if let Some(tracking) = &mut self.tracking {
             tracking.before(call, &self.bucket, &on_keys, true).await;
         }
-        let batch =
-            Batch { bucket: &self.bucket, protocol: self.protocol, invocations: &on_keys, watched: Some(watched) };
+        let batch = Batch {
+            bucket: &self.bucket,
+            protocol: self.protocol,
+            invocations: &on_keys,
+            watched: Some(watched),
+            unsent_pops: None,
+        };
         let done = if transaction.is_large() && !on_keys.is_empty() && self.tracking.is_none() {
             let mut encoded = Encoded::of(call, batch).await?;
             drop(on_keys);

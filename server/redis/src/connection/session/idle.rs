@@ -84,7 +84,8 @@ impl Session {
         if let Some(tracking) = tracking {
             tracking.before(call, bucket, invocations, true).await;
         }
-        let batch = Batch { bucket, protocol: *protocol, invocations, watched: None };
+        let batch =
+            Batch { bucket, protocol: *protocol, invocations, watched: None, unsent_pops: connection.unsent_pops() };
         let tracked = async {
             send_invalidations(tracking, call, connection, *protocol).await;
             Interruption::Close

@@ -225,8 +225,9 @@ impl Session {
             if let Some(tracking) = &mut self.tracking {
                 Box::pin(tracking.before(call, &self.bucket, &invocations, false)).await;
             }
-            batch::run(call, Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None }, reply)
-                .await;
+            let unsent_pops = connection.unsent_pops();
+            let batch = Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None, unsent_pops };
+            batch::run(call, batch, reply).await;
             if let Some(tracking) = &mut self.tracking {
                 tracking.after(&self.bucket, &invocations);
             }
