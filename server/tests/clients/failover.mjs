@@ -15,8 +15,9 @@ const connected = async (client) => {
   await client.on("error", report).connect();
   return client;
 };
+const timeouts = { socketTimeout: 15_000, sentinelCommandTimeout: 1_000 };
 const clients = {
-  "ioredis-sentinel": () => new Redis({ sentinels: nodes, name: "any-name", password }).on("error", report),
+  "ioredis-sentinel": () => new Redis({ sentinels: nodes, name: "any-name", password, ...timeouts }).on("error", report),
   "ioredis-cluster": () => new Cluster(nodes, { redisOptions: { password } }).on("error", report),
   "node-redis-sentinel": () =>
     connected(createSentinel({ name: "any-name", sentinelRootNodes: nodes, nodeClientOptions: { password } })),

@@ -12,7 +12,8 @@ from redis.cluster import ClusterNode
 
 nodes = [(host, int(port)) for host, port in (address.split(":") for address in os.environ["ADDRESSES"].split(","))]
 if sys.argv[1] == "sentinel":
-    client = redis.Sentinel(nodes).master_for("mymaster", password=os.environ["PASSWORD"])
+    sentinel = redis.Sentinel(nodes, socket_timeout=1)
+    client = sentinel.master_for("mymaster", password=os.environ["PASSWORD"], socket_timeout=5)
 else:
     client = redis.RedisCluster(startup_nodes=[ClusterNode(*node) for node in nodes], password=os.environ["PASSWORD"])
 while True:

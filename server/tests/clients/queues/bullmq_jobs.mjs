@@ -9,8 +9,9 @@ const CONCURRENCY = 50;
 const [role, address, count] = process.argv.slice(2);
 const parse = (text) => ({ host: text.split(":")[0], port: Number(text.split(":")[1]) });
 const { SENTINELS, PASSWORD } = process.env;
+const timeouts = { socketTimeout: 15_000, sentinelCommandTimeout: 1_000 };
 const connection = SENTINELS
-  ? { sentinels: SENTINELS.split(",").map(parse), name: "mymaster", password: PASSWORD }
+  ? { sentinels: SENTINELS.split(",").map(parse), name: "mymaster", password: PASSWORD, ...timeouts }
   : parse(address);
 const report = (error) => console.error(error.message);
 const queue = new Queue("jobs", { connection }).on("error", report);

@@ -19,7 +19,10 @@ if "FAILOVER" in os.environ:
 if "SENTINELS" in os.environ:
     urls = (f"sentinel://:{os.environ['PASSWORD']}@{address}" for address in os.environ["SENTINELS"].split(","))
     app.conf.update(broker_url=";".join(urls), result_backend=None)
-    app.conf.broker_transport_options["master_name"] = "mymaster"
+    app.conf.broker_transport_options.update(
+        master_name="mymaster", socket_timeout=5, socket_connect_timeout=2, health_check_interval=3,
+        sentinel_kwargs={"socket_timeout": 1, "socket_connect_timeout": 1},
+    )
 job = app.task(perform, autoretry_for=[ValueError], max_retries=1, default_retry_delay=1)
 
 

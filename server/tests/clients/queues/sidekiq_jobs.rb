@@ -11,6 +11,7 @@ class Job
   sidekiq_retry_in { 1 }
 
   def perform(name)
+    sleep rand * ENV["JOB_SECONDS_MAX"].to_f
     File.write("runs", "#{name}\n", mode: "a")
     raise name if name == "failing" || (name == "retried" && File.read("runs").split.count(name) == 1)
   end
@@ -26,7 +27,7 @@ end
 return if Sidekiq.server?
 
 ENV["REDIS_URL"] = "redis://#{ARGV[1]}"
-exec "sidekiq", "--require", __FILE__, "--concurrency", "2" if ARGV[0] == "work"
+exec "sidekiq", "--require", __FILE__, "--concurrency", ENV.fetch("CONCURRENCY", "2") if ARGV[0] == "work"
 
 if ARGV[0] == "produce"
   $stdout.sync = true
