@@ -77,7 +77,7 @@ metrics:
   prometheusRule: {enabled: false, labels: {}}
 
 # DoNotSchedule leaves a pod pending if it cannot be spread evenly. With ScheduleAnyway, spreading
-# is only a preference.
+# is only a preference. For zones, DoNotSchedule needs machines with zone labels.
 spread:
   zones: ScheduleAnyway
   machines: ScheduleAnyway

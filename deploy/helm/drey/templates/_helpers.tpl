@@ -135,3 +135,30 @@ resources: {requests: {storage: {{ .Values.storage.size }}}}
 storageClassName: {{ quote . }}
 {{- end }}
 {{- end }}
+
+{{/*
+Spreads the nodes. The scheduler ignores all of a pod's soft spread constraints on a machine that lacks
+the label of one of them. So the preference for zones is an anti-affinity, which needs no label.
+*/}}
+{{- define "drey.placement" -}}
+{{- $zone := "topology.kubernetes.io/zone" }}
+{{- $machine := "kubernetes.io/hostname" }}
+{{- $selector := dict "matchLabels" (include "drey.nodeLabels" . | fromYaml) }}
+{{- $affinity := deepCopy (.Values.affinity | default dict) }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $terms := $apart.preferredDuringSchedulingIgnoredDuringExecution | default list }}
+{{- range list $machine $zone }}
+{{- $terms = append $terms (dict "weight" 100 "podAffinityTerm" (dict "topologyKey" . "labelSelector" $selector)) }}
+{{- end }}
+{{- $_ := set $apart "preferredDuringSchedulingIgnoredDuringExecution" $terms -}}
+affinity: {{ set $affinity "podAntiAffinity" $apart | toJson }}
+topologySpreadConstraints:
+  {{- range $key, $rule := dict $zone .Values.spread.zones $machine .Values.spread.machines }}
+  {{- if or (eq $key $machine) (eq $rule "DoNotSchedule") }}
+  - maxSkew: 1
+    topologyKey: {{ $key }}
+    whenUnsatisfiable: {{ $rule }}
+    labelSelector: {{ toJson $selector }}
+  {{- end }}
+  {{- end }}
+{{- end }}

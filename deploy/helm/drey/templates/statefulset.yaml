@@ -57,17 +57,7 @@ spec:
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- range $key, $rule := dict "topology.kubernetes.io/zone" .Values.spread.zones "kubernetes.io/hostname" .Values.spread.machines }}
-        - maxSkew: 1
-          topologyKey: {{ $key }}
-          whenUnsatisfiable: {{ $rule }}
-          labelSelector:
-            matchLabels: {{- include "drey.nodeLabels" $ | nindent 14 }}
-        {{- end }}
+      {{- include "drey.placement" . | nindent 6 }}
       containers:
         - name: drey
           {{- include "drey.container" . | nindent 10 }}
