@@ -5,6 +5,8 @@ image:
   repository: ""
   # Empty: the version of the chart.
   tag: ""
+  # Such as sha256:0123... It replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
   pullSecrets: []
@@ -40,8 +42,19 @@ tls:
 # The service for clients.
 service:
   type: ClusterIP
+  labels: {}
   annotations: {}
 clusterDomain: cluster.local
+
+networkPolicy:
+  enabled: false
+  # The peers that may use the ports for clients, and the port for metrics, such as
+  # [{namespaceSelector: {matchLabels: {team: shop}}}]. Empty: all pods of the namespace.
+  clients: []
+  monitors: []
+  # Egress rules beside those for members and DNS, such as for S3 and, for Jobs, the API server.
+  # Empty: egress is not restricted.
+  egress: []
 
 # Each `advertise` is the HOST:PORT to which Redis clients are sent. $(DREY_NAME) in it is the name
 # of the pod. Empty: the pod's name in the DNS of Kubernetes.
@@ -94,6 +107,23 @@ probes:
 
 # Further options of `drey start`, such as {log-format: json, snapshot-rate: 256MiB}.
 settings: {}
+
+# Further entries of the nodes' env, envFrom, volumes and volumeMounts.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# For all objects and pods, except the nodes' claims, whose template cannot change.
+commonLabels: {}
+commonAnnotations: {}
+
+# The chart's Jobs, and their pods.
+hooks:
+  labels: {}
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
 
 # An existing account for the nodes, such as one with a role for S3.
 serviceAccountName: ""

@@ -1,3 +1,8 @@
+{{/*
+`helm upgrade --reuse-values` takes the defaults of the chart that installed the release. So the
+templates must work without the values that earlier charts lack: hence `(.Values.hooks).labels`.
+*/}}
+
 {{/* The name of the stateful set and of the service for clients. All other names begin with it. */}}
 {{- define "drey.name" -}}
 {{ .Release.Name }}{{ if not (contains "drey" .Release.Name) }}-drey{{ end }}
@@ -12,6 +17,31 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "drey.nodeLabels" -}}
 {{ include "drey.labels" . }}
 app.kubernetes.io/component: node
+{{- end }}
+
+{{/* The `labels` and `annotations` of an object or a pod, with the common ones. Those of the chart win. */}}
+{{- define "drey.metadata" -}}
+{{- $values := .root.Values }}
+{{- $own := include "drey.labels" .root | fromYaml }}
+{{- with .component }}{{ $_ := set $own "app.kubernetes.io/component" . }}{{ end -}}
+labels: {{ merge $own (.labels | default dict) ($values.commonLabels | default dict) | toJson }}
+{{- with merge (dict) (.annotations | default dict) ($values.commonAnnotations | default dict) }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The same for a hook, which runs `on` these events, in the order of `weight`. */}}
+{{- define "drey.hookMetadata" -}}
+{{- $hooks := .root.Values.hooks | default dict }}
+{{- $own := dict
+  "helm.sh/hook" .on
+  "helm.sh/hook-weight" (toString .weight)
+  "helm.sh/hook-delete-policy" (.delete | default "before-hook-creation,hook-succeeded") }}
+{{- include "drey.metadata" (dict "root" .root "labels" $hooks.labels "annotations" (merge $own ($hooks.annotations | default dict))) }}
+{{- end }}
+
+{{- define "drey.hookPodMetadata" -}}
+{{- include "drey.metadata" (dict "root" . "component" "hook" "labels" (.Values.hooks).podLabels "annotations" (.Values.hooks).podAnnotations) }}
 {{- end }}
 
 {{/* What follows a pod's name in its host name. Clients in other namespaces are sent there, too. */}}
@@ -85,9 +115,14 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
+{{- define "drey.image" -}}
+{{- with .Values.image }}
+{{- .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that all containers share. */}}
 {{- define "drey.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -98,10 +133,7 @@ securityContext:
 
 {{/* The pod of a hook, which runs `commands` one after the other as an administrator. Each has a name and args. */}}
 {{- define "drey.hookPod" -}}
-metadata:
-  labels:
-    {{- include "drey.labels" .root | nindent 4 }}
-    app.kubernetes.io/component: hook
+metadata: {{- include "drey.hookPodMetadata" .root | nindent 2 }}
 spec:
   restartPolicy: {{ .restartPolicy }}
   {{- include "drey.pod" .root | nindent 2 }}
@@ -110,6 +142,7 @@ spec:
   {{ $field }}:
     {{- range . }}
     - name: {{ .name }}
+      image: {{ include "drey.image" $.root | quote }}
       {{- include "drey.container" $.root | nindent 6 }}
       args: {{ toJson .args }}
       env:

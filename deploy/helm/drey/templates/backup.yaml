@@ -10,11 +10,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "drey.name" $ }}-backup
-  labels: {{- include "drey.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade,post-rollback
-    helm.sh/hook-weight: "3"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- include "drey.hookMetadata" (dict "root" $ "on" "post-install,post-upgrade,post-rollback" "weight" 3) | nindent 2 }}
 spec:
   # The command fails until each node has restarted with the volume or the credentials.
   backoffLimit: 20

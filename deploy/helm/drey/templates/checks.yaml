@@ -35,6 +35,29 @@
 {{- end }}
 {{- end }}
 
+{{- range .Values.extraEnv }}
+{{- $setting := trimPrefix "DREY_" .name | lower | replace "_" "-" }}
+{{- if and (hasPrefix "DREY_" .name) (or (regexMatch $own $setting) (eq $setting "groups") (hasKey $.Values.settings $setting)) }}
+{{- fail (printf "extraEnv must not have %s: the chart decides it, from its other values" .name) }}
+{{- end }}
+{{- end }}
+
+{{- $volumes := list "data" "cluster" "admin" "tls" "backup" }}
+{{- range .Values.extraVolumes }}
+{{- if has .name $volumes }}
+{{- fail (printf "extraVolumes: the name %s is taken" .name) }}
+{{- end }}
+{{- $volumes = append $volumes .name }}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+{{- if not (has .name $volumes) }}
+{{- fail (printf "extraVolumeMounts: extraVolumes has no volume %s" .name) }}
+{{- end }}
+{{- if regexMatch "^/(data|run/secrets/drey)(/|$)" (clean .mountPath) }}
+{{- fail (printf "extraVolumeMounts: %s would hide the node's own files" .mountPath) }}
+{{- end }}
+{{- end }}
+
 {{- if .Release.IsInstall }}
 {{- $claimed := include "drey.claimedPods" . | fromJsonArray }}
 {{- range $pod := include "drey.surplusPods" . | fromJsonArray }}

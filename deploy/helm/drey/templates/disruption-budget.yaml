@@ -3,7 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "drey.name" . }}
-  labels: {{- include "drey.labels" . | nindent 4 }}
+  {{- include "drey.metadata" (dict "root" $) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

@@ -15,7 +15,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-founders
-  labels: {{- include "drey.labels" . | nindent 4 }}
+  {{- include "drey.metadata" (dict "root" $) | nindent 2 }}
 data:
   # All founders need the same list, so it does not follow `replicas`.
   DREY_INITIAL_MEMBERS: {{ dig "data" "DREY_INITIAL_MEMBERS" (join "," $founders) $present | quote }}
@@ -30,9 +30,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-founded
-  annotations:
-    helm.sh/hook: pre-install
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- include "drey.hookMetadata" (dict "root" $ "on" "pre-install" "weight" 0) | nindent 2 }}
 {{- end }}
 
 {{- if or (not $isFounded) $startsAnew }}
@@ -41,12 +39,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-founding
-  labels: {{- include "drey.labels" . | nindent 4 }}
-  annotations:
-    # An upgrade may mend an installation that failed.
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-weight: "1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  # An upgrade may mend an installation that failed.
+  {{- include "drey.hookMetadata" (dict "root" $ "on" "post-install,post-upgrade" "weight" 1) | nindent 2 }}
 spec:
   backoffLimit: 20
   {{- $wait := dict "name" "wait" "args" (list "cluster" "--check") }}
@@ -56,10 +50,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-founded
-  labels: {{- include "drey.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-weight: "2"
+  {{- include "drey.hookMetadata" (dict "root" $ "on" "post-install,post-upgrade" "weight" 2 "delete" "before-hook-creation") | nindent 2 }}
 data:
   # An empty variable counts as unset.
   DREY_INITIAL_MEMBERS: ""

@@ -1,5 +1,4 @@
 {{- $name := include "drey.name" . }}
-{{- $labels := include "drey.labels" . | fromYaml }}
 {{- $cluster := printf "%s/%s" .Release.Namespace $name }}
 {{- with .Values.metrics.podMonitor }}
 {{- if .enabled }}
@@ -8,7 +7,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  labels: {{ merge (dict) $labels .labels | toJson }}
+  {{- include "drey.metadata" (dict "root" $ "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "drey.nodeLabels" $ | nindent 6 }}
@@ -38,7 +37,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  labels: {{ merge (dict) $labels .labels | toJson }}
+  {{- include "drey.metadata" (dict "root" $ "labels" .labels) | nindent 2 }}
 spec: {{- toYaml $alerts | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -27,11 +27,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-{{ $job }}
-  labels: {{- include "drey.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ $phase }}-{{ $event }}
-    helm.sh/hook-weight: "-2"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- include "drey.hookMetadata" (dict "root" $ "on" (printf "%s-%s" $phase $event) "weight" -2) | nindent 2 }}
 spec:
   # The Job ends within Helm's default timeout, so that it removes nobody after Helm has given up.
   activeDeadlineSeconds: 280
@@ -52,10 +48,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: data-{{ $pod }}
-  annotations:
-    helm.sh/hook: post-{{ $event }}
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+  {{- include "drey.hookMetadata" (dict "root" $ "on" (printf "post-%s" $event) "weight" -1 "delete" "before-hook-creation,hook-succeeded,hook-failed") | nindent 2 }}
 spec: {{ toJson $claim }}
 {{- end }}
 {{- end }}

@@ -9,10 +9,8 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ .name }}
-  labels: {{- include "drey.labels" $ | nindent 4 }}
-  annotations:
-    # The volumes outlive the release, and their data has the hash of the token.
-    helm.sh/resource-policy: keep
+  # The volumes outlive the release, and their data has the hash of the token.
+  {{- include "drey.metadata" (dict "root" $ "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 data:
   {{ .key }}: {{ dig "data" .key (randAlphaNum 64 | b64enc) $present | quote }}
 {{- end }}

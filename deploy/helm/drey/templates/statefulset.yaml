@@ -37,7 +37,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- include "drey.labels" . | nindent 4 }}
+  {{- include "drey.metadata" (dict "root" $) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
@@ -48,10 +48,7 @@ spec:
   # Nothing in the template depends on `replicas`, so scaling restarts no pod.
   template:
     metadata:
-      labels: {{ merge (include "drey.nodeLabels" . | fromYaml) .Values.podLabels | toJson }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+      {{- include "drey.metadata" (dict "root" $ "component" "node" "labels" .Values.podLabels "annotations" .Values.podAnnotations) | nindent 6 }}
     spec:
       {{- include "drey.pod" . | nindent 6 }}
       {{- with .Values.serviceAccountName }}
@@ -60,9 +57,13 @@ spec:
       {{- include "drey.placement" . | nindent 6 }}
       containers:
         - name: drey
+          image: {{ include "drey.image" . | quote }}
           {{- include "drey.container" . | nindent 10 }}
           args: [start]
           envFrom:
+            {{- range .Values.extraEnvFrom }}
+            - {{ toJson . }}
+            {{- end }}
             {{- with .Values.backup.existingSecret }}
             - secretRef: {name: {{ quote . }}}
             {{- end }}
@@ -75,6 +76,9 @@ spec:
             # Some sandboxes hide the limit of the cgroup.
             - name: DREY_MEMORY
               valueFrom: {resourceFieldRef: {resource: limits.memory, divisor: "1"}}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
             {{- range $setting, $value := $settings }}
             - name: DREY_{{ $setting | upper | replace "-" "_" }}
               {{- /* `quote` alone would write a large number with an exponent. */}}
@@ -103,6 +107,9 @@ spec:
             {{- if .Values.backup.existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         {{- range $volume, $secret := $secrets }}
         - name: {{ $volume }}
@@ -111,6 +118,9 @@ spec:
         {{- with .Values.backup.existingClaim }}
         - name: backup
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   # A policy that deletes the claims of pods that go would delete all data on `kubectl scale
   # --replicas=0`. So scale-down.yaml deletes claims, and only those of removed members.
