@@ -39,11 +39,17 @@ tls:
   # Clients also need a certificate of the authority in that Secret's `ca.crt`.
   clientCertificates: false
 
+# Nodes listen on IPv6 as well as IPv4. Set it to false if the kernel has no IPv6 (ipv6.disable=1).
+ipv6: true
+
 # The service for clients.
 service:
   type: ClusterIP
   labels: {}
   annotations: {}
+  # These two also apply to the nodes' host names. Empty: the primary family of Kubernetes.
+  ipFamilyPolicy: ""
+  ipFamilies: []
 clusterDomain: cluster.local
 
 networkPolicy:

@@ -195,3 +195,12 @@ topologySpreadConstraints:
   {{- end }}
   {{- end }}
 {{- end }}
+
+{{/* Both services have the same families, because Redis clients are sent from one to the other. */}}
+{{- define "drey.ipFamilies" -}}
+{{- range $field := list "ipFamilyPolicy" "ipFamilies" }}
+{{- with get $.Values.service $field }}
+  {{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}

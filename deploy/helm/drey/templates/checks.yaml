@@ -16,6 +16,11 @@
 {{- if and .Values.metrics.podMonitor.enabled (not .Values.metrics.port) }}
 {{- fail "metrics.podMonitor needs metrics.port" }}
 {{- end }}
+{{- with .Values.service }}
+{{- if and (not $.Values.ipv6) (or (has "IPv6" (.ipFamilies | default list)) (hasSuffix "DualStack" (toString .ipFamilyPolicy))) }}
+{{- fail "a service with IPv6 needs ipv6=true" }}
+{{- end }}
+{{- end }}
 {{- range $key := list "sentinel" "cluster" }}
 {{- $listener := get $.Values.redis $key }}
 {{- if and $listener.advertise (not $listener.port) }}

@@ -7,6 +7,7 @@ metadata:
   {{- include "drey.metadata" (dict "root" $ "labels" .Values.service.labels "annotations" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- include "drey.ipFamilies" . }}
   selector: {{- include "drey.nodeLabels" . | nindent 4 }}
   ports:
     {{- range $port, $number := include "drey.clientPorts" . | fromYaml }}
@@ -22,6 +23,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
+  {{- include "drey.ipFamilies" . }}
   selector: {{- include "drey.nodeLabels" . | nindent 4 }}
   ports:
     {{- range $port, $number := include "drey.clientPorts" . | fromYaml }}

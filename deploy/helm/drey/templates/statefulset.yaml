@@ -3,6 +3,7 @@
 {{- $secrets := dict "cluster" (include "drey.clusterSecret" .) "admin" (include "drey.adminSecret" .) }}
 {{- $settings := dict
   "advertise" (printf "$(DREY_NAME).%s:9000" (include "drey.domain" .))
+  "listen" (and .Values.ipv6 "[::]:9000")
   "replace-lost" true
   "cluster-secret-file" "/run/secrets/drey/cluster/secret"
   "admin-token-file" "/run/secrets/drey/admin/token"
