@@ -105,7 +105,7 @@ spread:
 disruptionBudget:
   enabled: true
 
-# Fields that replace those of the chart's probes, such as {failureThreshold: 900}.
+# Fields that replace those of the chart's probes, such as {periodSeconds: 5}.
 probes:
   startup: {}
   liveness: {}

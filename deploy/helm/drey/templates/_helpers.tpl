@@ -131,7 +131,10 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The pod of a hook, which runs `commands` one after the other as an administrator. Each has a name and args. */}}
+{{/*
+The pod of a hook, which runs `commands` one after the other as an administrator. Each has a name and
+args, and a time limit unless it `waits`.
+*/}}
 {{- define "drey.hookPod" -}}
 metadata: {{- include "drey.hookPodMetadata" .root | nindent 2 }}
 spec:
@@ -148,7 +151,9 @@ spec:
       env:
         - {name: DREY_SERVER, value: {{ include "drey.seeds" $.root | quote }}}
         - {name: DREY_CLUSTER_SECRET_FILE, value: /run/secrets/drey/cluster/secret}
+        {{- if not .waits }}
         - {name: DREY_TIMEOUT, value: 20s}
+        {{- end }}
       resources:
         requests: {cpu: 10m, memory: 128Mi}
         limits: {memory: 128Mi}

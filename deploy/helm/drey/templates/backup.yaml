@@ -13,7 +13,8 @@ metadata:
   {{- include "drey.hookMetadata" (dict "root" $ "on" "post-install,post-upgrade,post-rollback" "weight" 3) | nindent 2 }}
 spec:
   # The command fails until each node has restarted with the volume or the credentials.
-  backoffLimit: 20
+  # These attempts last for about a day.
+  backoffLimit: 300
   {{- $command := dict "name" "backup" "args" $args }}
   template: {{- include "drey.hookPod" (dict "root" $ "restartPolicy" "OnFailure" "commands" (list $command)) | nindent 4 }}
 {{- end }}

@@ -15,13 +15,14 @@ the cluster would become. So those cover all possible pods.
 {{- end }}
 
 {{- range $event, $pods := dict "upgrade" $leaving "rollback" $surplus }}
-{{- $commands := list }}
+{{- /* Without a majority, this read fails. A removal would wait, and take effect long after Helm has given up. */}}
+{{- $commands := list (dict "name" "majority" "args" (list "ls")) }}
 {{- range $pod := $pods }}
-{{- $commands = append $commands (dict "name" $pod "args" (list "remove" $pod "--if-member")) }}
+{{- $commands = append $commands (dict "name" $pod "args" (list "remove" $pod "--if-member") "waits" true) }}
 {{- end }}
 {{- /* The second Job is for a new pod that has joined between the first one and its own end. */}}
 {{- range $phase, $job := dict "pre" "remove" "post" "recheck" }}
-{{- if $commands }}
+{{- if $pods }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -29,8 +30,7 @@ metadata:
   name: {{ $name }}-{{ $job }}
   {{- include "drey.hookMetadata" (dict "root" $ "on" (printf "%s-%s" $phase $event) "weight" -2) | nindent 2 }}
 spec:
-  # The Job ends within Helm's default timeout, so that it removes nobody after Helm has given up.
-  activeDeadlineSeconds: 280
+  # The Job has no deadline, because a removal waits until the remaining members have the data.
   backoffLimit: 1
   template: {{- include "drey.hookPod" (dict "root" $ "restartPolicy" "Never" "commands" $commands) | nindent 4 }}
 {{- end }}

@@ -94,8 +94,8 @@ spec:
             {{- end }}
           {{- $live := dict "path" "/livez" "port" "drey" }}
           {{- $ready := dict "path" "/readyz" "port" "drey" }}
-          # A node with a large log reads it before it listens.
-          startupProbe: {{ mergeOverwrite (dict "httpGet" (deepCopy $live) "periodSeconds" 2 "failureThreshold" 300) .Values.probes.startup | toJson }}
+          # A node with a large log reads it before it listens. A node that copies data is live, but not ready.
+          startupProbe: {{ mergeOverwrite (dict "httpGet" (deepCopy $live) "periodSeconds" 2 "failureThreshold" 43200) .Values.probes.startup | toJson }}
           # A restart does not help a node that waits for a majority.
           livenessProbe: {{ mergeOverwrite (dict "httpGet" $live "timeoutSeconds" 5 "failureThreshold" 6) .Values.probes.liveness | toJson }}
           readinessProbe: {{ mergeOverwrite (dict "httpGet" $ready "periodSeconds" 2 "timeoutSeconds" 2) .Values.probes.readiness | toJson }}
