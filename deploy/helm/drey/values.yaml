@@ -11,7 +11,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# The number of members, from 3 to 7. Change it with `helm upgrade`, and not with `kubectl scale`.
+# The number of members: 1, or 3 to 7. Change it with `helm upgrade`, and not with `kubectl scale`.
 replicas: 3
 
 resources:

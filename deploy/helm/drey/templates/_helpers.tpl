@@ -49,7 +49,7 @@ annotations: {{ toJson . }}
 {{ include "drey.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{/* The addresses of the first three nodes, which are members at every size. */}}
+{{/* The addresses of the first three nodes, also with one replica: the list is saved once, and the cluster may grow. */}}
 {{- define "drey.seeds" -}}
 {{- range $ordinal := until 3 -}}
 {{ if $ordinal }},{{ end }}{{ include "drey.name" $ }}-{{ $ordinal }}.{{ include "drey.domain" $ }}:9000
