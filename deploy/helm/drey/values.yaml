@@ -19,7 +19,7 @@ resources:
   # A node fits all its limits and caches into this memory.
   limits: {memory: 2Gi}
 
-# The volume of each node. Kubernetes refuses to change these two values later.
+# The volume of each node. The size can grow if the class allows expansion. The class cannot change.
 storage:
   size: 20Gi
   # Empty: the default class.
@@ -126,6 +126,9 @@ commonAnnotations: {}
 
 # The chart's Jobs, and their pods.
 hooks:
+  # An image with curl and BusyBox, for the Jobs that call the API of Kubernetes. Only growing volumes
+  # and the output of `helm template` need it.
+  image: curlimages/curl:8.11.1
   labels: {}
   annotations: {}
   podLabels: {}

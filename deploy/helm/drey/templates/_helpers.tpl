@@ -209,3 +209,9 @@ topologySpreadConstraints:
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The bytes of a quantity. The API server changes its form: 1.5Gi becomes 1536Mi. */}}
+{{- define "drey.bytes" -}}
+{{- $units := dict "m" 0.001 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- mulf (regexFind "^[0-9.]+" .) (regexFind "[a-zA-Z]*$" . | get $units) | int64 }}
+{{- end }}
