@@ -19,11 +19,20 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: node
 {{- end }}
 
-{{/* The `labels` and `annotations` of an object or a pod, with the common ones. Those of the chart win. */}}
+{{/* Not empty if Helm reaches a server, which even returns an empty list as an object. Empty in `helm template`. */}}
+{{- define "drey.hasServer" -}}
+{{ if lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* The `labels` and `annotations` of an object, or of a `component`'s pod, with the common ones. The chart's own win. */}}
 {{- define "drey.metadata" -}}
 {{- $values := .root.Values }}
 {{- $own := include "drey.labels" .root | fromYaml }}
-{{- with .component }}{{ $_ := set $own "app.kubernetes.io/component" . }}{{ end -}}
+{{- with .component }}{{ $_ := set $own "app.kubernetes.io/component" . }}{{ end }}
+{{- /* The nodes' host names contain the namespace, so kubectl must not choose another. Pods inherit it. */}}
+{{- if not .component -}}
+namespace: {{ quote .root.Release.Namespace }}
+{{ end -}}
 labels: {{ merge $own (.labels | default dict) ($values.commonLabels | default dict) | toJson }}
 {{- with merge (dict) (.annotations | default dict) ($values.commonAnnotations | default dict) }}
 annotations: {{ toJson . }}
@@ -133,7 +142,7 @@ securityContext:
 
 {{/*
 The pod of a hook, which runs `commands` one after the other as an administrator. Each has a name and
-args, and a time limit unless it `waits`.
+args, perhaps env, and a time limit unless it `waits`.
 */}}
 {{- define "drey.hookPod" -}}
 metadata: {{- include "drey.hookPodMetadata" .root | nindent 2 }}
@@ -151,6 +160,9 @@ spec:
       env:
         - {name: DREY_SERVER, value: {{ include "drey.seeds" $.root | quote }}}
         - {name: DREY_CLUSTER_SECRET_FILE, value: /run/secrets/drey/cluster/secret}
+        {{- range .env }}
+        - {{ toJson . }}
+        {{- end }}
         {{- if not .waits }}
         - {name: DREY_TIMEOUT, value: 20s}
         {{- end }}
@@ -214,4 +226,45 @@ topologySpreadConstraints:
 {{- define "drey.bytes" -}}
 {{- $units := dict "m" 0.001 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
 {{- mulf (regexFind "^[0-9.]+" .) (regexFind "[a-zA-Z]*$" . | get $units) | int64 }}
+{{- end }}
+
+{{/* The variables that let the first pods bootstrap a cluster. */}}
+{{- define "drey.foundersData" -}}
+{{- $name := include "drey.name" . }}
+{{- $founders := list }}
+{{- range $ordinal := until (int .Values.replicas) }}
+{{- $founders = append $founders (printf "%s-%d=%s-%d.%s:9000" $name $ordinal $name $ordinal (include "drey.domain" $)) }}
+{{- end }}
+{{- $present := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founders" $name) -}}
+# All founders need the same list, so it does not follow `replicas`.
+DREY_INITIAL_MEMBERS: {{ dig "data" "DREY_INITIAL_MEMBERS" (join "," $founders) $present | quote }}
+{{- with .Values.settings.groups }}
+DREY_GROUPS: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The variables that override those of the founders, so that a pod without data can only join. */}}
+{{- define "drey.foundedData" -}}
+# An empty variable counts as unset.
+DREY_INITIAL_MEMBERS: ""
+DREY_GROUPS: ""
+DREY_JOIN: {{ include "drey.seeds" . | quote }}
+{{- end }}
+
+{{/*
+A Job for `kubectl apply`, with this `pod`. A Job's pod cannot change, so its hash is in the name. The
+Job is deleted when it ends, so each apply runs it again. Argo CD runs it as a hook of `phase`.
+*/}}
+{{- define "drey.appliedJob" -}}
+{{- $hooks := .root.Values.hooks | default dict }}
+{{- $annotations := merge (dict "argocd.argoproj.io/hook" .phase) ($hooks.annotations | default dict) -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "drey.name" .root | trunc 47 }}-{{ .name }}-{{ sha256sum .pod | trunc 8 }}
+  {{- include "drey.metadata" (dict "root" .root "labels" $hooks.labels "annotations" $annotations) | nindent 2 }}
+spec:
+  ttlSecondsAfterFinished: 0
+  backoffLimit: 300
+  template: {{- .pod | nindent 4 }}
 {{- end }}

@@ -2,26 +2,18 @@
 A node reads two ConfigMaps when it starts. NAME-founders lets the first pods found a cluster. Once
 they have, a hook creates NAME-founded, which overrides it: from then on, a pod without data can
 only join. Helm leaves the objects of hooks alone, so that one outlives rollbacks and the release.
+Without a server, setup.yaml creates both.
 */}}
+{{- if include "drey.hasServer" . }}
 {{- $name := include "drey.name" . }}
 {{- $isFounded := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founded" $name) }}
 {{- $startsAnew := and .Release.IsInstall (not (include "drey.claimedPods" . | fromJsonArray)) }}
-{{- $founders := list }}
-{{- range $ordinal := until (int .Values.replicas) }}
-{{- $founders = append $founders (printf "%s-%d=%s-%d.%s:9000" $name $ordinal $name $ordinal (include "drey.domain" $)) }}
-{{- end }}
-{{- $present := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founders" $name) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-founders
   {{- include "drey.metadata" (dict "root" $) | nindent 2 }}
-data:
-  # All founders need the same list, so it does not follow `replicas`.
-  DREY_INITIAL_MEMBERS: {{ dig "data" "DREY_INITIAL_MEMBERS" (join "," $founders) $present | quote }}
-  {{- with .Values.settings.groups }}
-  DREY_GROUPS: {{ quote . }}
-  {{- end }}
+data: {{- include "drey.foundersData" . | nindent 2 }}
 
 {{- if and $isFounded $startsAnew }}
 ---
@@ -51,9 +43,6 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-founded
   {{- include "drey.hookMetadata" (dict "root" $ "on" "post-install,post-upgrade" "weight" 2 "delete" "before-hook-creation") | nindent 2 }}
-data:
-  # An empty variable counts as unset.
-  DREY_INITIAL_MEMBERS: ""
-  DREY_GROUPS: ""
-  DREY_JOIN: {{ include "drey.seeds" . | quote }}
+data: {{- include "drey.foundedData" . | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -5,7 +5,10 @@ because no node can start from the data of a removed one. Each step can be repea
 An upgrade does this for the pods that have a claim, so that one which only mends a cluster needs no
 majority. A rollback runs the hooks that were rendered for its target, when nobody knew how large
 the cluster would become. So those cover all possible pods.
+
+`helm template` renders none of this, because kubectl would take the hooks for ordinary objects.
 */}}
+{{- if include "drey.hasServer" . }}
 {{- $name := include "drey.name" . }}
 {{- $claimed := include "drey.claimedPods" . | fromJsonArray }}
 {{- $surplus := include "drey.surplusPods" . | fromJsonArray }}
@@ -50,5 +53,6 @@ metadata:
   name: data-{{ $pod }}
   {{- include "drey.hookMetadata" (dict "root" $ "on" (printf "post-%s" $event) "weight" -1 "delete" "before-hook-creation,hook-succeeded,hook-failed") | nindent 2 }}
 spec: {{ toJson $claim }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -1,3 +1,5 @@
+{{- /* Without a server, the present secrets are unknown, and setup.yaml creates those that are missing. */}}
+{{- if include "drey.hasServer" . }}
 {{- $name := include "drey.name" . }}
 {{- $cluster := dict "name" (printf "%s-cluster" $name) "key" "secret" "values" .Values.clusterSecret }}
 {{- $admin := dict "name" (printf "%s-admin" $name) "key" "token" "values" .Values.adminToken }}
@@ -13,5 +15,6 @@ metadata:
   {{- include "drey.metadata" (dict "root" $ "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 data:
   {{ .key }}: {{ dig "data" .key (randAlphaNum 64 | b64enc) $present | quote }}
+{{- end }}
 {{- end }}
 {{- end }}
