@@ -4,6 +4,11 @@
 #   kubectl apply -f deploy/kubernetes.yaml
 #   kubectl exec drey-0 -- drey cluster
 #
+# When the pods are ready, end the bootstrap, so that empty volumes never form a second cluster:
+#
+#   kubectl create configmap drey-founded --from-literal=DREY_INITIAL_MEMBERS= \
+#     --from-literal=DREY_JOIN=drey-0.drey-nodes:9000,drey-1.drey-nodes:9000,drey-2.drey-nodes:9000
+#
 # Programs in the same namespace reach the cluster at drey:9000, in any protocol. Each needs a
 # token:
 #
@@ -43,6 +48,15 @@ spec:
   maxUnavailable: 1
   selector: {matchLabels: {app: drey}}
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: drey-founders
+  labels: {app: drey}
+data:
+  # To add nodes later, see deploy/README.md.
+  DREY_INITIAL_MEMBERS: drey-0=drey-0.drey-nodes:9000,drey-1=drey-1.drey-nodes:9000,drey-2=drey-2.drey-nodes:9000
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -79,14 +93,17 @@ spec:
         - name: drey
           image: drey
           args: [start]
+          envFrom:
+            # The second overrides the first, once it exists.
+            - configMapRef: {name: drey-founders}
+            - configMapRef: {name: drey-founded, optional: true}
           env:
             - name: DREY_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: DREY_ADVERTISE
               value: $(DREY_NAME).drey-nodes:9000
-            # To add nodes later, see deploy/README.md.
-            - name: DREY_INITIAL_MEMBERS
-              value: drey-0=drey-0.drey-nodes:9000,drey-1=drey-1.drey-nodes:9000,drey-2=drey-2.drey-nodes:9000
+            # IPv6 and IPv4. Remove this variable if the kernel has no IPv6.
+            - {name: DREY_LISTEN, value: "[::]:9000"}
             # A node that lost its volume rejoins with a new id, and copies the data from the
             # others.
             - {name: DREY_REPLACE_LOST, value: "true"}
@@ -97,7 +114,7 @@ spec:
           startupProbe:
             httpGet: {path: /livez, port: drey}
             periodSeconds: 2
-            failureThreshold: 300
+            failureThreshold: 43200
           # Checks only that the process answers. A restart does not help a node that waits for a
           # majority.
           livenessProbe:
