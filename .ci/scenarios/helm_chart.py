@@ -1,6 +1,6 @@
 """Tests the Helm chart through the life of a cluster: see .ci/acceptance/helm.
 
-Arguments name the parts to run, and the default is all: values, scaling, options.
+Arguments name the parts to run, and the default is all of `PARTS`.
 """
 
 import json
@@ -15,6 +15,9 @@ from pathlib import Path
 
 from cluster import PROGRAM
 from harness import Failed, check, note, run_scenario
+from helm_day_two import test_apply, test_one_replica, test_slow_copy, test_upgrade
+from helm_platform import test_platform, test_spreading
+from helm_recovery import test_bare_manifest, test_recovery
 from helm_release import CHART, CLAIMS, STATEFUL_SET, Release, output_of, pod_names, run
 from kubelet_pod import Pod, claim_directory
 from kubernetes_plane import CORE, until
@@ -33,6 +36,14 @@ BAD_VALUES = [
     ("tls.clientCertificates=true", "needs tls.existingSecret"),
     ("redis.sentinel.port=9001", "must differ"),
     ("settings.join=a:1", "settings.join is not allowed"),
+    ("replicas=0", "/replicas"),
+    ("image.digest=latest", "/image/digest"),
+    ("ipv6=false,service.ipFamilies={IPv6}", "needs ipv6=true"),
+    ("extraEnv[0].name=DREY_INITIAL_MEMBERS", "must not have DREY_INITIAL_MEMBERS"),
+    ("extraEnv[0].value=a", "/extraEnv/0"),
+    ("extraVolumes[0].name=data", "the name data is taken"),
+    ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a", "has no volume a"),
+    ("extraVolumes[0].name=a,extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/data/log", "would hide"),
 ]
 
 
@@ -285,14 +296,19 @@ def test_options(release: Release) -> None:
     check(any(backup.iterdir()) and is_restored, "the backup in the shared volume restores a key")
 
 
-PARTS = {"values": test_values, "scaling": test_scaling, "options": test_options}
+PARTS = {"values": test_values, "scaling": test_scaling, "options": test_options, "spreading": test_spreading,
+         "platform": test_platform, "upgrade": test_upgrade, "apply": test_apply, "slow-copy": test_slow_copy,
+         "recovery": test_recovery, "bare-manifest": test_bare_manifest, "one-replica": test_one_replica}
 
 
 def script(cleanup: ExitStack, directory: Path) -> None:
     release = Release(cleanup, directory)
     for part in sys.argv[1:] or PARTS:
+        # `options` installs over what `scaling` has left.
+        if part != "options" or release.claims():
+            release.clear()
         PARTS[part](release)
 
 
 if __name__ == "__main__":
-    run_scenario(script, 1200)
+    run_scenario(script, 2400)

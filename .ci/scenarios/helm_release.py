@@ -17,8 +17,9 @@ from network import Network
 CHART = "deploy/helm/drey"
 CLAIMS = f"{CORE}/persistentvolumeclaims"
 STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/drey"
+JOBS = "/apis/batch/v1/namespaces/default/jobs"
 CONTROLLERS = ["statefulset", "job", "disruption", "endpointslice", "garbage-collector", "serviceaccount",
-               "persistentvolumeclaim-protection"]
+               "persistentvolumeclaim-protection", "ttl-after-finished"]
 COMMAND_WITHIN_S = 330
 REPLICAS_MAX = 7
 
@@ -48,11 +49,15 @@ class Release:
         network.make()
         create_credentials(directory)
         etcd = start_etcd(cleanup, directory)
-        self.api = ApiServer(cleanup, directory, "apiserver", f"--etcd-servers={etcd.url}")
+        # Pods call the API server, too. The whole test has a network namespace of its own.
+        self.api = ApiServer(cleanup, directory, "apiserver", f"--etcd-servers={etcd.url}", "--bind-address=0.0.0.0",
+                             "--service-cluster-ip-range=198.19.0.0/24,2001:2:0:1::/112")
         self.api.until_ready()
         self.api.call("PATCH", CORE, {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
         self.kubeconfig = directory / "kubeconfig"
         self.kubeconfig.touch(0o600)
+        self.variables = {"KUBECONFIG": str(self.kubeconfig), "KUBECACHEDIR": str(directory / "cache"),
+                          "HELM_NAMESPACE": "default"}
         server = {"server": self.api.url, "certificate-authority": self.api.certificate}
         self.kubeconfig.write_text(json.dumps({
             "clusters": [{"name": "test", "cluster": server}], "users": [{"name": "test", "user": {"token": TOKEN}}],
@@ -65,8 +70,49 @@ class Release:
         self.kubelet = Kubelet(cleanup, directory, self.api, network)
 
     def try_helm(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return run("helm", *words, KUBECONFIG=str(self.kubeconfig), KUBECACHEDIR=str(self.directory / "cache"),
-                   HELM_NAMESPACE="default")
+        return run("helm", *words, **self.variables)
+
+    def kubectl(self, *words: str) -> str:
+        return output_of(run("kubectl", *words, **self.variables))
+
+    def render(self, *values: str) -> str:
+        """Returns the option with which kubectl reads the output of `helm template`."""
+        path = self.directory / "rendered.yaml"
+        path.write_text(self.helm("template", "drey", CHART, "--set", ",".join(["image.repository=drey", *values])))
+        return f"--filename={path}"
+
+    def apply(self, *values: str) -> None:
+        self.kubectl("apply", self.render(*values))
+        until("the Jobs have ended", lambda: not self.api.get(JOBS)["items"])
+
+    def try_upgrade(self, *values: str) -> subprocess.CompletedProcess[str]:
+        return self.try_helm("upgrade", "drey", CHART, "--reuse-values", *(f"--set={value}" for value in values))
+
+    def clear(self) -> None:
+        """Deletes all that a part of the test has left."""
+        self.kubectl("delete", "statefulsets,jobs,pods,pvc,configmaps,secrets,pdb,networkpolicies", "--all")
+        self.kubectl("delete", "services", "drey", "drey-nodes", "--ignore-not-found")
+        until("all pods have gone", lambda: not self.kubelet.pods)
+
+    def take_down(self, *names: str) -> None:
+        """Stops these pods, which then stay pending."""
+        self.kubelet.unschedulable = set(names)
+        self.kubectl("delete", "pods", *names, "--wait=false")
+        until(f"{names} have gone", lambda: not any(map(self.kubelet.pod, names)))
+
+    def lose_volumes(self, *names: str) -> None:
+        """Starts these pods with empty volumes, all at the same time."""
+        self.kubectl("delete", "pvc", *(f"data-{name}" for name in names), "--wait=false")
+        self.take_down(*names)
+        self.kubelet.unschedulable = set()
+
+    def only_tries_to_join(self, name: str) -> bool:
+        pod = self.pod(name)
+        until(f"{name} has started", lambda: pod.is_ready or "joining through" in pod.output())
+        return not pod.is_ready
+
+    def uids(self, path: str) -> dict[str, str]:
+        return {name_of(item): item["metadata"]["uid"] for item in self.api.get(path)["items"]}
 
     def helm(self, *words: str) -> str:
         return output_of(self.try_helm(*words))

@@ -1,15 +1,17 @@
 """Stands in for the scheduler, the kubelet and the DNS of Kubernetes, in the namespace `default`."""
 
+import ssl
 import threading
 import traceback
 from collections.abc import Callable
 from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness import check
-from kubelet_pod import Object, Pod
+from kubelet_pod import Object, Pod, install_tools, ipv6_of
 from kubernetes_plane import CORE, ApiServer, Refused, name_of
-from network import Network
+from network import CLIENTS, Network, must_run
 
 MACHINE = "machine"
 PODS_MAX = 12
@@ -37,13 +39,39 @@ class Kubelet:
         self.before_termination: Callable[[Pod], None] = lambda _pod: None
         self.stopping = threading.Event()
         (directory / "hosts").touch()
-        api.create("/api/v1/nodes", MACHINE)
+        install_tools(directory)
+        for place, host in network.hosts.items():
+            add = ["ip", "address", "add", f"{ipv6_of(host)}/64", "nodad", "dev"]
+            must_run([*add, network.id] if place == CLIENTS else [*network.command(place), *add, "eth0"])
+        api.create("/api/v1/nodes", MACHINE, status={
+            "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": self.serve_logs(cleanup)}}})
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
         cleanup.callback(self.stop)
 
     def pod(self, name: str) -> Pod | None:
         return next((pod for pod in list(self.pods.values()) if pod.name == name), None)
+
+    def serve_logs(self, cleanup: ExitStack) -> int:
+        """Answers the requests for /containerLogs/NAMESPACE/POD/CONTAINER, and returns the port."""
+        find_pod = self.pod
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                output = find_pod(self.path.split("/")[3]).output().encode()
+                self.send_response_only(200)
+                self.send_header("content-length", str(len(output)))
+                self.end_headers()
+                self.wfile.write(output)
+
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.api.certificate, self.directory / "api.key")
+        server = cleanup.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        cleanup.callback(server.shutdown)
+        return server.server_port
 
     def stop(self) -> None:
         self.stopping.set()
@@ -108,7 +136,7 @@ class Kubelet:
             for endpoint in part["endpoints"] or []:
                 if endpoint["conditions"]["ready"]:
                     name = f"{endpoint['hostname']}.{service}.cluster.local" if "hostname" in endpoint else service
-                    lines.append(f"{endpoint['addresses'][0]} {name}")
+                    lines.append(f"{endpoint['addresses'][0]} {name} {name.partition('.default.')[0]}")
         # One write of a fixed length, so that no reader finds the file empty.
         with (self.directory / "hosts").open("r+") as hosts:
             hosts.write("\n".join(lines).ljust(HOSTS_BYTES, "\n"))

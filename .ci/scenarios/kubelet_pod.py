@@ -1,4 +1,4 @@
-"""Runs a pod of drey's image as processes, with the commands, variables, mounts and probes of its spec.
+"""Runs a pod of drey's image, or of one with curl and BusyBox, as processes, with the commands, variables, mounts and probes of its spec.
 
 A container has its own network and root directory, and the pod's user. Its root has the machine's
 libraries in place of the image's. Limits of resources, seccomp and capabilities do not apply.
@@ -8,6 +8,7 @@ import base64
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import tempfile
 import time
@@ -18,6 +19,7 @@ from typing import Any
 from cluster import PROGRAM
 from harness import Failed
 from kubernetes_plane import CALL_ERRORS, CORE, ApiServer, Refused, name_of
+from network import SUBNET
 
 Object = dict[str, Any]
 
@@ -49,6 +51,22 @@ def expand(text: str, variables: dict[str, str]) -> str:
     return re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), text)
 
 
+def ipv6_of(address: str) -> str:
+    """Returns the second address of a host, in the range for benchmarks (RFC 5180)."""
+    return f"2001:2::{address.rpartition('.')[2]}"
+
+
+def install_tools(directory: Path) -> None:
+    """Creates the PATH of containers that run a script."""
+    busybox = shutil.which("busybox")
+    curl = shutil.which("curl")
+    if not (busybox and curl):
+        raise Failed("busybox or curl is not installed")
+    (directory / "tools").mkdir()
+    subprocess.run([busybox, "--install", "-s", directory / "tools"], check=True)
+    (directory / "tools/curl").symlink_to(curl)
+
+
 def claim_directory(directory: Path, claim: Object) -> Path:
     """Returns the volume of a claim. A new claim with an earlier name gets a new one."""
     return directory / f"volume-{claim['metadata']['uid']}"
@@ -75,17 +93,20 @@ class Pod:
         self.liveness_failures = 0
         self.next_probe: dict[str, float] = {}
         self.exit_codes: list[int] = []
+        self.log = directory / f"{self.name}.log"
+        # Earlier pods of this name have written to the same file.
+        self.log_offset = self.log.stat().st_size if self.log.exists() else 0
         self.next_start = 0.0
         self.kill_at: float | None = None
 
     def prepare(self, volume: Object) -> Path:
         """Returns a directory with the content of a volume, which belongs to root and to `fsGroup`."""
         group = self.spec["securityContext"]["fsGroup"]
-        if "secret" in volume:
+        if "persistentVolumeClaim" not in volume:
             path = Path(tempfile.mkdtemp(dir=self.directory))
-            for key, value in read_secret(self.api, volume["secret"]["secretName"]).items():
+            for key, value in self.files(volume).items():
                 (path / key).write_text(value)
-                (path / key).chmod(volume["secret"]["defaultMode"])
+                (path / key).chmod(volume["secret"]["defaultMode"] if "secret" in volume else 0o644)
                 os.chown(path / key, 0, group)
         else:
             claim = self.api.get(f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
@@ -95,8 +116,27 @@ class Pod:
         path.chmod(0o2775)
         return path
 
+    def files(self, volume: Object) -> dict[str, str]:
+        match volume:
+            case {"secret": {"secretName": name}}:
+                return read_secret(self.api, name)
+            case {"configMap": {"name": name}}:
+                return self.api.get(f"{CORE}/configmaps/{name}")["data"]
+            case {"emptyDir": _}:
+                return {}
+            case {"projected": {"sources": [{"serviceAccountToken": _}, *_]}}:
+                path = f"{CORE}/serviceaccounts/{self.spec['serviceAccountName']}/token"
+                token = self.api.call("POST", path, {"spec": {}})["status"]["token"]
+                return {"token": token, "namespace": "default", "ca.crt": Path(self.api.certificate).read_text()}
+        raise Failed(f"this kubelet does not know {volume}")
+
+    def output(self) -> str:
+        return self.log.read_bytes()[self.log_offset:].decode(errors="replace")
+
     def environment(self, container: Object) -> dict[str, str]:
-        variables = image_environment()
+        variables = {"PATH": "/image/tools"} if "command" in container else image_environment()
+        variables["KUBERNETES_SERVICE_HOST"] = f"{SUBNET}.254"
+        variables["KUBERNETES_SERVICE_PORT"] = self.api.url.rpartition(":")[2]
         for source in container.get("envFrom", []):
             if "secretRef" in source:
                 variables |= read_secret(self.api, source["secretRef"]["name"])
@@ -104,13 +144,17 @@ class Pod:
                 variables |= found["data"]
             elif not source["configMapRef"].get("optional"):
                 raise Refused(404, f"{self.name} lacks {source}")
-        for variable in container["env"]:
+        for variable in container.get("env", []):
             match variable:
                 case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
                     value = self.name
                 case {"valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1"}}}:
                     limit = container["resources"]["limits"]["memory"]
                     value = str(int(limit[:-2]) * BYTES_OF_UNIT[limit[-2:]])
+                case {"valueFrom": {"configMapKeyRef": {"name": name, "key": key}}}:
+                    value = self.api.get(f"{CORE}/configmaps/{name}")["data"].get(key)
+                    if value is None:
+                        raise Refused(404, f"{self.name} lacks {variable}")
                 case {"value": text}:
                     value = expand(text, variables)
                 case _:
@@ -119,10 +163,11 @@ class Pod:
         return variables
 
     def command(self, container: Object, arguments: list[str]) -> list[str]:
-        """Returns a command that runs drey in a container, and that is replaced by it."""
+        """Returns a command that runs a container's program, and that is replaced by it."""
         root = tempfile.mkdtemp(dir=self.directory)
         mounts = [(Path(path), path, "rbind") for path in SYSTEM_DIRECTORIES if Path(path).exists()]
         mounts += [(Path(PROGRAM), "/image/drey", "bind,ro"), (self.directory / "hosts", "/etc/hosts", "bind,ro")]
+        mounts.append((self.directory / "tools", "/image/tools", "bind,ro"))
         for mount in container["volumeMounts"]:
             options = "bind,ro" if mount.get("readOnly") else "bind"
             mounts.append((self.volumes[mount["name"]], mount["mountPath"], options))
@@ -136,7 +181,7 @@ class Pod:
         user = self.spec["securityContext"]
         steps.append(["exec", "chroot", f"--userspec={user['runAsUser']}:{user['runAsGroup']}",
                       f"--groups={user['fsGroup']}", root, "env", "-i", *map("=".join, variables.items()),
-                      "/image/drey", *(expand(word, variables) for word in arguments)])
+                      *container.get("command", ["/image/drey"]), *(expand(word, variables) for word in arguments)])
         return [*self.enter_network, "unshare", "--mount", "sh", "-ec", "\n".join(map(shlex.join, steps))]
 
     def advance(self) -> None:
@@ -153,7 +198,7 @@ class Pod:
 
     def start(self, container: Object) -> None:
         command = self.command(container, container["args"])
-        with (self.directory / f"{self.name}.log").open("ab") as log:
+        with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def note_exit(self, code: int) -> None:
@@ -173,12 +218,12 @@ class Pod:
             self.next_start = time.monotonic() + RESTART_AFTER_S
 
     def probe(self, process: subprocess.Popen[bytes]) -> None:
-        if not self.has_started:
+        if "startupProbe" in self.container and not self.has_started:
             self.has_started = self.is_due("startupProbe") and self.passes("startupProbe")
             return
         if self.is_due("readinessProbe"):
             self.is_ready = self.passes("readinessProbe")
-        if self.is_due("livenessProbe"):
+        if "livenessProbe" in self.container and self.is_due("livenessProbe"):
             self.liveness_failures = 0 if self.passes("livenessProbe") else self.liveness_failures + 1
             if self.liveness_failures >= self.container["livenessProbe"]["failureThreshold"]:
                 process.kill()
@@ -224,5 +269,10 @@ class Pod:
             process.wait()
 
     def status(self) -> Object:
-        return {"phase": self.phase, "podIP": self.address, "podIPs": [{"ip": self.address}],
+        containers = []
+        if self.phase != "Running" and self.exit_codes and self.spec["restartPolicy"] == "Never":
+            state = {"terminated": {"exitCode": self.exit_codes[-1]}}
+            containers.append({"name": self.container["name"], "state": state})
+        return {"phase": self.phase, "podIP": self.address, "containerStatuses": containers,
+                "podIPs": [{"ip": self.address}, {"ip": ipv6_of(self.address)}],
                 "conditions": [{"type": "Ready", "status": str(self.is_ready)}]}

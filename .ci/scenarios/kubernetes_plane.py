@@ -63,7 +63,7 @@ def create_credentials(directory):
     """Creates what the API servers show to their own clients, and the token that they accept."""
     (directory / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
     must_run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes",
-              "-subj", "/CN=api", "-addext", "subjectAltName=IP:127.0.0.1",
+              "-subj", "/CN=api", "-addext", f"subjectAltName=IP:127.0.0.1,IP:{SUBNET}.254",
               "-keyout", f"{directory}/api.key", "-out", f"{directory}/api.crt"])
 
 
