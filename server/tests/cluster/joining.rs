@@ -153,10 +153,16 @@ fn an_embedded_node_joins_a_cluster() {
         node.close_blocking().unwrap();
 
         let founded = tempfile::tempdir().unwrap();
-        let config = Config::new(founded.path()).listen(port);
+        let config = Config::new(founded.path()).listen(&port);
         Node::start_blocking(config.clone()).unwrap().close_blocking().unwrap();
         let refused = Node::join_cluster(config.clone(), &seeds, TIMEOUT, |_| {}).err();
         assert!(matches!(refused, Some(JoinError::HasOwnCluster(_))), "{refused:?}");
+        // A sole founder starts with the seeds of later members only if it is the first of them.
+        let own_last = [seeds[0].clone(), port.clone()];
+        let refused = Node::join_cluster(config.clone(), &own_last, TIMEOUT, |_| {}).err();
+        assert!(matches!(refused, Some(JoinError::HasOwnCluster(_))), "{refused:?}");
+        let own_first = [port, unused[0].clone()];
+        Node::join_cluster(config.clone(), &own_first, TIMEOUT, |_| {}).unwrap().close_blocking().unwrap();
         std::fs::write(founded.path().join("identity.json"), "{").unwrap();
         let refused = Node::join_cluster(config, &seeds, TIMEOUT, |_| {}).err();
         assert!(matches!(refused, Some(JoinError::Start(StartError::Identity(IdentityError::Damaged { .. })))));

@@ -23,12 +23,15 @@ impl Identity {
     }
 }
 
-/// Returns whether a node founded its cluster together with a member at one of these addresses.
+/// Returns whether a node founded its cluster together with a member at one of these addresses, or
+/// alone at the first of them. Only the first counts, so that of several standalone nodes with the
+/// same list, all others are still refused.
 pub(crate) fn was_founded_with(data_dir: &Path, addresses: &[String]) -> Result<bool, IdentityError> {
     let identity = Identity::of(data_dir)?;
     Ok(identity.is_some_and(|identity| {
         let mut others = identity.members.iter().filter(|member| member.id != identity.node);
-        !identity.joined && others.any(|member| addresses.contains(&member.address))
+        let is_sole_founder = matches!(identity.members.as_slice(), [own] if addresses.first() == Some(&own.address));
+        !identity.joined && (is_sole_founder || others.any(|member| addresses.contains(&member.address)))
     }))
 }
 
