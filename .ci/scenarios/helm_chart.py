@@ -17,7 +17,7 @@ from cluster import PROGRAM
 from harness import Failed, check, note, run_scenario
 from helm_day_two import test_apply, test_one_replica, test_slow_copy, test_upgrade
 from helm_platform import test_platform, test_spreading
-from helm_recovery import test_bare_manifest, test_recovery
+from helm_recovery import check_refusal, test_bare_manifest, test_recovery
 from helm_release import CHART, CLAIMS, STATEFUL_SET, Release, output_of, pod_names, run
 from kubelet_pod import Pod, claim_directory
 from kubernetes_plane import CORE, until
@@ -140,6 +140,8 @@ def scale_down_without_majority(release: Release) -> None:
     is_refused = release.try_scale(3).returncode != 0
     is_unchanged = release.api.get(STATEFUL_SET)["spec"]["replicas"] == 4 and len(release.claims()) == 4
     check(is_refused and is_unchanged, "without a majority, scaling down fails, and keeps all pods and claims")
+    steps = {pod.remaining[0]["name"] for pod in list(release.kubelet.pods.values()) if "-remove-" in pod.name}
+    check(steps == {"majority"}, "it fails before a removal begins, which could wait and take effect later")
     release.kubelet.unschedulable = set()
     until("the nodes are back", lambda: all(release.pod(name).is_ready for name in down))
 
@@ -280,6 +282,7 @@ def test_options(release: Release) -> None:
     check(len(release.status()["groups"]) == 5, "without volumes, an installation founds a new cluster, here with TLS")
     check(str(768 * 2**20) in release.exec("node"), "the memory limit is the node's budget")
     check_clients(release)
+    check_refusal(release, "from drey-0 --yes", "the majority is not lost")
 
     former = {release.pod(name).uid for name in pod_names(4)}
     release.scale(3, "--set=settings.log-format=json", "--wait")

@@ -1,11 +1,12 @@
 """Parts of helm_chart.py: upgrades of an earlier chart, larger volumes, `kubectl apply`, and one replica."""
 
 import os
+import subprocess
 import time
 from pathlib import Path
 
 from harness import check
-from helm_release import CHART, CLAIMS, STATEFUL_SET, Release, output_of, pod_names, run
+from helm_release import CHART, CLAIMS, JOBS, STATEFUL_SET, Release, output_of, pod_names, run
 from kubernetes_plane import CORE, until
 
 EARLIER_COMMIT = "b6f96c19"
@@ -81,6 +82,22 @@ def test_upgrade(release: Release) -> None:
     check(release.exec("get", "greeting") == "hello", "it takes the new defaults and labels, and keeps its data")
 
 
+def supersede_backup(release: Release, values: list[str]) -> None:
+    # The key is invalid, so this Job keeps failing.
+    invalid = ["backup.to=s3://bucket/folder", "backup.encryptTo={age1invalid}"]
+    release.kubectl("apply", release.render(*values, *invalid))
+    pod = until("the Job has failed", lambda: next(
+        (pod for pod in list(release.kubelet.pods.values()) if "-backup-" in pod.name and any(pod.exit_codes)), None))
+    release.kubectl("apply", release.render(*values))
+    until("only the earlier Job is left", lambda: len(release.uids(JOBS)) == 1 and pod.process is None)
+    attempts = len(pod.exit_codes)
+    release.kubectl("apply", release.render(*values))
+    until("the next Jobs have ended", lambda: len(release.uids(JOBS)) == 1)
+    is_stopped = len(pod.exit_codes) == attempts and pod.process is None
+    check(is_stopped, "a Job with superseded backup settings makes no more attempts")
+    release.kubectl("delete", "jobs", "--all")
+
+
 def test_apply(release: Release) -> None:
     release.api.create(CLASSES, "growing", provisioner="example.com/disks", allowVolumeExpansion=True)
     values = ["storage.className=growing", "settings.groups=2", "commonAnnotations.owner=it's ours", "backup.to=none"]
@@ -91,6 +108,7 @@ def test_apply(release: Release) -> None:
     check(done.returncode == 0 and secrets["token"] != secrets["secret"], "`helm template | kubectl apply` installs")
     release.apply(*values)
     check(release.secrets() == secrets and until_rolled_out(release) == processes, "repeating it changes nothing")
+    supersede_backup(release, values)
 
     bind_claims(release)
     values.append("storage.size=1T")
@@ -123,10 +141,12 @@ def test_apply(release: Release) -> None:
 
 
 def test_slow_copy(release: Release) -> None:
-    release.install("settings.groups=1", "settings.snapshot-rate=64KiB", "probes.liveness.periodSeconds=1")
+    release.install("settings.groups=1", "settings.snapshot-rate=1MiB", "probes.liveness.periodSeconds=1")
     release.until_size(3)
-    for number in range(64):
-        release.exec("set", f"key-{number}", os.urandom(32 * 1024).hex())
+    first = release.pod("drey-0")
+    for number in range(32):
+        command = first.command(first.container, ["set", f"key-{number}", "-", "--timeout=60s"])
+        subprocess.run(command, input=os.urandom(2**20), stdout=subprocess.DEVNULL, check=True)
     output_of(release.try_scale(4))
     pod = release.pod("drey-3")
     until("the new pod is live", lambda: pod.has_started)

@@ -28,7 +28,9 @@ def check_refusal(release: Release, command: str, expected: str) -> None:
 def epoch(release: Release, name: str) -> int:
     """Returns a number that each recovery raises."""
     volume = claim_directory(release.directory, release.api.get(f"{CLAIMS}/data-{name}"))
-    return json.loads((volume / "identity.json").read_text()).get("epoch", 0)
+    # A checksum follows the JSON.
+    identity, _ = json.JSONDecoder().raw_decode((volume / "identity.json").read_text())
+    return identity.get("epoch", 0)
 
 
 def interrupt(release: Release, survivor: str, step: str) -> None:

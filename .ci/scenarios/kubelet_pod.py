@@ -1,7 +1,8 @@
-"""Runs a pod of drey's image, or of one with curl and BusyBox, as processes, with the commands, variables, mounts and probes of its spec.
+"""Runs a pod as processes, with the commands, variables, mounts and probes of its spec.
 
 A container has its own network and root directory, and the pod's user. Its root has the machine's
 libraries in place of the image's. Limits of resources, seccomp and capabilities do not apply.
+The image is drey's, or one with curl and BusyBox if the container names a command.
 """
 
 import base64
