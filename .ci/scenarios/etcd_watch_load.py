@@ -25,11 +25,23 @@ def post(address: str, path: str, body: dict[str, Any]) -> Any:
     return urllib.request.urlopen(f"http://{address}/v3/{path}", json.dumps(body).encode(), TIMEOUT_S)
 
 
+def watch_after(events: list[tuple[int, str]]) -> dict[str, Any]:
+    """Returns the request for a watch that continues after these events."""
+    return {"create_request": {"key": KEY, "start_revision": events[-1][0] + 1 if events else FIRST_WRITE}}
+
+
+def events_of(result: dict[str, Any]) -> list[tuple[int, str]]:
+    """Returns the revisions and the values in a response of a watch."""
+    return [(int(event["kv"]["mod_revision"]), event["kv"]["value"]) for event in result.get("events", [])]
+
+
 class EtcdWatchLoad:
     """The watcher must get each revision once, with the value that was acknowledged for it."""
 
-    def __init__(self, addresses: list[str]) -> None:
+    def __init__(self, addresses: list[str], post: Callable[..., Any] = post, pause_s: float = PAUSE_S) -> None:
         self.addresses = addresses
+        self.post = post
+        self.pause_s = pause_s
         self.acknowledged: dict[int, str] = {}
         self.events: list[tuple[int, str]] = []
         self.numbers = itertools.count()
@@ -44,19 +56,17 @@ class EtcdWatchLoad:
                 return
             with contextlib.suppress(OSError, http.client.HTTPException, json.JSONDecodeError):
                 step(address)
-            time.sleep(PAUSE_S)
+            time.sleep(self.pause_s)
 
     def write(self, address: str) -> None:
         value = base64.b64encode(str(next(self.numbers)).encode()).decode()
-        with post(address, "kv/txn", {"success": [{"request_put": {"key": KEY, "value": value}}]}) as response:
+        with self.post(address, "kv/txn", {"success": [{"request_put": {"key": KEY, "value": value}}]}) as response:
             self.acknowledged[int(json.load(response)["header"]["revision"])] = value
 
     def watch(self, address: str) -> None:
-        start = self.events[-1][0] + 1 if self.events else FIRST_WRITE
-        with post(address, "watch", {"create_request": {"key": KEY, "start_revision": start}}) as response:
+        with self.post(address, "watch", watch_after(self.events)) as response:
             for line in response:
-                events = json.loads(line).get("result", {}).get("events", [])
-                self.events.extend((int(event["kv"]["mod_revision"]), event["kv"]["value"]) for event in events)
+                self.events.extend(events_of(json.loads(line).get("result", {})))
 
     def stop_and_check(self) -> None:
         self.stopping.set()

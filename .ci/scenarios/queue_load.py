@@ -16,8 +16,12 @@ TIMEOUT_S = 15
 class QueueLoad:
     """Each acknowledged job must be done once, and in order."""
 
-    def __init__(self, addresses: list[str]) -> None:
+    def __init__(
+        self, addresses: list[str], connect: Callable[[str, float], Connection] = Connection, pause_s: float = PAUSE_S
+    ) -> None:
         self.addresses = addresses
+        self.connect = connect
+        self.pause_s = pause_s
         self.acknowledged: list[int] = []
         self.numbers = itertools.count()
         self.stopping = threading.Event()
@@ -29,29 +33,30 @@ class QueueLoad:
     def repeat(self, step: Callable[[Connection], None]) -> None:
         for address in itertools.cycle(self.addresses):
             try:
-                connection = Connection(address, TIMEOUT_S)
+                connection = self.connect(address, TIMEOUT_S)
                 while not self.stopping.is_set():
                     step(connection)
                 return
             except OSError:
-                time.sleep(PAUSE_S)
+                time.sleep(self.pause_s)
 
     def produce(self, connection: Connection) -> None:
         number = next(self.numbers)
         if connection.call("RPUSH", "jobs", number)[0] == ":":
             self.acknowledged.append(number)
-        time.sleep(PAUSE_S)
+        time.sleep(self.pause_s)
 
     def work(self, connection: Connection) -> None:
         """A job whose reply is lost is among the done ones, too."""
         if connection.call("BLMOVE", "jobs", "done", "LEFT", "RIGHT", 1)[0] == "-":
-            time.sleep(PAUSE_S)
+            time.sleep(self.pause_s)
 
     def stop_and_check(self) -> None:
         self.stopping.set()
         for thread in self.threads:
             thread.join()
-        lists: Any = Connection(self.addresses[0]).pipeline([("LRANGE", name, 0, -1) for name in ("done", "jobs")])
+        connection = self.connect(self.addresses[0], 2 * TIMEOUT_S)
+        lists: Any = connection.pipeline([("LRANGE", name, 0, -1) for name in ("done", "jobs")])
         done, waiting = ([int(job) for _, job in jobs] for _, jobs in lists)
         jobs = done + waiting
         check(len(done) > len(waiting), f"the worker has done {len(done)} jobs, and {len(waiting)} wait")

@@ -4,10 +4,12 @@ import socket
 
 
 class Connection:
-    def __init__(self, address, timeout=30):
+    def __init__(self, address, timeout=30, tls=None):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.input = self.socket.makefile("rb")
 
     def call(self, *words):

@@ -25,10 +25,10 @@ CALL_TIMEOUT_S = 20
 class Service:
     """The calls of one node, with a timeout each."""
 
-    def __init__(self, address):
+    def __init__(self, address, channel=None):
         import drey_pb2
         import drey_pb2_grpc
-        channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
+        channel = channel or grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
         self.messages = drey_pb2
         self.kv = drey_pb2_grpc.KvStub(channel)
         self.buckets = drey_pb2_grpc.BucketsStub(channel)
