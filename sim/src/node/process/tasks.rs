@@ -162,8 +162,10 @@ impl Process {
                 && let [BatchOp::Increment { key, by }] = &success[..]
             {
                 let program = [&id.0.to_be_bytes()[..], &by.to_be_bytes(), key.as_bytes()].concat();
-                let task = Task::new(command.bucket.clone(), Owner::ANONYMOUS, program.into());
-                return running.inbox.task(id, request.deadline_ms, task);
+                let mut task = Task::new(command.bucket.clone(), Owner::ANONYMOUS, program.into());
+                // Some tasks use the end of their time only to learn their outcome, as pops do.
+                task.settle_ms = if id.0.is_multiple_of(4) { 400 } else { 0 };
+                return running.inbox.task(id, request.deadline_ms.saturating_sub(task.settle_ms), task);
             }
         }
         let mut waiting = None;
