@@ -118,7 +118,7 @@ class Removal:
         self.others = [other for other in self.cluster.members() if other.id]
 
     def is_undisturbed(self, machine):
-        return all(absence.cause == "joined" for absence in machine.absences_since(self.begun - NOTICE_S))
+        return machine.is_undisturbed_since(self.begun - NOTICE_S)
 
     def verify_done(self):
         self.cluster.timeline.sleep(LOGGED_WITHIN_S)
@@ -168,6 +168,7 @@ def verify_revoked(quorums, name, holders):
     """Tries a revoked token on all machines for a while."""
     timeline = quorums.timeline
     timeline.sleep(REVOKED_WITHIN_S)
+    tried = set()
 
     def objection(holder):
         machine = holder.machine
@@ -176,10 +177,14 @@ def verify_revoked(quorums, name, holders):
             # A node cannot learn anything while it is frozen, and serves local reads without a quorum.
             was_frozen = any(absence.cause == "frozen" and absence.healed > since for absence in machine.absences)
             is_exempt = was_frozen or machine.is_earlier() or quorums.had_outage(0, since)
-            if machine in quorums.cluster.members() and not is_exempt and (calls := holder.served()):
-                return f"{machine.name} serves it in {', '.join(calls)}"
+            if machine in quorums.cluster.members() and not is_exempt:
+                tried.add(machine)
+                if calls := holder.served():
+                    return f"{machine.name} serves it in {', '.join(calls)}"
             timeline.sleep(1)
         return None
 
     with concurrent.futures.ThreadPoolExecutor(len(holders)) as pool:
-        timeline.judge("revoked", f"{name} is revoked", [found for found in pool.map(objection, holders) if found])
+        objections = [found for found in pool.map(objection, holders) if found]
+    if tried:
+        timeline.judge("revoked", f"{name} is revoked", objections)

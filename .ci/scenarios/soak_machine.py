@@ -102,6 +102,9 @@ class Machine(Node):
     def had_fault_since(self, moment):
         return any(not absence.is_accepted and absence.healed > moment for absence in self.absences)
 
+    def is_undisturbed_since(self, moment):
+        return all(absence.cause == "joined" for absence in self.absences_since(moment))
+
     def is_present(self):
         return self.runs() and not self.absences_since(time.monotonic())
 

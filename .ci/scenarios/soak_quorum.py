@@ -99,9 +99,12 @@ class Quorums:
         """Returns the reason for an outage of a group at this moment."""
         voters = self.voters[group]
         machines = [machine for machine in self.cluster.machines if machine.id in voters]
-        if has_majority(voters, {machine.id for machine in machines if machine.is_present()}):
+        # A new member counts in a group as soon as drey lets it vote there.
+        now = time.monotonic()
+        present = {machine.id for machine in machines if machine.runs() and machine.is_undisturbed_since(now)}
+        if has_majority(voters, present):
             return UNEXPLAINED
-        absences = [absence for machine in machines for absence in machine.absences_since(time.monotonic())]
+        absences = [absence for machine in machines for absence in machine.absences_since(now)]
         accepted = max([self.changed[group], *(absence.begun for absence in absences if absence.is_accepted)])
         is_excused = any(not absence.is_accepted and absence.begun > accepted - NOTICE_S for absence in absences)
         return FAULTS if is_excused else ACCEPTED
