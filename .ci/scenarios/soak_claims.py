@@ -177,7 +177,7 @@ def verify_revoked(quorums, name, holders):
             # A node cannot learn anything while it is frozen, and serves local reads without a quorum.
             was_frozen = any(absence.cause == "frozen" and absence.healed > since for absence in machine.absences)
             is_exempt = was_frozen or machine.is_earlier() or quorums.had_outage(0, since)
-            if machine in quorums.cluster.members() and not is_exempt:
+            if machine.runs() and not is_exempt:
                 tried.add(machine)
                 if calls := holder.served():
                     return f"{machine.name} serves it in {', '.join(calls)}"

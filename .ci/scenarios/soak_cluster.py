@@ -135,7 +135,7 @@ class SoakCluster:
         def attempt():
             members = self.members()
             done = self.drey(*words, through=chance.sample(members, len(members)) if chance else members)
-            reason = done.stderr.strip().rpartition("\n")[2][:200]
+            reason = done.stderr.partition("why: ")[2].partition("\n")[0]
             if done.returncode and reason and reason not in reasons:
                 reasons.add(reason)
                 self.timeline.record(f"`drey {' '.join(words)}` exits with {done.returncode}: {reason}")
