@@ -45,21 +45,22 @@ impl Events {
 fn a_watcher_receives_the_selected_calls() {
     let server = Server::start();
     let mut client = Client::connect(&server);
-    client.request("PUT /v1/buckets/fruits", "", "{}").json(201);
-    let mut watcher = Events::open(&server, "/v1/tail?kind=call&bucket=fruits", "");
+    // A watcher gets the calls of all nodes in this process, so no other test may use this bucket.
+    client.request("PUT /v1/buckets/tailed", "", "{}").json(201);
+    let mut watcher = Events::open(&server, "/v1/tail?kind=call&bucket=tailed", "");
     assert!(watcher.text.contains("content-type: text/event-stream"), "{}", watcher.text);
     client.request("PUT /v1/buckets/default/keys/other", "", "1").json(200);
-    client.request("PUT /v1/buckets/fruits/keys/apple%0A", "", "secret").json(200);
+    client.request("PUT /v1/buckets/tailed/keys/apple%0A", "", "secret").json(200);
     client.request("GET /v1/buckets/none/keys/x", "", "").error(404, "bucket_not_found");
-    client.request("GET /v1/buckets/fruits/keys/pear", "", "").error(404, "key_not_found");
+    client.request("GET /v1/buckets/tailed/keys/pear", "", "").error(404, "key_not_found");
     watcher.read_until("pear");
     let events = watcher.all();
     let told = |event: &Value| {
         ["kind", "operation", "protocol", "bucket", "key", "code"]
             .map(|field| event[field].as_str().unwrap().to_owned())
     };
-    assert_eq!(told(&events[0]), ["call", "put", "rest", "fruits", "apple\\n", "ok"]);
-    assert_eq!(told(&events[1]), ["call", "get", "rest", "fruits", "pear", "ok"]);
+    assert_eq!(told(&events[0]), ["call", "put", "rest", "tailed", "apple\\n", "ok"]);
+    assert_eq!(told(&events[1]), ["call", "get", "rest", "tailed", "pear", "ok"]);
     assert_eq!(events.len(), 2);
     assert!(events[0]["duration_us"].as_u64().unwrap() > 0 && events[0]["at_ms"].as_u64().unwrap() > 0);
     assert!(!watcher.text.contains("secret"), "values must not be shown");
