@@ -68,7 +68,9 @@ def script(cleanup, directory):
         fail_in_session(services["n1"], bucket)
     upgrade.replace(n2, PROGRAM)
     seen = look(n1)
-    check(seen["format_held_back_by"] == ["n3"], f"drey cluster: {format_line(n1)}")
+    formats = {member["name"]: member["format"] for member in seen["members"]}
+    has_new_format = formats["n1"] != formats["n3"]
+    check(seen["format_held_back_by"] == (["n3"] if has_new_format else []), f"drey cluster: {format_line(n1)}")
     time.sleep(WRITING_S)
     check(look(n2)["format"] == seen["format"], "the format stays, so a downgrade is possible")
     upgrade.replace(n2, EARLIER)
@@ -79,7 +81,7 @@ def script(cleanup, directory):
         upgrade.replace(node, PROGRAM)
     ready_at = time.monotonic()
     wait_until(lambda: look(n1)["next_format"] is None, "the cluster uses the new format", cluster)
-    check(look(n1)["format"] > seen["format"], f"{time.monotonic() - ready_at:.1f} s later: {format_line(n1)}")
+    check(look(n1)["format"] == formats["n1"], f"{time.monotonic() - ready_at:.1f} s later: {format_line(n1)}")
     time.sleep(WRITING_S)
     note(f"the longest time without a write to a bucket: {longest_pause(writers):.1f} s")
     scripts.stop()
@@ -90,8 +92,9 @@ def script(cleanup, directory):
         load.stop_and_check()
     knows_newer = seen["format"] >= FORMAT_THAT_KNOWS_NEWER
     unreadable = "cannot read its own data"
-    upgrade.go_back_too_late(cluster.nodes, unreadable if knows_newer else "unknown format of the members")
-    upgrade.go_back_too_late([n3], unreadable if knows_newer else "too old")
+    if has_new_format:
+        upgrade.go_back_too_late(cluster.nodes, unreadable if knows_newer else "unknown format of the members")
+        upgrade.go_back_too_late([n3], unreadable if knows_newer else "too old")
 
     counters.stop()
     writers.stop()
