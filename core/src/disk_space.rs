@@ -4,7 +4,7 @@
 //! the data that its store has in memory, and the compaction that frees space. A node with
 //! less than this reserve transfers its leadership. If too few members have enough space, leaders
 //! refuse writes that add data; deletes still work. A node that has used most of its reserve
-//! accepts no entries. When it has space again, it catches up as after any absence.
+//! accepts no writes. When it has space again, it catches up as after any absence.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -136,7 +136,7 @@ impl DiskSpaces {
         self.peers.get(&peer).map_or(DiskSpaceLevel::Enough, |(level, _)| *level)
     }
 
-    /// Returns whether this node has too little disk space to accept entries.
+    /// Returns whether this node has too little disk space to accept writes.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.level == DiskSpaceLevel::Exhausted
     }

@@ -8,7 +8,7 @@ use raft::eraftpb;
 use raft::eraftpb::{EntryType, MessageType};
 
 use super::convert::meta_of;
-use crate::machine::entry::format_of;
+use crate::machine::entry::{ENTRY_HEADER_BYTES, format_of};
 use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{NodeId, Term};
@@ -125,6 +125,11 @@ impl Message {
     /// Whether it carries entries.
     pub(crate) fn has_entries(&self) -> bool {
         !self.0.entries.is_empty() && self.is_append()
+    }
+
+    /// Whether it carries entries with more than a header. Those of a new term or of the clock have no more.
+    pub(crate) fn has_commands(&self) -> bool {
+        self.is_append() && self.0.entries.iter().any(|entry| entry.data.len() > ENTRY_HEADER_BYTES)
     }
 
     /// The cluster's format that its entries need; 0 if every version reads them.

@@ -61,14 +61,13 @@ impl LagDetector {
 
 impl Replica {
     /// Updates the lag. Called once per tick, even while Raft's time stands still.
-    pub(crate) fn measure_lag(&mut self, is_raft_ticking: bool, timing: &Timing) {
+    pub(crate) fn measure_lag(&mut self, timing: &Timing) {
         if self.raft.is_leader() {
             self.lag.hear(self.raft.committed(), timing);
         }
         self.lag.leader_commit_ticks += 1;
-        // The group may go on without this replica's knowledge.
-        let is_out_of_touch =
-            self.lag.is_leader_silent(timing) && (!is_raft_ticking || self.reachability.needs_relay());
+        // The group may go on without this replica's knowledge, or may have removed it.
+        let is_out_of_touch = self.lag.is_leader_silent(timing) && !self.reachability.is_cut_off();
         let applied = self.applied_index();
         let is_stuck = applied == self.lag.applied && (is_out_of_touch || self.lacks_entries());
         let patience = if self.store.is_idle() { LOG_PATIENCE } else { STORE_PATIENCE };
@@ -91,7 +90,7 @@ impl Replica {
     /// Returns the error for watches if this replica is stalled, and another node may serve them.
     pub(crate) fn refuses_watches(&self) -> Option<Error> {
         let is_refused = self.lag.lag == Lag::Stalled
-            && !self.reachability.is_lost()
+            && !self.reachability.is_cut_off()
             && !ExtraMutation::StalledReplicaKeepsWatches.is_on();
         let why = || format!("group {}: node {} has stopped applying changes: ask another node", self.group, self.node);
         is_refused.then(|| Error::NotReady(why()))

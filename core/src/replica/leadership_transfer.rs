@@ -18,8 +18,8 @@ const CHOSEN_WITHIN_MS: u64 = 5_000;
 /// What a replica knows about who should lead its group.
 #[derive(Debug, Default)]
 pub(super) struct Succession {
-    /// The ranks that the followers have reported.
-    ranks: BTreeMap<NodeId, LeaderRank>,
+    /// The ranks that the followers have reported in this leader's term.
+    pub(super) ranks: BTreeMap<NodeId, LeaderRank>,
     /// When an operator last asked for this member as the leader.
     chosen_ms: Option<u64>,
 }

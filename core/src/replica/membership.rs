@@ -1,6 +1,6 @@
 //! How a leader changes its group's voters and learners until they match the cluster's members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::disk_space::{DiskSpaceLevel, DiskSpaces};
 use crate::machine::entry::EntryBuilder;
@@ -12,6 +12,9 @@ use crate::types::{LogIndex, NodeId, Term};
 
 /// The time between two reports about the same members that have left the group.
 const REPORT_EVERY_MS: u64 = 1_000;
+/// A member that has run since its removal began may only be restarting. It counts as dead after this
+/// time without a link.
+const DEAD_AFTER_MS: u64 = 60_000;
 
 /// A replica's knowledge of its group's configuration.
 #[derive(Debug)]
@@ -21,6 +24,8 @@ pub(super) struct Membership {
     reported_ms: Option<u64>,
     /// The members that must catch up before this leader removes a voter.
     pub(super) awaited: Vec<NodeId>,
+    /// The leaving members that count as running, and when there last was a link to each.
+    leaving_seen_ms: BTreeMap<NodeId, u64>,
 }
 
 /// Whether a majority has the current configuration on disk.
@@ -49,12 +54,21 @@ impl Membership {
             confirmation: Confirmation { is_wanted, entry: None, voters },
             reported_ms: None,
             awaited: Vec::new(),
+            leaving_seen_ms: BTreeMap::new(),
         }
     }
 
     /// Starts again with the configuration of an installed snapshot.
     pub(super) fn state_replaced(&mut self, voters: Vec<NodeId>, founders: &[Founder]) {
         self.confirmation = Membership::recovered(voters, founders).confirmation;
+    }
+
+    /// Notes which leaving members run. A follower does so too, because it may be the next leader.
+    fn see_leaving(&mut self, members: &Members, turn: &Turn) {
+        let now_ms = turn.now.mono_ms;
+        self.leaving_seen_ms.retain(|_, seen_ms| now_ms < *seen_ms + DEAD_AFTER_MS);
+        let linked = members.iter().filter(|member| member.leaving.is_some() && turn.peers_up.contains(&member.id));
+        self.leaving_seen_ms.extend(linked.map(|member| (member.id, now_ms)));
     }
 
     /// Notes the voters of a new configuration.
@@ -69,6 +83,7 @@ impl Replica {
     /// under way. Returns reports for the system group.
     pub(crate) fn reconcile(&mut self, members: &Members, turn: &mut Turn) -> Vec<SystemWrite> {
         self.membership.awaited.clear();
+        self.membership.see_leaving(members, turn);
         if !self.raft.is_settled() || self.is_installing() {
             return Vec::new();
         }
@@ -102,7 +117,8 @@ impl Replica {
     fn next_step(&self, members: &Members, required: LogIndex, turn: &Turn) -> Step {
         let replication = &|id| {
             if !turn.peers_up.contains(&id) {
-                Replication::Unreachable
+                let may_be_restarting = self.membership.leaving_seen_ms.contains_key(&id);
+                if may_be_restarting { Replication::Behind } else { Replication::Unreachable }
             } else if self.can_rely_on(id, turn.disk_spaces) && self.raft.matched_by(id) >= required {
                 Replication::CaughtUp
             } else {
@@ -113,7 +129,9 @@ impl Replica {
         let voters_max = turn.config.voters_max;
         let rank = |id| if id == self.node { Some(turn.leader_rank) } else { self.rank_of(id) };
         let ids = members.iter().map(|member| member.id);
-        let joining: &Vec<_> = &ids.filter(|&id| rank(id).is_some_and(|rank| !rank.has_joined)).collect();
+        // A follower that has caught up reports its rank to a new leader with the next heartbeat.
+        let is_joining = |id: &NodeId| rank(*id).map_or_else(|| self.raft.has_caught_up(*id), |rank| !rank.has_joined);
+        let joining: &Vec<_> = &ids.filter(is_joining).collect();
         View { members, voters_max, group: self.group, configuration, leader: self.node, replication, joining }
             .next_step()
     }

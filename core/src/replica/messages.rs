@@ -44,7 +44,10 @@ impl Replica {
             return false;
         }
         let unapplied_bytes = self.store.unapplied_bytes();
-        if message.has_entries() && (turn.disk_spaces.is_exhausted() || turn.backlog.refuses_append(unapplied_bytes)) {
+        // A full disk still takes entries without commands: reads wait for them after an election, and
+        // when a key expires.
+        let lacks_space = turn.disk_spaces.is_exhausted() && message.has_commands();
+        if lacks_space || (message.has_entries() && turn.backlog.refuses_append(unapplied_bytes)) {
             return false;
         }
         message.snapshot_meta().is_none_or(|meta| self.snapshots.has_received(&meta))

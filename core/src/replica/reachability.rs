@@ -117,10 +117,6 @@ impl Reachability {
         self.is_cut_off
     }
 
-    pub(super) fn needs_relay(&self) -> bool {
-        self.needs_relay
-    }
-
     /// Notes that a leader refused a request: it has lost its majority, or transfers its
     /// leadership.
     pub(crate) fn refused(&mut self, leader: NodeId) {
@@ -173,8 +169,8 @@ fn silent_ticks_max(timing: &Timing) -> u64 {
 }
 
 impl Replica {
-    /// Updates what this replica can reach, after a tick of Raft.
-    pub(super) fn update_reachability(&mut self, timing: &Timing) {
+    /// Updates what this replica can reach. Called once per tick, even while Raft's time stands still.
+    pub(crate) fn update_reachability(&mut self, timing: &Timing) {
         let raft = &self.raft;
         let view = RaftView {
             own: self.node,

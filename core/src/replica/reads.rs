@@ -89,12 +89,9 @@ impl Replica {
         let left = if self.refuses_reads().is_some() || turn.is_log_stalled() || is_stamp_missing {
             self.reads.take_behind(LogIndex(0))
         } else {
-            let patience_ms = match self.lag.lag {
-                Lag::Stalled => 0,
-                // A node must learn of a revoked token within a second.
-                Lag::Behind if self.group == SYSTEM_GROUP => 0,
-                Lag::Behind | Lag::None => turn.config.timing.election_ms(),
-            };
+            // A node must learn of a revoked token within a second.
+            let is_urgent = self.group == SYSTEM_GROUP && self.lag.lag != Lag::None;
+            let patience_ms = if is_urgent { 0 } else { turn.config.timing.election_ms() };
             let mut left = self.reads.take_late(turn.now.mono_ms.saturating_sub(patience_ms));
             if turn.disk_spaces.is_exhausted() {
                 left.append(&mut self.reads.take_behind(self.raft.last_index()));

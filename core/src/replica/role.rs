@@ -59,6 +59,7 @@ impl Replica {
             return;
         }
         self.long_writes = Default::default();
+        self.succession.ranks.clear();
         if last_led_term.is_some() {
             // With a stalled log, it would not learn the outcome in time.
             let is_succeeded =

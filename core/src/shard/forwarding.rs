@@ -191,7 +191,7 @@ impl Shard {
                 Stage::Watching { group, .. } => {
                     let Some(replica) = replicas.get(group) else { continue };
                     let lost = replica.reachability.is_lost().then_some(Error::NoLeader);
-                    let Some(error) = lost.or_else(|| replica.refuses_watches()) else { continue };
+                    let Some(error) = replica.refuses_watches().or(lost) else { continue };
                     watches.push((id, *group));
                     error
                 }

@@ -37,11 +37,12 @@ impl Shard {
         for replica in self.replicas.values_mut() {
             // A replica must not campaign during an installation, when its log and its state do not
             // match. While its disk is stalled, it would campaign in vain.
-            let is_ticking = !replica.is_installing() && (!is_stalled || replica.raft.is_leader());
-            if is_ticking {
+            if !replica.is_installing() && (!is_stalled || replica.raft.is_leader()) {
                 replica.tick(timing);
+            } else {
+                replica.update_reachability(timing);
             }
-            replica.measure_lag(is_ticking, timing);
+            replica.measure_lag(timing);
         }
     }
 

@@ -86,7 +86,7 @@ impl CurrentMembers {
     /// Returns whether the node can rely on its members. One that has lost its quorum does, because it
     /// serves only local reads.
     pub(crate) fn are_current(&self, replica: &ReplicaReport) -> bool {
-        let are_in_doubt = replica.lag == Lag::Stalled && self.has_failed && !replica.is_cut_off;
+        let are_in_doubt = replica.lag == Lag::Stalled && self.has_failed && replica.has_leader && !replica.is_cut_off;
         self.has_caught_up && !are_in_doubt
     }
 }

@@ -202,8 +202,10 @@ impl Buckets for Service {
 
 #[async_trait]
 impl Cluster for Service {
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(self.cluster_state().status(self.id)))
+    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        let state = self.cluster_state();
+        let asked = state.status(self.id).members.into_iter().find(|member| member.name == request.get_ref().member);
+        Ok(Response::new(state.status(asked.map_or(self.id, |member| member.id))))
     }
 }
 
