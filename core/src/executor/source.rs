@@ -42,8 +42,8 @@ pub(super) struct Source {
     functions: Option<Bytes>,
     /// Its writes take the place of the view's keys. It may be empty.
     predecessor: Predecessor,
-    /// Whether a task has read a time to live from the predecessor. That can be a little too long,
-    /// which must not add up from round to round.
+    /// Whether a task has read a time to live from the predecessor. That rests on an estimate of
+    /// the clock, whose error must not add up from round to round.
     has_inherited_ttl: bool,
 }
 
@@ -287,7 +287,9 @@ impl Source {
         if let Some(entry) = self.predecessor.written.get(key).cloned() {
             self.reads.count(key.as_bytes().len() + entry.as_ref().map_or(0, |entry| entry.value.len()))?;
             let Some(mut entry) = entry else { return Ok(None) };
-            let passed_ms = self.moment.clock_ms().saturating_sub(self.predecessor.clock_ms);
+            let Predecessor { began_ms, clock_ms, kept_ttls, .. } = &self.predecessor;
+            let counted_from_ms = if kept_ttls.contains(key) { *began_ms } else { *clock_ms };
+            let passed_ms = self.moment.clock_ms().saturating_sub(counted_from_ms);
             entry.ttl_ms = entry.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(passed_ms).max(1));
             self.has_inherited_ttl |= entry.ttl_ms.is_some();
             // The overlay asks once for each key. As the only owner of the pages, it edits them in place.

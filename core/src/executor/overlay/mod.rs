@@ -65,6 +65,8 @@ pub struct Overlay {
     probed: BTreeMap<Key, Version>,
     savepoint: Savepoint,
     write_count: u64,
+    /// The written keys that still have a time to live from before the round.
+    kept_ttls: BTreeSet<Key>,
     /// See [`TaskView::saved_ttl_ms`].
     saved_ttl_ms: Option<u64>,
     /// The collections among the keys that were read, or that earlier tasks have written.
@@ -100,6 +102,8 @@ struct Pending {
     ttl_changed: bool,
     /// Its time to live is the default of the bucket in which the write is applied.
     has_default_ttl: bool,
+    /// It still has the time to live from before the round.
+    keeps_ttl: bool,
 }
 
 impl Pending {
@@ -181,7 +185,14 @@ impl Overlay {
         let entry = Entry::plain(key.as_bytes().clone(), value, Version(0), ttl_ms);
         self.write(
             key,
-            Pending { entry: Some(entry), head: None, value_changed: true, ttl_changed: true, has_default_ttl },
+            Pending {
+                entry: Some(entry),
+                head: None,
+                value_changed: true,
+                ttl_changed: true,
+                has_default_ttl,
+                keeps_ttl: false,
+            },
         );
     }
 
@@ -193,9 +204,18 @@ impl Overlay {
         };
         let of_ttl = |pending: &Pending| (pending.ttl_changed, pending.has_default_ttl);
         let (ttl_changed, has_default_ttl) = self.pending.by_key.get(key).map(of_ttl).unwrap_or_default();
+        let keeps_ttl = before.ttl_ms.is_some() && self.keeps_ttl(key);
         let entry = Some(Entry { value, content: Content::Value, ..before });
-        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl });
+        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl, keeps_ttl });
         Ok(())
+    }
+
+    /// Returns whether the time to live of a key is from before the round.
+    fn keeps_ttl(&self, key: &Key) -> bool {
+        match self.pending.by_key.get(key) {
+            Some(pending) => pending.keeps_ttl,
+            None => !self.written.contains_key(key) || self.kept_ttls.contains(key),
+        }
     }
 
     /// Sets the time to live of a key. Returns whether the key exists.
@@ -206,7 +226,14 @@ impl Overlay {
         self.has_persisted |= ttl_ms.is_none();
         self.write(
             key,
-            Pending { entry, head: self.head(key).cloned(), value_changed, ttl_changed: true, has_default_ttl: false },
+            Pending {
+                entry,
+                head: self.head(key).cloned(),
+                value_changed,
+                ttl_changed: true,
+                has_default_ttl: false,
+                keeps_ttl: false,
+            },
         );
         Ok(true)
     }
@@ -222,7 +249,14 @@ impl Overlay {
         if existed {
             self.write(
                 key,
-                Pending { entry: None, head: None, value_changed: true, ttl_changed: true, has_default_ttl: false },
+                Pending {
+                    entry: None,
+                    head: None,
+                    value_changed: true,
+                    ttl_changed: true,
+                    has_default_ttl: false,
+                    keeps_ttl: false,
+                },
             );
         }
         Ok(existed)
@@ -344,7 +378,8 @@ impl Overlay {
         let chain = self.source.as_ref().filter(|_| self.full_bucket.is_none())?.chain()?.extended(bytes)?;
         let (written, mut heads) = (std::mem::take(&mut self.written), std::mem::take(&mut self.heads));
         heads.retain(|key, _| written.contains_key(key));
-        Some(Predecessor { number: 0, clock_ms, written, heads, chain })
+        let kept_ttls = std::mem::take(&mut self.kept_ttls);
+        Some(Predecessor { number: 0, began_ms: clock_ms, clock_ms, kept_ttls, written, heads, chain })
     }
 
     pub(super) fn is_untouched_by_task(&self) -> bool {
@@ -366,7 +401,11 @@ impl Overlay {
         let (Writes { by_key, growth, .. }, mut steps) =
             (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));
         steps.extend(operations.into_iter().map(Step::Op));
-        for (key, Pending { entry, head, .. }) in by_key {
+        for (key, Pending { entry, head, keeps_ttl, .. }) in by_key {
+            match keeps_ttl {
+                true => self.kept_ttls.insert(key.clone()),
+                false => self.kept_ttls.remove(&key),
+            };
             match head {
                 Some(head) => self.heads.insert(key.clone(), head),
                 None => self.heads.remove(&key),

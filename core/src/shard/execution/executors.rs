@@ -312,7 +312,7 @@ impl Shard {
         } else {
             executor.look_ahead.proposed(clock_ms, write.first_expiry_ms);
             let may_overlap = name.term.is_some() && executor.wants_overlaps();
-            let effects = effects.filter(|effects| may_overlap && clock_ms <= effects.clock_ms + PREDECESSOR_MS_MAX);
+            let effects = effects.filter(|effects| may_overlap && clock_ms <= effects.began_ms + PREDECESSOR_MS_MAX);
             let effects = effects.map(|mut effects| {
                 effects.clock_ms = clock_ms;
                 effects
