@@ -92,12 +92,16 @@ impl Check<'_> {
 
     fn problem_of(&self, group: u32) -> Option<String> {
         let Some((leader, led)) = self.latest.leader_of(group) else { return Some("no leader answers".to_owned()) };
-        let committed = self.first.leader_of(group).map_or(led, |(_, first)| first).committed;
+        let first = self.first.leader_of(group).map_or(led, |(_, first)| first);
+        let committed = first.committed;
+        // While a group commits nothing, a voter whose disk hangs lacks only uncommitted entries.
+        let stored = first.match_index.values().max();
         let works = |id: u64| {
             let status = self.latest.of(id).filter(|status| !lacks_space(status));
             let replica = status.and_then(|status| replica_of(status, group));
             // Without a list of voters, only a member that votes in all groups is known to vote in this one.
             (!led.voters.is_empty() || role_of(leader, id) == Some(Role::Voter))
+                && led.match_index.get(&id) >= stored
                 && replica
                     .is_some_and(|it| it.ready != Some(false) && it.leader == led.leader && it.applied >= committed)
         };
@@ -184,6 +188,12 @@ mod tests {
             status.disk_space = Some(DiskSpace { level: "low".into(), ..DiskSpace::default() })
         };
         assert_eq!(with_third(low), "group 0: n3 is short of disk space");
+    }
+
+    #[test]
+    fn a_voter_must_also_store_uncommitted_entries() {
+        let hanging = |status: &mut StatusResponse| status.groups[0].match_index = [(1, 10), (2, 10), (3, 9)].into();
+        assert_eq!(reasons(&[Role::Voter; 3], &[1, 2, 3], hanging), "group 0: n3 has not caught up");
     }
 
     #[test]
