@@ -98,6 +98,8 @@ def slow_disk(start: Start) -> None:
         with delayed_syncs(nodes.nodes[1], 0.4), delayed_syncs(nodes.nodes[2], 0.4):
             sees(nodes, "slow_disk", {"n2", "n3"})
             check(nodes.run(["cluster", "--check"]).returncode == 0, "--check keeps its exit code")
+            until("the fast node leads all groups",
+                  lambda: {group["leader"] for group in json.loads(nodes.drey("cluster"))["groups"]} == {"n1"})
         ends(nodes, "slow_disk")
 
 

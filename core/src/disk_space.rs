@@ -85,7 +85,7 @@ impl DiskSpace {
     }
 }
 
-/// The disk space of this node, and of the members whose leader this shard is.
+/// The disk space of this node, and of the members that this shard leads or follows.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpaces {
     own: DiskSpace,

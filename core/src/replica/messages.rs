@@ -1,5 +1,6 @@
 //! Messages between the Raft nodes of a group.
 
+use crate::disk_space::DiskSpaceLevel;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
@@ -44,13 +45,20 @@ impl Replica {
             return false;
         }
         let unapplied_bytes = self.store.unapplied_bytes();
-        // A full disk still takes entries without commands: reads wait for them after an election, and
-        // when a key expires.
-        let lacks_space = turn.disk_spaces.is_exhausted() && message.has_commands();
+        let lacks_space = turn.disk_spaces.is_exhausted() && !self.is_taken_on_full_disk(from, message, turn);
         if lacks_space || (message.has_entries() && turn.backlog.refuses_append(unapplied_bytes)) {
             return false;
         }
         message.snapshot_meta().is_none_or(|meta| self.snapshots.has_received(&meta))
+    }
+
+    /// After an election, and when a key expires, reads wait for an entry without commands. So a full disk
+    /// still takes those. It also takes the last uncommitted writes of a leader whose own disk is full: they
+    /// would block such an entry, and that leader accepts no further data.
+    fn is_taken_on_full_disk(&self, from: NodeId, message: &Message, turn: &Turn) -> bool {
+        !message.has_commands()
+            || (turn.disk_spaces.of_peer(from) == DiskSpaceLevel::Exhausted
+                && message.leader_commit().is_some_and(|commit| commit <= self.raft.last_index()))
     }
 
     fn step_raft(&mut self, from: NodeId, message: Message, turn: &mut Turn) {

@@ -20,13 +20,18 @@ impl Shard {
         }
     }
 
-    /// Reports low disk space to the leaders, and transfers leadership to members with enough disk
-    /// space.
+    /// Reports low disk space to its leaders and followers, and transfers leadership to members with
+    /// enough disk space.
     pub(super) fn manage_disk_space(&mut self, now: Tick, out: &mut Vec<Output>) {
         if let Some(level) = self.disk_spaces.tick(now.mono_ms) {
             for (&group, replica) in self.replicas.iter() {
-                if let Some(leader) = replica.raft.leader().filter(|leader| *leader != self.config.node) {
-                    out.push(Output::Send(leader, Envelope { group, body: Body::DiskSpace(level) }));
+                let peers = if replica.raft.is_leader() {
+                    replica.raft.voters()
+                } else {
+                    Vec::from_iter(replica.raft.leader())
+                };
+                for peer in peers.into_iter().filter(|peer| *peer != self.config.node) {
+                    out.push(Output::Send(peer, Envelope { group, body: Body::DiskSpace(level) }));
                 }
             }
         }

@@ -60,7 +60,7 @@ pub enum Body {
     },
     /// The members, as far as the sender knows. For a node that was away while they changed.
     Members(Arc<Members>),
-    /// Reports the level of the sender's free disk space to a leader.
+    /// Reports the level of the sender's free disk space to its leader, or to its followers.
     DiskSpace(DiskSpaceLevel),
     /// Asks a replica for the hash of a part of its state, which the leader compares (see
     /// `replica::scrub`).

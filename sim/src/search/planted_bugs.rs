@@ -81,8 +81,8 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
 
 /// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
 const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
-    (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 0),
-    (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 0),
+    (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 40),
+    (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 8),
 ];
 
 /// A planted bug with a mutation of either type.
