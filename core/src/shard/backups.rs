@@ -54,7 +54,10 @@ impl Shard {
             let end = applied.index.min(LogIndex(last.index.0 + ENTRIES_PER_STEP));
             for entry in replica.raft.entries(LogIndex(last.index.0 + 1), end) {
                 bytes += entry.data.len();
-                if bytes > bytes_max && !entries.is_empty() {
+                // The first entry of a term gets its own segment, so the name of a segment tells the term of each
+                // entry. A plan needs that to recognize a base whose last entry was rolled back.
+                let changes_term = entry.term != after.term;
+                if (bytes > bytes_max || changes_term) && !entries.is_empty() {
                     return Some(Tail::Follows { entries, last, has_more: true });
                 }
                 last = position_of(&entry, last.time_ms);

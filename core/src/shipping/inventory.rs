@@ -53,7 +53,7 @@ impl Timeline {
         let mut ending_at: BTreeMap<Position, SegmentName> = BTreeMap::new();
         let mut leaf: Option<SegmentName> = None;
         for segment in self.segments.range(later..).filter(|segment| segment.last.index > base.index) {
-            if segment.after.index <= base.index || ending_at.contains_key(&segment.after) {
+            if segment.may_continue(base) || ending_at.contains_key(&segment.after) {
                 ending_at.insert(segment.last, *segment);
                 // After a rollback, entries of a lower term can have higher indexes.
                 if leaf.is_none_or(|leaf| leaf.last.term <= segment.last.term) {
@@ -67,6 +67,11 @@ impl Timeline {
         let mut path: Vec<_> = std::iter::successors(leaf, |segment| ending_at.get(&segment.after).copied()).collect();
         path.reverse();
         path
+    }
+
+    /// Returns whether a later leader has replaced the entry at a position, because a disk was rolled back.
+    pub(super) fn has_abandoned(&self, at: Position) -> bool {
+        self.segments.iter().any(|segment| segment.last.index <= at.index && segment.last.term > at.term)
     }
 
     /// Returns the last position of any object.

@@ -45,6 +45,14 @@ pub(super) struct SegmentName {
     pub after: Position,
 }
 
+impl SegmentName {
+    /// Returns whether a segment that ends after a position can have that entry, or begins right after it.
+    pub(super) fn may_continue(self, at: Position) -> bool {
+        let last_term = if self.after.index == at.index { self.after.term } else { self.last.term };
+        self.after.index <= at.index && (self.after.term..=last_term).contains(&at.term)
+    }
+}
+
 /// Two bases of the same position differ in the time at which they were begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BaseName {

@@ -94,7 +94,12 @@ impl Inventory {
         if let Some(missing) = self.lost_base().filter(|_| newest <= last) {
             return Err(Unreachable::Missing(missing));
         }
-        let plan = self.plans().next().ok_or(Unreachable::NotCovered)?;
+        let id = newest.ok_or(Unreachable::NotCovered)?;
+        let timeline = &self.timelines[&id];
+        let mut bases = timeline.complete_bases().rev();
+        let last = bases.next().ok_or(Unreachable::NotCovered)?;
+        let base = [last].into_iter().chain(bases).find(|base| !timeline.has_abandoned(base.position));
+        let plan = self.plan_from(id, base.unwrap_or(last), |_| false);
         plan.missing.clone().map_or(Ok(plan), |missing| Err(Unreachable::Missing(missing)))
     }
 

@@ -122,6 +122,18 @@ fn a_time_before_a_rollback_has_the_writes_that_were_lost() {
 }
 
 #[test]
+fn a_base_that_was_rolled_back_is_not_continued() {
+    let later = |index| Position { term: Term(2), ..at(index) };
+    let name = |after, last| {
+        ObjectName { folder: FOLDER, timeline: 1, content: Content::Segment(SegmentName { after, last }) }.to_string()
+    };
+    let kept = [base(1, 1), name(at(1), later(2)), name(later(2), later(5))];
+    let found = inventory(&[&kept[..], &[base(1, 3)]].concat(), &[]);
+    assert_eq!(found.plans().map(|plan| plan.objects).collect::<Vec<_>>(), [vec![base(1, 3)], kept.to_vec()]);
+    assert_eq!(found.plan_latest().unwrap().objects, kept);
+}
+
+#[test]
 fn a_clock_that_was_ahead_does_not_make_an_old_timeline_the_latest() {
     let found = inventory(&[base(1, 1), log(1, 1, 2), base(300, 3)], &[reach(1, 2, 1 << 40), reach(300, 3, 400)]);
     assert_eq!(found.plan_latest().unwrap().objects, [base(300, 3)]);
