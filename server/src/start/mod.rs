@@ -212,15 +212,19 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
     if let Some(repair) = repair {
         return repair.run(config, log_repair_attempt).map_err(from_repair_error);
     }
-    if args.replace_lost {
-        // `Repair::of_lost_disk` asks the nodes in `join` whether this node was a member.
-        let config = Config { join: args.join.clone(), ..config.clone() };
-        if let Some(replacement) = Repair::of_lost_disk(&config).map_err(from_repair_error)? {
-            tracing::warn!("the node has lost its disk: it takes the place of its former self in the cluster");
-            return replacement
-                .run(Config { join: Vec::new(), ..config }, log_repair_attempt)
-                .map_err(from_repair_error);
+    let replace_lost = || {
+        if !args.replace_lost {
+            return Ok(None);
         }
+        // `Repair::of_lost_disk` asks the nodes in `join` whether this node was a member.
+        let Some(replacement) = Repair::of_lost_disk(&Config { join: args.join.clone(), ..config.clone() })? else {
+            return Ok(None);
+        };
+        tracing::warn!("the node has lost its disk: it takes the place of its former self in the cluster");
+        replacement.run(Config { join: Vec::new(), ..config.clone() }, log_repair_attempt).map(Some)
+    };
+    if let Some(node) = replace_lost().map_err(from_repair_error)? {
+        return Ok(node);
     }
     match AcceptedInvitation::pending(&config.data_dir) {
         Ok(Some(invitation)) => match invitation.run(config.clone(), log_join_attempt) {
@@ -235,8 +239,13 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
             Node::start_replaceable(config).map_err(|error| from_start_error(&error))
         }
         Ok(None) if args.join.is_empty() => Node::start_blocking(config).map_err(|error| from_start_error(&error)),
-        Ok(None) => Node::join_cluster(config, &args.join, JOIN_WITHIN, log_join_attempt)
-            .map_err(|error| from_join_error(&error)),
+        Ok(None) => match Node::join_cluster(config.clone(), &args.join, JOIN_WITHIN, log_join_attempt) {
+            // The cluster may have had no leader when the node looked for its former member.
+            Err(refusal @ JoinError::Refused { .. }) => {
+                replace_lost().map_err(from_repair_error)?.ok_or_else(|| from_join_error(&refusal))
+            }
+            joined => joined.map_err(|error| from_join_error(&error)),
+        },
     }
 }
 

@@ -66,6 +66,27 @@ fn a_running_member_cannot_be_replaced() {
 }
 
 #[test]
+fn a_replacement_waits_for_a_quorum() {
+    run(async {
+        let mut cluster = Cluster::start();
+        cluster.wait_until_settled(0, 3, TIMEOUT).await;
+        cluster.kill(1);
+        cluster.kill(2);
+        cluster.kill(0);
+        cluster.start_node(0);
+        let seed = cluster.address(0).to_owned();
+        let new = cluster.join_with("n2", &seed, &["--replace-lost"]);
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        while !cluster.log(new).contains("joining through") {
+            assert!(std::time::Instant::now() < deadline, "{}", cluster.log(new));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        cluster.start_node(2);
+        cluster.wait_until_settled(new, 3, TIMEOUT).await;
+    });
+}
+
+#[test]
 fn an_election_does_not_hide_the_cluster_from_a_replacement() {
     let (home, cluster) = (Home::new(), fake::Cluster::of(3));
     let (listen, seeds) = (reserve_address(), cluster.servers());
