@@ -77,11 +77,13 @@ def is_known_to_be_down(machine, moment):
 def lacking_majorities(quorums, without):
     """Describes the groups that certainly have no majority without a machine."""
     cluster = quorums.cluster
-    able = {machine.id for machine in cluster.machines
-            if machine is not without and not is_known_to_be_down(machine, time.monotonic())}
+    # A new member can vote before the test has learned its id.
+    unable = {machine.id for machine in cluster.machines
+              if machine is without or is_known_to_be_down(machine, time.monotonic())}
+    unable.update(*(machine.former_ids for machine in cluster.machines))
     return [f"group {group} has no majority without it. {quorums.describe(group)}"
             for group, configuration in cluster.configurations().items()
-            if not has_majority(configuration.voters, able)]
+            if not has_majority(configuration.voters, configuration.voters - unable)]
 
 
 def verify_health(cluster, chance):

@@ -62,6 +62,7 @@ class Machine(Node):
         self.admin = admin
         self.service = admin.service(address)
         self.id = None
+        self.former_ids = set()
         self.is_member = False
         self.is_leaving = False
         self.must_run = False
@@ -144,4 +145,5 @@ class Machine(Node):
             subprocess.run(["fstrim", self.disk.mount_point], capture_output=True, check=False)
         self.configurations()
         self.logged.clear()
+        self.former_ids.add(self.id)
         self.id = None
