@@ -5,9 +5,10 @@ The data of n1 and n2 are on separate file systems. While `fsfreeze` holds one, 
 and do not fail.
 """
 
+import subprocess
 import time
 
-from cluster import Cluster
+from cluster import PROGRAM, Cluster
 from counters import Counters
 from ext4 import Disk, require_programs
 from fresh_reads import read_through
@@ -47,6 +48,7 @@ def script(cleanup, directory):
     services = {node.name: Service(node.address) for node in cluster.nodes}
     for bucket in BUCKETS + COUNTED:
         until_answered(lambda: services["n1"].create(bucket), 30, "a bucket is created", cluster.must_run)
+    freeze_while_idle(cluster, disks["n1"])
     writers, counters = Writers(services, BUCKETS, WRITERS), Counters(services, COUNTED, COUNTERS)
     cleanup.callback(writers.stop)
     begun_at = time.monotonic()
@@ -69,6 +71,17 @@ def script(cleanup, directory):
     note(f"{writers.unknown()} writes have an unknown outcome; errors of the writers: {dict(writers.errors())}")
     cluster.must_run()
     check(True, "no node ended")
+
+
+def freeze_while_idle(cluster, disk):
+    """No client writes, so only the test write of `--can-stop` can show that the disk hangs."""
+    command = [PROGRAM, "--server", cluster.nodes[2].address, "cluster", "--can-stop", "n2"]
+    subprocess.run([*command, "--wait"], capture_output=True, check=True, timeout=60)
+    disk.freeze()
+    answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    disk.thaw()
+    check(answer.returncode == 4 and "the disk of n1 does not respond" in answer.stdout,
+          "n2 cannot stop while the disk of n1 hangs in an idle cluster")
 
 
 def freeze_one(cluster, disks, services, writers):

@@ -117,6 +117,7 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backup::{LedGroup, RestoredIdentities, WithIdentities};
+    pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::memory::MemoryPlan;
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;

@@ -4,6 +4,7 @@
 pub(crate) mod ballast;
 pub(crate) mod damaged_store;
 pub mod directories;
+pub(crate) mod disk_probe;
 pub(crate) mod disk_space;
 mod foreign_data;
 pub(crate) mod identity;

@@ -46,13 +46,19 @@ impl Client {
     /// [`Code::NotFound`] if there is no such member, [`Code::DeadlineExceeded`] if it does not
     /// reply, and the errors of every read (see [`Client`]).
     pub async fn status_of(&self, member: &str) -> Result<StatusResponse, Error> {
-        let request = StatusRequest { member: member.to_owned() };
-        self.call(
-            kind_for(member),
-            None,
-            request,
-            |mut stubs, request| async move { stubs.cluster.status(request).await },
-        )
+        self.request_status(StatusRequest { member: member.to_owned(), probe_disk: false }).await
+    }
+
+    /// Like [`Client::status_of`], after the member has tested its disks.
+    #[doc(hidden)]
+    pub async fn probed_status(&self, member: &str) -> Result<StatusResponse, Error> {
+        self.request_status(StatusRequest { member: member.to_owned(), probe_disk: true }).await
+    }
+
+    async fn request_status(&self, request: StatusRequest) -> Result<StatusResponse, Error> {
+        self.call(kind_for(&request.member), None, request, |mut stubs, request| async move {
+            stubs.cluster.status(request).await
+        })
         .await
     }
 

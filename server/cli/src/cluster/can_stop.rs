@@ -1,8 +1,8 @@
 //! `drey cluster --can-stop NAME`: whether every group keeps its quorum without a member.
 //!
-//! A voter counts only if it proves that it works: it answers, follows the leader, has disk space, and has
-//! applied all that was committed when the check began. Older versions report enough for that, so the
-//! check also guards an upgrade.
+//! A voter counts only if it proves that it works: it answers, follows the leader, has disk space, syncs a
+//! write, and has applied all that was committed when the check began. Older versions report all of that except
+//! the sync, so the check also guards an upgrade.
 
 use std::time::Duration;
 
@@ -61,15 +61,14 @@ impl CanStop {
     /// Returns the reasons against stopping the member.
     async fn check(&self, context: &Context) -> Result<Vec<String>, Failure> {
         let what = format!("cannot tell whether {} can stop", printable(self.name.as_bytes()));
-        let survey =
-            async || Ok::<_, Failure>(Survey::around(super::status(context, &what).await?, &context.client).await);
-        let first = survey().await?;
+        let first = Survey::around(super::status(context, &what).await?, &context.client).await;
         let stopping = super::member(first.newest(), &self.name).ok_or_else(|| {
             Failure::new(Exit::NotFound, &what, "there is no member of this name", context.suggest("cluster"))
         })?;
         let until = Instant::now() + APPLIED_WITHIN;
         loop {
-            let reasons = Check { stopping: stopping.id, first: &first, latest: &survey().await? }.reasons();
+            let latest = &Survey::probed(super::status(context, &what).await?, &context.client).await;
+            let reasons = Check { stopping: stopping.id, first: &first, latest }.reasons();
             if reasons.is_empty() || Instant::now() >= until {
                 return Ok(reasons);
             }
@@ -97,7 +96,7 @@ impl Check<'_> {
         // While a group commits nothing, a voter whose disk hangs lacks only uncommitted entries.
         let stored = first.match_index.values().max();
         let works = |id: u64| {
-            let status = self.latest.of(id).filter(|status| !lacks_space(status));
+            let status = self.latest.of(id).filter(|status| !lacks_space(status) && !status.disk_hangs);
             let replica = status.and_then(|status| replica_of(status, group));
             // Without a list of voters, only a member that votes in all groups is known to vote in this one.
             (!led.voters.is_empty() || role_of(leader, id) == Some(Role::Voter))
@@ -184,6 +183,7 @@ mod tests {
         assert_eq!(with_third(|status| status.groups[0].applied = 8), "group 0: n3 has not caught up");
         assert_eq!(with_third(|status| status.groups[0].leader = 0), "group 0: n3 has not caught up");
         assert_eq!(with_third(|status| status.groups[0].ready = Some(false)), "group 0: n3 has not caught up");
+        assert_eq!(with_third(|status| status.disk_hangs = true), "group 0: the disk of n3 does not respond");
         let low = |status: &mut StatusResponse| {
             status.disk_space = Some(DiskSpace { level: "low".into(), ..DiskSpace::default() })
         };

@@ -30,6 +30,16 @@ impl Survey {
         Survey { own, others: answers.into_iter().flatten().collect() }
     }
 
+    /// Like [`Survey::around`], and lets each member test its disks.
+    pub(super) async fn probed(own: StatusResponse, client: &Client) -> Survey {
+        let client = client.with_timeout(ANSWERS_WITHIN);
+        let members = own.members.iter().filter(|member| member.id == own.node || member.reachable);
+        let answers = join_all(members.map(|member| client.probed_status(&member.name))).await;
+        let mut others: Vec<_> = answers.into_iter().flatten().collect();
+        let probed = others.extract_if(.., |status| status.node == own.node).next();
+        Survey { own: probed.unwrap_or(StatusResponse { disk_hangs: true, ..own }), others }
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &StatusResponse> {
         [&self.own].into_iter().chain(&self.others)
     }
@@ -65,6 +75,7 @@ impl Survey {
         let name = self.name_of(member);
         let Some(status) = self.of(member) else { return format!("{name} does not answer") };
         match status.copies.iter().find(|copy| copy.group == group && copy.to == member) {
+            _ if status.disk_hangs => format!("the disk of {name} does not respond"),
             _ if lacks_space(status) => format!("{name} is short of disk space"),
             Some(copy) => format!("{name} is copying the data ({} so far)", format_bytes(copy.snapshot_bytes)),
             None => format!("{name} has not caught up"),

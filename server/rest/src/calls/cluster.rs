@@ -49,7 +49,7 @@ pub(crate) struct ViewQuery {
 
 impl From<ViewQuery> for StatusRequest {
     fn from(ViewQuery { member }: ViewQuery) -> StatusRequest {
-        StatusRequest { member: member.unwrap_or_default() }
+        StatusRequest { member: member.unwrap_or_default(), probe_disk: false }
     }
 }
 

@@ -118,7 +118,7 @@ pub(crate) async fn overview(
 async fn ask(call: &Call, name: &str, since_ms: u64) -> Option<MemberReport> {
     let member = || name.to_owned();
     let report = async {
-        let status = status::of_member(call, StatusRequest { member: member() });
+        let status = status::of_member(call, StatusRequest { member: member(), probe_disk: false });
         let activity = live::activity(call, ActivityRequest { member: member(), since_ms });
         let (status, (activity, log)) = future::zip(status, future::zip(activity, log(call, member()))).await;
         // Older versions may support only the status.

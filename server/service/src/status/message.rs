@@ -19,7 +19,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Returns the status of the member that the request names, or of this node.
 pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResponse, Error> {
     let mut status = match call.other_member(&request.member)? {
+        Some(other) if request.probe_disk => other.ask(|client| async move { client.probed_status("").await }).await?,
         Some(other) => other.ask(|client| async move { client.status().await }).await?,
+        None if request.probe_disk => {
+            let disk_hangs = drey_io::internal::does_disk_hang(call.backend().node()?).await;
+            StatusResponse { disk_hangs, ..of_this_node(call).await? }
+        }
         None => of_this_node(call).await?,
     };
     let rules = call.backend().access();
@@ -37,7 +42,7 @@ pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse>
             runtime::sleep(ANSWER_TIMEOUT).await;
             Err(Error::DeadlineExceeded)
         };
-        future::or(of_member(call, StatusRequest { member: member.name.clone() }), late).await
+        future::or(of_member(call, StatusRequest { member: member.name.clone(), probe_disk: false }), late).await
     };
     let others = own.members.iter().filter(|member| member.reachable && member.id != own.node);
     join_all(others.map(|member| Box::pin(ask(member)))).await.into_iter().flatten().collect()
@@ -81,6 +86,7 @@ fn response(node: NodeStatus) -> StatusResponse {
         cluster: node.cluster,
         unique_id: None,
         ready: None,
+        disk_hangs: false,
         copies: Vec::new(),
         backup: None,
         findings: Vec::new(),

@@ -356,7 +356,8 @@ fn cluster() -> Vec<Input> {
     };
     let grants = || vec![String::new(); 4 * BATCH_OPS_MAX - 9];
     vec![
-        call("Cluster/Status", "an endless member", |_| StatusRequest { member: endless() }).refused("member"),
+        call("Cluster/Status", "an endless member", |_| StatusRequest { member: endless(), probe_disk: true })
+            .refused("member"),
         call("Cluster/Activity", "an endless member", |_| ActivityRequest { member: endless(), since_ms: 0 })
             .refused("member"),
         call("Cluster/Calls", "endless buckets", |_| CallsRequest {
