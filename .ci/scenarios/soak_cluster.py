@@ -63,6 +63,7 @@ class SoakCluster:
             machine.must_run = True
         for machine in self.machines:
             self.timeline.repeat(machine.name, functools.partial(self.observe, machine), 0.5)
+            self.timeline.repeat(machine.name, machine.trim, 20)
         self.timeline.until("the founders are ready", lambda: all(one.id and one.says_ready() for one in founders))
         self.known_configurations = dict.fromkeys(GROUPS, Configuration(frozenset(one.id for one in founders)))
         self.insist("cluster", "--check")

@@ -138,11 +138,14 @@ class Machine(Node):
                     self.logged.pop(event["group"], None)
             return dict(self.logged)
 
+    def trim(self):
+        """Returns the space of deleted files to the host. Each disk's image would grow to its full size otherwise."""
+        subprocess.run(["fstrim", "--minimum", "4MiB", self.disk.mount_point], capture_output=True, check=False)
+
     def wipe(self):
-        """Deletes the data of the stopped node, and returns its space to the host."""
+        """Deletes the data of the stopped node."""
         with self.fault:
             shutil.rmtree(self.data_dir)
-            subprocess.run(["fstrim", self.disk.mount_point], capture_output=True, check=False)
         self.configurations()
         self.logged.clear()
         self.former_ids.add(self.id)
