@@ -125,7 +125,7 @@ pub mod internal {
     pub use crate::node::readiness::{Obstacle, ReplicaReadiness};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
-    pub use crate::released::remedy_in;
+    pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
 
     /// Returns the members, as far as a node knows them.

@@ -101,17 +101,21 @@ fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
             Ok(End::Invited) => continue,
             Err(failure) => failure,
         };
-        if failure.may_be_disk_full && is_disk_space_low(&config) {
+        // A compaction that has failed deletes its files, so the disk may have space again by now.
+        let is_low = is_disk_space_low(&config);
+        if failure.may_be_disk_full && (is_low || drey_io::internal::names_full_disk(&failure.why)) {
             // The full disk explains the failed writes. The files are in the same state as after a
             // power cut, so the node can start again. A start frees some space itself, and needs
             // far less than the reserve. A repair needs space for a second store.
             tracing::error!(why = failure.why, "the disk is full: the node starts again when there is space");
             let until = Instant::now() + full_disk_pause;
             full_disk_pause = (full_disk_pause * 2).clamp(Duration::from_secs(1), FULL_DISK_PAUSE_MAX);
-            if !stopper.wait_until(|| has_space_to_start(&config) || (!failure.is_damage && Instant::now() >= until)) {
+            let has_new_space = || is_low && has_space_to_start(&config);
+            let has_paused = || Instant::now() >= until && (!failure.is_damage || has_space_to_start(&config));
+            if !stopper.wait_until(|| has_new_space() || has_paused()) {
                 return Exit::Success;
             }
-            if has_space_to_start(&config) {
+            if has_new_space() {
                 full_disk_pause = Duration::ZERO;
                 tracing::warn!("the disk has space again: the node starts");
             }
