@@ -1,7 +1,7 @@
 //! `drey copy`: brings keys from one bucket into another, such as from a restored one into the live one.
 //!
 //! Each key is written whole or not at all, and only `--replace` changes one that exists. For a collection,
-//! only `RESTORE` gives that guarantee, so collections take Redis's protocol.
+//! only `RESTORE` and `RENAME` give that guarantee, so collections take Redis's protocol.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -15,6 +15,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use serde::Serialize;
 
 use super::diff::{Difference, after, range_of};
+use super::staged_copy::StagedCopy;
 use super::writer::Writer;
 use crate::output::printable;
 use crate::output::progress::Progress;
@@ -28,7 +29,7 @@ Examples:
   drey copy monday users --prefix team/         Bring back those that are missing
   drey copy monday users alice --replace        Overwrite the present value
 
-For a collection above the limit of DUMP, use drey export and drey import.";
+A large collection has a temporary key, drey-copy-NUMBER, until it is complete.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyArgs {
@@ -133,7 +134,7 @@ impl Copier<'_> {
             for entry in chunk.entries {
                 match present.remove(&entry.key) {
                     Some(_) if !args.replace => self.counts.kept += 1,
-                    _ if entry.collection.is_some() => self.copy_collection(entry)?,
+                    _ if entry.collection.is_some() => self.copy_collection(entry).await?,
                     before => {
                         let difference = Difference { key: entry.key.clone(), before, after: Some(entry) };
                         self.values.push(difference).await.map_err(failed)?;
@@ -159,7 +160,7 @@ impl Copier<'_> {
         Ok(present)
     }
 
-    fn copy_collection(&mut self, Entry { key, ttl_ms, .. }: Entry) -> Result<(), Failure> {
+    async fn copy_collection(&mut self, Entry { key, ttl_ms, .. }: Entry) -> Result<(), Failure> {
         let [source, target] = &mut self.connections;
         match source.select(&self.args.from).and_then(|()| target.select(&self.args.to)) {
             Err(failure) if failure.exit == Exit::Refused => {
@@ -186,10 +187,34 @@ impl Copier<'_> {
         };
         match reply {
             OwnedFrame::Error(error) if error.starts_with("BUSYKEY") => self.counts.kept += 1,
+            // All limits have this class of error. A refusal for another reason recurs with the first part.
+            OwnedFrame::Error(error) if error.starts_with("ERR ") => Box::pin(self.copy_in_parts(&key)).await?,
             OwnedFrame::Error(error) => self.count_refusal(&key, &error),
             _ => self.counts.copied += 1,
         }
         Ok(())
+    }
+
+    async fn copy_in_parts(&mut self, key: &Bytes) -> Result<(), Failure> {
+        let source = self.context.client.bucket(&self.args.from);
+        let mut staged = StagedCopy::new(self.context.client.bucket(&self.args.to), key.clone());
+        let loaded = staged.load(&source).await;
+        let [_, target] = &mut self.connections;
+        let reply = match loaded {
+            Ok(true) => staged.rename(target, self.args.replace).map_err(Failure::from),
+            Ok(false) => Ok(OwnedFrame::Null),
+            Err(error) if error.code == Code::InvalidArgument => Ok(OwnedFrame::Error(error.to_string())),
+            Err(error) => Err(failed(self.context, self.args, &error)),
+        };
+        let discarded = staged.discard().await;
+        match reply? {
+            // It has expired, or was deleted.
+            OwnedFrame::Null => {}
+            OwnedFrame::Integer(0) => self.counts.kept += 1,
+            OwnedFrame::Error(error) => self.count_refusal(key, &error),
+            _ => self.counts.copied += 1,
+        }
+        discarded.map_err(|error| failed(self.context, self.args, &error))
     }
 
     fn count_refusal(&mut self, key: &[u8], why: &str) {

@@ -3,6 +3,7 @@
 mod copy;
 mod diff;
 mod revert;
+mod staged_copy;
 mod versions;
 mod writer;
 
