@@ -40,6 +40,9 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("backup verify", "backup verify saved.drey"),
     ("backup restore", "backup restore saved.drey fruits=copy"),
     ("backup key", "backup key backup.key"),
+    // The backup ends the only finding.
+    ("node", "node"),
+    ("cluster", "cluster"),
     ("backup to", "backup to continuous"),
     ("backup status", "backup status"),
     ("backup to", "backup to none"),
@@ -115,6 +118,11 @@ fn surface() -> Surface {
     let second = cluster.add_single("n2");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     [0, second].into_iter().for_each(|node| runtime.block_on(cluster.wait_until_reachable(node, TIMEOUT)));
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    while !cluster.command(0, &["node"])["findings"].to_string().contains("no_backup") {
+        assert!(std::time::Instant::now() < deadline, "a node without a backup has a finding");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
     add_routes(&mut surface, cluster.address(0));
     add_redis_commands(&mut surface, cluster.address(0));
 
