@@ -10,7 +10,7 @@ use drey_etcd_api::{EmptyRequest, SnapshotResponse};
 use drey_etcd_files::SnapshotWriter;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
-use drey_service::{Call, Outgoing, large_json};
+use drey_service::{Call, Outgoing, buckets, history, large_json};
 use futures_lite::StreamExt;
 use futures_lite::stream::BoxedLocal;
 
@@ -23,6 +23,8 @@ const BLOB_BYTES_MAX: usize = 1 << 20;
 const LEASES_PER_STEP: usize = 4_096;
 /// About the size of a stored lease.
 const LEASE_BYTES: usize = 48;
+/// How many other keyspaces a refusal names.
+const NAMED_MAX: usize = 5;
 
 pub(crate) struct Snapshot {
     context: StreamContext,
@@ -56,6 +58,7 @@ impl Pass {
     /// Makes the first pass, and returns the second one.
     async fn after_measuring(keyspace: Keyspace<'_>) -> Served<Pass> {
         keyspace.call.require(Permission::Admin, keyspace.name, "snapshot")?;
+        refuse_empty(Keyspace { call: &keyspace.call.new_part(TIMEOUT_DEFAULT_MS), ..keyspace }).await?;
         let lease_memory = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
         let (header, leases) = Keyspace { call: &lease_memory, ..keyspace }.leases().await?;
         let version = header.version;
@@ -102,6 +105,28 @@ impl Pass {
         };
         (large_json::process(leases.len() * LEASE_BYTES, write).await, has_more)
     }
+}
+
+/// Fails if the caller's keyspace has no keys while another one has. Such a snapshot would pass for a backup.
+async fn refuse_empty(Keyspace { call, name }: Keyspace<'_>) -> Served<()> {
+    // The list needs a quorum in every group, which the snapshot of a keyspace with keys does not.
+    match buckets::describe(call, name.clone()).await {
+        Ok(own) if own.keys_estimate > 0 => return Ok(()),
+        Err(error) if !matches!(error.plain(), Error::BucketNotFound(_)) => return Err(error.into()),
+        _ => {}
+    }
+    let all = history::describe_all(call, buckets::list(call, "").await?).await?;
+    let filled = all.iter().filter(|(bucket, history)| history.is_some() && bucket.keys_estimate > 0);
+    let others: Vec<&str> = filled.map(|(bucket, _)| bucket.name.as_str()).take(NAMED_MAX).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "the snapshot would be empty: this user's keyspace `{name}` has no keys, but others have ({}). `drey backup save` \
+         saves all of them; for etcd's format, log in with a token that has only the grant KEYSPACE:admin",
+        others.join(", ")
+    );
+    Err(Failure::new(Code::FailedPrecondition, why))
 }
 
 fn explain(error: Error) -> Failure {

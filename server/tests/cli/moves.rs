@@ -99,3 +99,21 @@ fn variables_without_an_effect_get_a_warning() {
     assert!(refused.err.contains("drey does not read ETCD_DATA_DIR: use DREY_DATA_DIR"), "{refused:?}");
     assert!(!refused.err.contains("ETCD_SERVICE_HOST"), "{refused:?}");
 }
+
+#[test]
+fn an_empty_snapshot_for_etcd_is_refused_while_another_keyspace_has_keys() {
+    let server = Server::start();
+    let snapshot = || {
+        let mut stream = Client::connect_to(server.address());
+        let mut response = String::new();
+        stream.send(b"POST /v3/maintenance/snapshot HTTP/1.0\r\ncontent-length: 2\r\n\r\n{}");
+        stream.read_to_end(&mut response);
+        response
+    };
+    assert!(snapshot().contains("blob"));
+    Client::connect_to(server.address())
+        .request("POST /v3/kv/put", "drey-bucket: patroni\r\n", r#"{"key":"YQ=="}"#)
+        .json(200);
+    let refusal = snapshot();
+    assert!(refusal.contains("has no keys, but others have (patroni)") && !refusal.contains("blob"), "{refusal}");
+}
