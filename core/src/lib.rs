@@ -101,6 +101,7 @@ pub use types::{
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::archive::loader::{Load, Loader};
     pub use crate::codec::Variants;
     pub use crate::collection::parts::Parts;
     pub use crate::copies::{

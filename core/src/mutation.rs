@@ -98,6 +98,14 @@ mutations! {
     ExtraMutation:
     VoterLeavesDuringCopy = 147, "a running voter is removed while its replacement still copies the group";
     StalledReplicaKeepsWatches = 148, "a replica that has stopped advancing keeps its watches open";
+    SegmentLosesCommands = 149, "the last entry of a backup's segment is shipped without its commands";
+    MissingSegmentIgnored = 150, "a restore takes the end of its segments for the end of the backup";
+    RetentionIgnoresKeep = 151, "retention keeps only the newest full backup";
+    TruncatedLogNeverShipped = 152, "a leader whose log lacks the next entry never begins a timeline";
+    SecondWriterIgnored = 153, "a writer continues the manifests of another cluster";
+    UnsavedProgressPromised = 154, "the status of a backup counts what no manifest has";
+    ClockStepsIgnored = 155, "a restore to a time stops at the first stamp of a clock that was ahead";
+    PredecessorTakenForRival = 156, "the late manifest of a former leader makes the backup fork";
 }
 
 impl ExtraMutation {

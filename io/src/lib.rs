@@ -116,7 +116,7 @@ pub mod transaction {
 /// What only drey's own server needs. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::backup::{LedGroup, RestoredIdentities, WithIdentities};
+    pub use crate::backup::{LedGroup, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::memory::MemoryPlan;
     pub use crate::metrics::log_writes::LogProgress;

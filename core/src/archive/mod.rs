@@ -40,6 +40,7 @@
 //! reader skips unknown kinds from 128 on, and refuses others.
 
 mod batches;
+pub(crate) mod loader;
 mod reader;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@
 //! 01 | group | generation | 'd' | data version | key    a value record
 //! 01 | group | generation | 'e' | data version | expiry ms | key         nothing: the expiry index, see `machine::expiry`
 //! 01 | group | generation | 'f' | bucket name           a bucket's functions, see `machine::functions`
-//! 01 | group | generation | 'g' | bucket name           nothing: the bucket is protected, see `machine::protection`
+//! 01 | group | generation | 'g' | bucket name           the protection of the bucket, see `machine::protection`
 //! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group

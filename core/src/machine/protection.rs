@@ -17,11 +17,48 @@ use crate::machine::{Catalog, Machine};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::typed::{Command, Reply, Write};
 use crate::store::{Read, StoreError};
+use crate::wire::format::FORMAT_WITH_FORKS;
 
-/// Checks a record, and returns its bucket. `name` is the part of its key behind the kind.
-pub(crate) fn check_protection_record(name: &[u8], record: &[u8]) -> Result<BucketName, DecodeError> {
-    match BucketName::new(Bytes::copy_from_slice(name)) {
-        Ok(bucket) if !name.is_empty() && record.is_empty() => Ok(bucket),
+/// Ranges with fewer keys are never taken for nearly all of a bucket.
+const SIZABLE_KEYS: usize = 100;
+/// Nearly all is 95 %: this many deleted keys for each one that remains.
+const DELETED_PER_REMAINING: usize = 19;
+/// A write that leaves this much is allowed, however much it deletes. That bounds what the check reads.
+const ENOUGH_REMAINING: Amount = Amount { keys: 5_000, bytes: 8 << 20 };
+
+/// Which range deletes a bucket refuses. The format of the entry that protected it decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Protection {
+    /// One range that has all keys. The record is empty.
+    AllKeys,
+    /// Also the ranges of one write that have nearly all keys together. The record is the byte 1.
+    NearlyAllKeys,
+}
+
+impl Protection {
+    fn record(self) -> Bytes {
+        Bytes::from_static(if self == Protection::AllKeys { &[] } else { &[1] })
+    }
+}
+
+/// A number of keys, and the size of their records.
+#[derive(Clone, Copy, Default)]
+struct Amount {
+    keys: usize,
+    bytes: usize,
+}
+
+impl Amount {
+    fn reaches(self, limit: Amount) -> bool {
+        self.keys >= limit.keys || self.bytes >= limit.bytes
+    }
+}
+
+/// Checks a record, and returns its content. `name` is the part of its key behind the kind.
+pub(crate) fn check_protection_record(name: &[u8], record: &[u8]) -> Result<(BucketName, Protection), DecodeError> {
+    let protection = [Protection::AllKeys, Protection::NearlyAllKeys].into_iter().find(|it| it.record() == record);
+    match (BucketName::new(Bytes::copy_from_slice(name)), protection) {
+        (Ok(bucket), Some(protection)) if !name.is_empty() => Ok((bucket, protection)),
         _ => Err(DecodeError("a bad mark of a protected bucket")),
     }
 }
@@ -42,7 +79,7 @@ impl Machine {
     /// Returns whether a bucket is protected.
     #[doc(hidden)]
     pub fn is_protected(&self, name: &BucketName) -> bool {
-        self.protected.contains(name)
+        self.protected.contains_key(name)
     }
 
     pub(super) fn load_protected(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
@@ -61,11 +98,28 @@ fn has_all_keys(range: &KeyRange) -> bool {
     range.end.is_none() && range.start.as_deref().is_none_or(|start| start <= [0].as_slice())
 }
 
+/// Returns the keys outside of some ranges, which are sorted by their starts.
+fn complement(ranges: &[KeyRange]) -> Vec<KeyRange> {
+    let mut outside = Vec::new();
+    let mut start = None;
+    for range in ranges.iter().filter(|range| range.end.is_none() || range.start < range.end) {
+        if start < range.start {
+            outside.push(KeyRange { start: start.clone(), end: range.start.clone() });
+        }
+        if range.end.is_none() {
+            return outside;
+        }
+        start = start.max(range.end.clone());
+    }
+    outside.push(KeyRange { start, end: None });
+    outside
+}
+
 impl Catalog {
     /// Returns the protected buckets of the group, without counting their keys.
     pub(crate) fn protected_buckets(&self) -> Reply {
         let describe = |name| Some(self.buckets.get(name)?.describe(name, self.group));
-        Reply::Buckets(self.protected.iter().filter_map(describe).collect())
+        Reply::Buckets(self.protected.keys().filter_map(describe).collect())
     }
 }
 
@@ -73,46 +127,84 @@ impl Applier<'_> {
     /// Refuses a transaction even if its conditions would choose another branch.
     pub(super) fn check_unprotected(&self, command: &Command) -> Result<(), Failure> {
         let name = &command.bucket;
-        if !self.machine.is_protected(name) {
-            return Ok(());
-        }
+        let Some(protection) = self.machine.protected.get(name) else { return Ok(()) };
         let data = self.machine.generation().data(self.machine.bucket(name)?.data_version());
         let mut destroys = Ok(matches!(command.write, Write::DropBucket { .. } | Write::RenameBucket { .. }));
+        let mut ranges = Vec::new();
         command.visit_deleted_ranges(&mut |range| {
             if matches!(destroys, Ok(false)) {
                 destroys = if has_all_keys(range) { Ok(true) } else { self.would_empty(&data, range) };
+                ranges.extend((*protection == Protection::NearlyAllKeys).then(|| range.clone()));
             }
         });
-        if destroys? { Err(Error::protected(name).into()) } else { Ok(()) }
+        if destroys? || self.would_nearly_empty(&data, ranges)? { Err(Error::protected(name).into()) } else { Ok(()) }
     }
 
     /// Returns whether a range has all present keys, and more than one.
     fn would_empty(&self, data: &DataPrefix, range: &KeyRange) -> Result<bool, StoreError> {
-        let ((first, last), (start, end)) = (data.range(&KeyRange::default()), data.range(range));
-        let has = |start: &[u8], end: &[u8], wanted: usize| {
-            let mut found = 0;
-            if start < end {
-                self.scan(start, end, false, &mut |_, _| {
-                    found += 1;
-                    if found < wanted { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let has = |ranges: &[KeyRange], keys| {
+            self.measure(data, ranges, Amount { keys, bytes: usize::MAX }).map(|found| found.keys >= keys)
+        };
+        let deleted = std::slice::from_ref(range);
+        Ok(!has(&complement(deleted), 1)? && has(deleted, 2)?)
+    }
+
+    /// Reads about as much as the deletion would, so a small range of a large bucket stays cheap.
+    fn would_nearly_empty(&self, data: &DataPrefix, mut ranges: Vec<KeyRange>) -> Result<bool, StoreError> {
+        if ranges.is_empty() {
+            return Ok(false);
+        }
+        ranges.sort_unstable_by(|left, right| left.start.cmp(&right.start));
+        let outside = complement(&ranges);
+        // Unlike the ranges of the write, these do not overlap.
+        let inside = complement(&outside);
+        let mut limit = Amount { keys: SIZABLE_KEYS, bytes: DELETED_PER_REMAINING * ENOUGH_REMAINING.bytes };
+        while self.measure(data, &inside, limit)?.reaches(limit) {
+            let remaining = self.measure(
+                data,
+                &outside,
+                Amount { keys: limit.keys.min(ENOUGH_REMAINING.keys), ..ENOUGH_REMAINING },
+            )?;
+            if remaining.reaches(ENOUGH_REMAINING) {
+                break;
+            }
+            if DELETED_PER_REMAINING * remaining.keys <= limit.keys {
+                return Ok(true);
+            }
+            limit.keys = DELETED_PER_REMAINING * remaining.keys;
+        }
+        Ok(false)
+    }
+
+    /// Counts the keys in ranges, until they reach a limit.
+    fn measure(&self, data: &DataPrefix, ranges: &[KeyRange], limit: Amount) -> Result<Amount, StoreError> {
+        let mut found = Amount::default();
+        for (start, end) in ranges.iter().map(|range| data.range(range)) {
+            if start < end && !found.reaches(limit) {
+                self.scan(&start, &end, false, &mut |_, record| {
+                    found.keys += 1;
+                    found.bytes += record.len();
+                    if found.reaches(limit) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
             }
-            Ok::<bool, StoreError>(found >= wanted)
-        };
-        Ok(!has(&first, &start, 1)? && !has(&end, &last, 1)? && has(&start, &end, 2)?)
+        }
+        Ok(found)
     }
 
     pub(super) fn protect(&mut self, name: &BucketName, is_protected: bool) -> Outcome {
         self.machine.bucket(name)?;
-        let applied = self.machine.is_protected(name) != is_protected;
+        let newest = if self.format >= FORMAT_WITH_FORKS { Protection::NearlyAllKeys } else { Protection::AllKeys };
+        let present = self.machine.protected.get(name).copied();
+        // A new leader may not know the cluster's format yet, and must not weaken a protection.
+        let wanted = is_protected.then(|| present.filter(|it| *it == Protection::NearlyAllKeys).unwrap_or(newest));
+        let applied = present != wanted;
         if applied {
             let protected = Arc::make_mut(&mut self.machine.protected);
-            if is_protected {
-                protected.insert(name.unshared());
-            } else {
-                protected.remove(name);
-            }
-            self.put_record(self.machine.generation().protected(name), is_protected.then(Bytes::new));
+            match wanted {
+                Some(protection) => protected.insert(name.unshared(), protection),
+                None => protected.remove(name),
+            };
+            self.put_record(self.machine.generation().protected(name), wanted.map(Protection::record));
         }
         Ok(Reply::Put { applied, version: self.machine.version(), previous: None })
     }

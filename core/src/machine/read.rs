@@ -1,6 +1,6 @@
 //! Reads of a state: single keys, descriptions of buckets, the members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) struct Catalog {
     pub(super) generation: Generation,
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
-    pub(super) protected: Arc<BTreeSet<BucketName>>,
+    pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.

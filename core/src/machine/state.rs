@@ -74,7 +74,7 @@ pub struct Machine {
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
-    pub(super) protected: Arc<BTreeSet<BucketName>>,
+    pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
     pub(crate) halt: Option<(BucketName, Version)>,
     pub(super) pieces: StagedPieces,
@@ -373,7 +373,7 @@ impl Machine {
         ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
-        ranges.extend(self.protected.first().map(|_| generation.kind_range(KIND_PROTECTED)));
+        ranges.extend(self.protected.first_key_value().map(|_| generation.kind_range(KIND_PROTECTED)));
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
         ranges

@@ -51,7 +51,7 @@ impl Write {
             Write::System(_) => "change_members",
             Write::SetFunctions { .. } => "set_functions",
             Write::Protect { .. } => "protect",
-            Write::SetBackup { .. } => "set_backup",
+            Write::SetBackup { .. } | Write::ChangeBackup(_) => "set_backup",
             Write::SetHistory { .. } => "set_history",
             Write::Compact { .. } | Write::Keyspace(Of::Compact { .. }) => "compact",
             Write::Replay { .. } | Write::Keyspace(Of::Import { .. }) => "replay",
@@ -63,7 +63,7 @@ impl Write {
     pub fn permission(&self) -> Option<Permission> {
         use KeyspaceWrite as Of;
         match self {
-            Write::System(_) | Write::SetBackup { .. } => None,
+            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => None,
             Write::CreateBucket { .. }
             | Write::Protect { .. }
             | Write::CreateWithHistory { .. }
@@ -95,7 +95,7 @@ impl Write {
         use KeyspaceWrite as Of;
         let in_bucket_if = |adds: bool| if adds { SpaceNeeded::InBucket } else { SpaceNeeded::Little };
         match self {
-            Write::System(_) | Write::SetBackup { .. } => SpaceNeeded::Nothing,
+            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => SpaceNeeded::Nothing,
             Write::Delete { .. }
             | Write::Protect { .. }
             | Write::Expire { .. }
@@ -151,6 +151,7 @@ impl Write {
             | Write::OpenSession
             | Write::System(_)
             | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
             | Write::Protect { .. }
             | Write::SetHistory { .. }
             | Write::Compact { .. }

@@ -11,7 +11,7 @@ use crate::collection::Edits;
 use crate::collection::parts::Parts;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::placement::{SYSTEM_GROUP, group_of};
-use crate::system::{BackupSetting, SystemWrite};
+use crate::system::{BackupChange, BackupSetting, SystemWrite};
 use crate::types::{GroupId, Version};
 
 /// A write with its bucket and its id, as it is in the log.
@@ -257,12 +257,14 @@ pub enum Write {
         /// It replaces the present one.
         setting: Box<BackupSetting>,
     },
+    /// Changes the rest of the backup's state. It is a write to the system group, and returns [`Reply::Members`].
+    ChangeBackup(Box<BackupChange>),
 }
 
 impl Write {
     /// Returns whether it concerns the cluster, and no bucket.
     pub fn is_of_system_group(&self) -> bool {
-        matches!(self, Write::System(_) | Write::SetBackup { .. })
+        matches!(self, Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_))
     }
 }
 

@@ -75,6 +75,12 @@ pub(super) fn last_stamp(entries: &[LogEntry]) -> Option<(Term, Stamp)> {
 }
 
 impl Replica {
+    /// As a leader: returns the lower median of the voters' wall clocks, if the group's clock has started.
+    pub(crate) fn agreed_wall_ms(&self, now: Tick) -> Option<u64> {
+        let clock_ms = Some(self.clock.estimate_ms(now)).filter(|clock_ms| *clock_ms > 0)?;
+        Some(clock_ms.saturating_add_signed(self.clock.least_walls_ahead_ms()?))
+    }
+
     /// Requests the clock reports that this replica needs. As soon as a new leader has those of a
     /// quorum, it starts to stamp entries, and tells all members its clock.
     pub(super) fn settle_clock(&mut self, turn: &mut Turn) {

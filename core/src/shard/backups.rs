@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::shipping::{Position, Tail, wall_time_ms};
 use crate::storage_jobs::Committed;
-use crate::types::{GroupId, LogIndex, Term};
+use crate::types::{GroupId, LogIndex, Term, Tick};
 
 /// How many entries are taken from the log at a time.
 const ENTRIES_PER_STEP: u64 = 256;
@@ -39,7 +39,20 @@ impl Shard {
     /// See [`Leader::tail`](crate::shipping::Leader::tail). Returns None unless this shard leads the group in `term`.
     #[doc(hidden)]
     pub fn tail(&self, group: GroupId, term: Term, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
-        let replica = self.replicas.get(&group).filter(|it| it.leads_since().is_some() && it.raft.term() == term)?;
+        self.replicas.get(&group).filter(|it| it.leads_since().is_some() && it.raft.term() == term)?;
+        self.applied_tail(group, after, bytes_max)
+    }
+
+    /// As a leader: returns the wall time by the median of the voters' clocks, unless the group has had no write.
+    #[doc(hidden)]
+    pub fn agreed_wall_ms(&self, group: GroupId, now: Tick) -> Option<u64> {
+        self.replicas.get(&group)?.agreed_wall_ms(now)
+    }
+
+    /// Like [`Shard::tail`], for any replica. One that lags takes a later position for a divergence.
+    #[doc(hidden)]
+    pub fn applied_tail(&self, group: GroupId, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
+        let replica = self.replicas.get(&group).filter(|replica| replica.has_complete_log())?;
         let (index, time_ms) = (replica.applied_index(), wall_time_ms(replica.applied_stamp()));
         let applied = position_in_log(replica, index, time_ms)?;
         let Some(after) = after.filter(|after| after.index >= replica.raft.truncated().0) else {

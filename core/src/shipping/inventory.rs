@@ -69,6 +69,13 @@ impl Timeline {
         path
     }
 
+    /// Returns the earliest time that a base can stand for. One that was written while the clock was behind does not
+    /// reach back before its timeline.
+    pub(super) fn first_ms(&self, id: u64, base: BaseName) -> u64 {
+        let has_clock_passed = self.segments.last().is_some_and(|segment| segment.last.time_ms >= id);
+        base.first_ms(id).max(if has_clock_passed { id } else { 0 })
+    }
+
     /// Returns whether a later leader has replaced the entry at a position, because a disk was rolled back.
     pub(super) fn has_abandoned(&self, at: Position) -> bool {
         self.segments.iter().any(|segment| segment.last.index <= at.index && segment.last.term > at.term)
@@ -84,8 +91,20 @@ impl Timeline {
 impl Inventory {
     /// Lists the objects of a group. `reaches` must be from before the list, so that it has their tips.
     pub fn list(objects: &dyn Objects, folder: GroupFolder, reaches: Vec<Reach>) -> Result<Inventory, ObjectError> {
+        Ok(Inventory::of(objects.list(&folder.to_string(), "")?, folder, reaches))
+    }
+
+    /// Returns how far the segments in the store lead from a tip.
+    pub(super) fn end_after(objects: &dyn Objects, folder: GroupFolder, tip: Tip) -> Result<Position, ObjectError> {
+        let names =
+            objects.list(&format!("{folder}/{:013}", tip.timeline), &format!("log-{:016}", tip.position.index.0))?;
+        let timeline = Inventory::of(names, folder, Vec::new()).timelines.remove(&tip.timeline).unwrap_or_default();
+        Ok(timeline.path(tip.position, |_| false).last().map_or(tip.position, |segment| segment.last))
+    }
+
+    pub(super) fn of(names: Vec<String>, folder: GroupFolder, reaches: Vec<Reach>) -> Inventory {
         let mut timelines: BTreeMap<u64, Timeline> = BTreeMap::new();
-        for name in objects.list(&folder.to_string())? {
+        for name in names {
             let Some(name) = ObjectName::parse(&name).filter(|name| name.folder == folder) else { continue };
             let timeline = timelines.entry(name.timeline).or_default();
             match name.content {
@@ -97,7 +116,13 @@ impl Inventory {
                 }
             }
         }
-        Ok(Inventory { folder, timelines, reaches })
+        Inventory { folder, timelines, reaches }
+    }
+
+    /// Returns whether the group is known to have had no write, so that a restore can do without its objects.
+    pub fn was_never_written(&self) -> bool {
+        let mut ends = self.timelines.values().filter_map(Timeline::newest);
+        self.last_reach().is_some_and(|reach| reach.tip.position.time_ms == 0) && ends.all(|end| end.time_ms == 0)
     }
 
     /// Returns the names of all objects.

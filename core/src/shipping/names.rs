@@ -14,6 +14,11 @@ use super::Position;
 use crate::limits::GROUPS_MAX;
 use crate::types::{GroupId, LogIndex, Term};
 
+/// Returns whether an object is a segment or a part of a base. Those never change, and only they are encrypted.
+pub fn has_user_data(name: &str) -> bool {
+    name.split('/').any(|folder| GroupFolder::parse(folder).is_some())
+}
+
 /// The folder of a group. It has the number of groups, so that a missing folder is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupFolder {

@@ -4,6 +4,7 @@ use super::inventory::Timeline;
 use super::names::{BaseName, Content, SegmentName};
 use super::{Inventory, Position};
 use crate::codec::codec;
+use crate::mutation::ExtraMutation;
 
 /// A plan looks behind so many bases that do not lead to its time. Each look walks through the segments.
 const ABANDONED_BASES_MAX: usize = 8;
@@ -50,6 +51,8 @@ pub struct Plan {
     pub objects: Vec<String>,
     /// Together, they have all writes before this time.
     pub until_ms: u64,
+    /// Their last entry.
+    pub end: Position,
     /// What is missing behind them, if the timeline goes on.
     pub missing: Option<String>,
 }
@@ -64,11 +67,11 @@ pub enum Unreachable {
 }
 
 impl Inventory {
-    /// Plans a restore to a time.
+    /// Plans a restore to a time by the names of the objects, which is right if the clocks were.
     pub fn plan_at(&self, time_ms: u64) -> Result<Plan, Unreachable> {
         let mut missing = None;
         for (&id, timeline) in self.timelines.iter().rev() {
-            let bases = || timeline.complete_bases().filter(|base| base.first_ms(id) <= time_ms);
+            let bases = || timeline.complete_bases().filter(|base| timeline.first_ms(id, *base) <= time_ms);
             let plan_from = |base| self.plan_from(id, base, |at| at.time_ms > time_ms);
             let Some(plan) = bases().next_back().map(plan_from) else {
                 missing = missing.or_else(|| self.missing_part(id, timeline).filter(|_| id <= time_ms));
@@ -152,7 +155,7 @@ impl Inventory {
                 let path =
                     if is_at_next(base.position) { Vec::new() } else { timeline.path(base.position, is_at_next) };
                 let end = path.last().map_or(base.position, |segment| segment.last);
-                let from_ms = base.first_ms(id);
+                let from_ms = timeline.first_ms(id, base);
                 match is_at_next(end) {
                     true => (Span { from_ms, until_ms: end.time_ms }, None),
                     false => {
@@ -163,14 +166,15 @@ impl Inventory {
         })
     }
 
-    fn plan_from(&self, id: u64, base: BaseName, is_far_enough: impl Fn(Position) -> bool) -> Plan {
+    pub(super) fn plan_from(&self, id: u64, base: BaseName, is_far_enough: impl Fn(Position) -> bool) -> Plan {
         let timeline = &self.timelines[&id];
         let path = timeline.path(base.position, is_far_enough);
         let end = path.last().map_or(base.position, |segment| segment.last);
         let segments = path.into_iter().map(|segment| self.name(id, Content::Segment(segment)));
         Plan {
             objects: self.names_of_base(id, base, &timeline.bases[&base]).chain(segments).collect(),
-            until_ms: self.until_ms(id, end).max(base.first_ms(id)),
+            until_ms: self.until_ms(id, end).max(timeline.first_ms(id, base)),
+            end,
             missing: self.missing_after(id, end),
         }
     }
@@ -179,7 +183,8 @@ impl Inventory {
     fn until_ms(&self, id: u64, at: Position) -> u64 {
         // After a rollback, a position with a lower term belongs to the abandoned history.
         let has_tip = |Position { index, term, .. }| index <= at.index && term <= at.term;
-        let reach = self.reach(id).filter(|reach| has_tip(reach.tip.position));
+        let reach =
+            self.reach(id).filter(|reach| has_tip(reach.tip.position) || ExtraMutation::MissingSegmentIgnored.is_on());
         at.time_ms.max(reach.map_or(0, |reach| reach.until_ms))
     }
 

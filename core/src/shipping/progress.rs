@@ -1,24 +1,12 @@
 //! How far the backup of a group has come. Its leader tells the other members, so that they keep the entries
-//! after that, and can continue. The leader of the system group saves it for all groups in one object. That is
-//! the only one that changes. It tells a restore that an idle group had no further write, and that no last
-//! object is missing.
-//!
-//! ```text
-//! format u8 = 1 | `SavedProgress`, as `codec` describes
-//! ```
+//! after that, and can continue.
 
-use bytes::{BufMut, Bytes};
+use super::{Position, Span, Wanted};
+use crate::codec::codec;
+use crate::types::{GroupId, LogIndex, Term};
 
-use super::{ObjectError, Objects, Position, Span};
-use crate::codec::{Codec, Cursor, DecodeError, codec};
-use crate::types::{GroupId, Term};
-
-/// The name of the object with the [`SavedProgress`]. It has no data of users, and is never encrypted.
-pub const PROGRESS_NAME: &str = "progress";
-
-const FORMAT: u8 = 1;
 /// How many timelines and gaps a [`Progress`] remembers.
-pub(super) const TIMELINES_KEPT: usize = 8;
+const TIMELINES_KEPT: usize = 8;
 
 /// The backup of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +15,7 @@ pub struct Progress {
     pub group: GroupId,
     /// The term of the leader that ships it.
     pub term: Term,
-    /// A hash of the place that all this is about.
+    /// The hash of the destination that all this is about.
     pub place: u64,
     /// The timeline, and its last entry that has arrived.
     pub(super) current: Option<Tip>,
@@ -107,76 +95,61 @@ impl Progress {
         self.base.is_some()
     }
 
-    /// Returns the bytes in which a member tells others about some groups.
-    pub fn encode_all(groups: &Vec<Progress>) -> Bytes {
-        groups.to_bytes()
+    /// Returns whether a restore has an entry.
+    pub fn has_entry(&self, index: LogIndex) -> bool {
+        self.reaches.last().is_some_and(|reach| reach.tip.position.index >= index)
     }
 
-    /// Reads what [`Progress::encode_all`] wrote.
-    pub fn decode_all(bytes: Bytes) -> Result<Vec<Progress>, DecodeError> {
-        Vec::from_bytes(bytes)
+    /// Returns a request for the entries that have not arrived.
+    pub fn wanted(&self) -> Option<Wanted> {
+        self.current.map(|tip| Wanted { group: self.group, place: self.place, tip })
+    }
+
+    /// Orders two states of the same group.
+    pub(super) fn rank(&self) -> Option<(u64, LogIndex)> {
+        self.current.map(|tip| (tip.timeline, tip.position.index))
+    }
+
+    /// Takes what another member has said. A leader that has just started may know nothing, and be unable to read
+    /// the store. Returns what to tell it then.
+    pub fn hear(&mut self, heard: Progress) -> Option<Progress> {
+        let is_same_place = heard.place == self.place;
+        match (heard.current, self.current) {
+            (None, Some(_)) if is_same_place && heard.term >= self.term => {
+                self.term = heard.term;
+                self.log_problem = heard.log_problem;
+                // Without a term, it replaces nothing that the leader has learned meanwhile.
+                return Some(Progress { term: Term(0), ..self.clone() });
+            }
+            _ if heard.term >= self.term => *self = heard,
+            (Some(_), None) if is_same_place => {
+                *self = Progress { term: self.term, log_problem: self.log_problem.take(), ..heard };
+            }
+            _ => {}
+        }
+        None
     }
 
     /// Notes that the current tip has all writes before a time. That only counts if a base precedes it.
     pub(super) fn complete(&mut self, until_ms: u64) {
-        let (Some(tip), Some(_)) = (self.current, self.base) else { return };
-        match self.reaches.last_mut().filter(|reach| reach.tip.timeline == tip.timeline) {
-            Some(reach) => *reach = Reach { tip, until_ms },
-            None => self.reaches.push(Reach { tip, until_ms }),
+        let (Some(tip), Some(base)) = (self.current, self.base) else { return };
+        match self.reaches.last_mut() {
+            Some(reach) if reach.tip.timeline == tip.timeline => *reach = Reach { tip, until_ms },
+            last => {
+                // An earlier timeline may have ended right after its base.
+                let known_ms = last.map(|last| last.until_ms).or(self.earliest_ms.filter(|ms| *ms < tip.timeline));
+                let gap = known_ms.map(|from_ms| Span { from_ms, until_ms: until_ms.max(base.written_ms) });
+                self.gaps.extend(gap.filter(|gap| gap.from_ms < gap.until_ms));
+                self.reaches.push(Reach { tip, until_ms });
+            }
         }
+        self.forget_oldest();
+    }
+
+    /// Bounds the lists. The times before a forgotten gap no longer count as restorable.
+    pub(super) fn forget_oldest(&mut self) {
         self.reaches.drain(..self.reaches.len().saturating_sub(TIMELINES_KEPT));
-    }
-}
-
-/// The progress of all groups.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SavedProgress {
-    /// When it was saved.
-    pub written_ms: u64,
-    /// The groups that have begun.
-    pub groups: Vec<Progress>,
-}
-
-codec! { struct SavedProgress { written_ms, groups } }
-
-impl SavedProgress {
-    /// Reads the object.
-    pub fn read(objects: &dyn Objects) -> Result<SavedProgress, ObjectError> {
-        let mut input = Cursor::new(objects.get(PROGRESS_NAME)?);
-        // Later versions can append fields.
-        let saved = input.u8().and_then(|format| match format {
-            FORMAT => SavedProgress::take(&mut input, 0),
-            _ => Err(DecodeError("unknown format")),
-        });
-        saved.map_err(|error| ObjectError::Damaged { name: PROGRESS_NAME.to_owned(), why: error.to_string() })
-    }
-
-    /// Like [`SavedProgress::read`], for a leader. It replaces a missing or damaged object anyway.
-    pub fn read_or_default(objects: &dyn Objects) -> Result<SavedProgress, ObjectError> {
-        match SavedProgress::read(objects) {
-            Err(ObjectError::Missing(_) | ObjectError::Damaged { .. }) => Ok(SavedProgress::default()),
-            saved => saved,
-        }
-    }
-
-    /// Writes the object.
-    pub fn write(&self, objects: &dyn Objects) -> Result<(), ObjectError> {
-        let mut out = Vec::new();
-        out.put_u8(FORMAT);
-        self.put(&mut out);
-        objects.put(PROGRESS_NAME, out.into())
-    }
-
-    /// Returns the progress of a group.
-    pub fn of(&self, group: GroupId) -> Option<&Progress> {
-        self.groups.iter().find(|progress| progress.group == group)
-    }
-
-    /// Takes over the progress of a group, unless its leader has not begun.
-    pub fn update(&mut self, progress: Progress) {
-        if progress.current.is_some() {
-            self.groups.retain(|other| other.group != progress.group);
-            self.groups.push(Progress { log_problem: None, base_problem: None, ..progress });
-        }
+        let forgotten = self.gaps.drain(..self.gaps.len().saturating_sub(TIMELINES_KEPT - 1));
+        self.earliest_ms = self.earliest_ms.max(forgotten.map(|gap| gap.until_ms).max());
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::names::{Content, ObjectName, SegmentName};
 use super::{GroupFolder, ObjectError, Position, segment, wall_time_ms};
 use crate::archive::{ArchivedBucket, Writer};
-use crate::machine::entry::stamp_of;
+use crate::machine::entry::{Stamp, stamp_of};
 use crate::machine::{Bucket, Machine};
 use crate::name::BucketName;
 use crate::operation::typed::{ReadOp, Reply};
@@ -22,8 +22,10 @@ use crate::types::{GroupId, LogIndex, NodeId, Ticket, Version};
 pub enum Until {
     /// After the last object.
     End,
-    /// Before the first entry with a later wall time.
+    /// After the last entry up to this wall time, in the first segment that ends later.
     TimeMs(u64),
+    /// Before the first entry with a later time of the group's clock.
+    ClockMs(u64),
     /// After this entry.
     Index(LogIndex),
     /// After the write that gives a bucket this version, even within an entry.
@@ -126,11 +128,16 @@ impl<S: Store> Replay<S> {
     fn apply(&mut self, mut entries: Vec<Committed>) -> Result<bool, StoreError> {
         let applied = self.machine().applied();
         entries.retain(|entry| entry.index > applied);
-        let end = entries.iter().position(|entry| match self.until {
-            Until::TimeMs(time_ms) => stamp_of(&entry.commands).is_some_and(|stamp| wall_time_ms(stamp) > time_ms),
-            Until::Index(index) => entry.index > index,
-            Until::End | Until::Version(..) => false,
-        });
+        let stamps = entries.iter().enumerate().filter_map(|(at, entry)| Some((at, stamp_of(&entry.commands)?)));
+        let first_of_last = |is_later: &dyn Fn(Stamp) -> bool| {
+            stamps.rev().take_while(|(_, stamp)| is_later(*stamp)).last().map(|(at, _)| at)
+        };
+        let end = match self.until {
+            Until::TimeMs(time_ms) => first_of_last(&|stamp| wall_time_ms(stamp) > time_ms),
+            Until::ClockMs(clock_ms) => first_of_last(&|stamp| stamp.clock_ms > clock_ms),
+            Until::Index(index) => entries.iter().position(|entry| entry.index > index),
+            Until::End | Until::Version(..) => None,
+        };
         entries.truncate(end.unwrap_or(entries.len()));
         self.perform(StorageJob::Apply { group: self.group, entries })?;
         Ok(end.is_some() || self.has_arrived())
@@ -147,18 +154,22 @@ impl<S: Store> Replay<S> {
         }
     }
 
-    /// Adds a bucket of the state to an archive, and passes on its bytes. Breaks if `write` does.
+    /// Adds a bucket of the state to an archive, and passes on its bytes. Breaks if `write` does. The restored keys
+    /// will get higher versions than `seen`. `time_ms` is the time of the state.
     pub fn export(
         &mut self,
         name: &BucketName,
+        seen: Version,
+        time_ms: u64,
         archive: &mut Writer,
         write: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StoreError> {
         let machine = self.machine();
         let Bucket { created_ms, default_ttl_ms, max_bytes, .. } = machine.buckets()[name];
-        let (version, is_protected) = (machine.version_of(name), machine.is_protected(name));
-        // The times to live are those at the last entry.
-        let read_ms = self.position().time_ms;
+        let version = machine.version_of(name).max(seen);
+        let is_protected = machine.is_protected(name);
+        // The times to live are those at the last entry, whose clock may have been ahead.
+        let read_ms = self.position().time_ms.min(time_ms);
         let bucket = ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes };
         let mut flow = write(archive.bucket(&bucket));
         let mut next = Some(ReadOp::Export { bucket: name.clone() });

@@ -4,6 +4,7 @@
 use super::Inventory;
 use super::inventory::Timeline;
 use super::names::Content;
+use crate::mutation::ExtraMutation;
 
 /// An unfinished base is abandoned if another one was begun so much later and is complete.
 const OVERTAKEN_MS: u64 = 600_000;
@@ -14,9 +15,18 @@ impl Inventory {
     /// Takes out the objects that no time since `keep_ms` ago needs, and returns their names. They are in an
     /// order in which an interrupted deletion leaves no hole.
     pub(super) fn remove_expired(&mut self, now_ms: u64, keep_ms: u64, current: u64) -> Vec<String> {
-        let earliest_ms = now_ms.saturating_sub(keep_ms);
-        let oldest_needed =
-            |id, timeline: &Timeline| timeline.complete_bases().rfind(|base| base.first_ms(id) <= earliest_ms);
+        let earliest_ms =
+            if ExtraMutation::RetentionIgnoresKeep.is_on() { now_ms } else { now_ms.saturating_sub(keep_ms) };
+        // A base from a clock that was behind only seems old. The objects before it show that, unless they are
+        // from a clock that was ahead.
+        let is_kept = |time_ms: u64| earliest_ms < time_ms && time_ms <= now_ms.saturating_add(keep_ms);
+        let oldest_needed = |id, timeline: &Timeline| {
+            let first_kept = timeline.segments.iter().map(|segment| segment.last).find(|last| is_kept(last.time_ms));
+            let bases = timeline.complete_bases().take_while(|base| {
+                !is_kept(base.first_ms(id)) && first_kept.is_none_or(|kept| base.position.index < kept.index)
+            });
+            bases.filter(|base| base.first_ms(id) <= earliest_ms).last()
+        };
         let starts = self.timelines.iter().filter_map(|(&id, it)| Some((oldest_needed(id, it)?.first_ms(id), id)));
         let successor = starts.max();
         let bases = self.timelines.values().flat_map(Timeline::complete_bases);

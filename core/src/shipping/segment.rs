@@ -8,12 +8,52 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::names::SegmentName;
+use super::names::{Content, ObjectName, SegmentName};
+use super::progress::Tip;
+use super::{GroupFolder, ObjectError, Objects, Position, Tail, Wanted};
 use crate::codec::{Codec, Cursor, DecodeError};
+use crate::mutation::ExtraMutation;
 use crate::storage_jobs::Committed;
 use crate::types::{LogIndex, Term};
 
 const FORMAT: u8 = 1;
+
+/// Entries that are ready to be shipped. They share their bytes with the log.
+#[derive(Debug)]
+pub struct Segment {
+    name: ObjectName,
+    entries: Vec<Committed>,
+}
+
+impl Segment {
+    pub(super) fn new(folder: GroupFolder, after: Tip, last: Position, mut entries: Vec<Committed>) -> Segment {
+        if ExtraMutation::SegmentLosesCommands.is_on() {
+            entries.last_mut().into_iter().for_each(|entry| entry.commands.clear());
+        }
+        let content = Content::Segment(SegmentName { after: after.position, last });
+        Segment { name: ObjectName { folder, timeline: after.timeline, content }, entries }
+    }
+
+    /// Writes its object, and returns the size of the content.
+    pub fn put(&self, objects: &dyn Objects) -> Result<u64, ObjectError> {
+        let content = encode(&self.entries);
+        let bytes = content.len() as u64;
+        objects.put(&self.name.to_string(), content).map(|()| bytes)
+    }
+}
+
+impl Wanted {
+    /// Returns the wanted entries that a replica has applied. It need not lead, because they are committed.
+    pub fn segments(self, groups: u32, tail: impl Fn(Position) -> Option<Tail>) -> impl Iterator<Item = Segment> {
+        let mut next = Some(self.tip);
+        std::iter::from_fn(move || {
+            let tip = next.take()?;
+            let Tail::Follows { entries, last, has_more } = tail(tip.position)? else { return None };
+            next = has_more.then_some(Tip { position: last, ..tip });
+            (!entries.is_empty()).then(|| Segment::new(GroupFolder { group: self.group, groups }, tip, last, entries))
+        })
+    }
+}
 
 pub(super) fn encode(entries: &[Committed]) -> Bytes {
     let bytes: usize = entries.iter().map(|entry| entry.term.encoded_len() + entry.commands.encoded_len()).sum();

@@ -5,12 +5,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::names::{BaseName, Content, ObjectName, SegmentName};
-use super::progress::{ShippedBase, TIMELINES_KEPT, Tip};
-use super::{GroupFolder, Inventory, ObjectError, Objects, Position, Progress, Reach, SavedProgress, Span, segment};
+use super::names::{BaseName, Content, ObjectName};
+use super::progress::{ShippedBase, Tip};
+use super::{
+    Destination, ForkCause, GroupFolder, Inventory, Manifest, ObjectError, Objects, Position, Progress, Reach, Segment,
+    Span, Wanted,
+};
+use crate::mutation::ExtraMutation;
 use crate::storage_jobs::Committed;
 use crate::store::StoreError;
-use crate::system::BackupSetting;
 
 /// A segment counts as at least this size, because a restore needs a request for it.
 const SEGMENT_COST_BYTES_MIN: u64 = 16 << 10;
@@ -37,6 +40,19 @@ pub enum Tail {
     Truncated(Position),
     /// The log has another entry at the position, or none. This one is applied.
     Diverged(Position),
+}
+
+/// The result of [`Shipper::ship_log`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shipped {
+    /// No entry waits.
+    All,
+    /// The next step has more to do.
+    Partly,
+    /// The replica could not confirm that it leads.
+    Unconfirmed,
+    /// The log lacks the next entries. Other members may have them.
+    Lacking(Wanted),
 }
 
 /// A view of a group's state.
@@ -72,12 +88,12 @@ pub trait Leader {
 pub struct Shipper<'a> {
     /// The group's replica on this node.
     pub leader: &'a dyn Leader,
-    /// The store.
+    /// The objects of the cluster's fork.
     pub objects: &'a dyn Objects,
     /// The group's folder.
     pub folder: GroupFolder,
-    /// What the operator has asked for.
-    pub setting: &'a BackupSetting,
+    /// Where the cluster ships.
+    pub destination: &'a Destination,
     /// It is never locked while the store is called.
     pub progress: &'a Mutex<Progress>,
     /// The approximate size of the largest objects.
@@ -92,72 +108,95 @@ impl Shipper<'_> {
     /// Takes over the saved progress if it is ahead. A node has heard nothing after a restart of all members,
     /// and knows too little after its machine was set back to an earlier state.
     pub fn catch_up(&self) -> Result<(), ObjectError> {
-        let saved = SavedProgress::read_or_default(self.objects)?;
+        let saved = Manifest::read_or_default(self.objects)?;
         let mut own = self.progress();
-        if own.place != self.setting.place_hash() {
+        if own.place != self.destination.hash() {
             return Ok(());
         }
-        let rank = |progress: &Progress| progress.current.map(|tip| (tip.timeline, tip.position.index));
+        let rank = |progress: &Progress| (progress.rank(), progress.complete_ms());
         if let Some(saved) = saved.of(self.folder.group).filter(|saved| rank(saved) > rank(&own)) {
             *own = Progress { term: own.term, place: own.place, ..saved.clone() };
         }
         Ok(())
     }
 
-    /// Ships the next segment, if there are new entries. Returns whether more wait.
-    pub fn ship_log(&self) -> Result<bool, ObjectError> {
-        let tip =
-            Some(self.progress()).filter(|progress| progress.epoch == self.leader.epoch()).and_then(|it| it.current);
-        let read = || self.leader.tail(tip.map(|tip| tip.position), self.object_bytes);
+    /// Ships the next segment, if there are new entries. With `may_leave_gap`, a leader that lacks them begins a
+    /// new timeline.
+    pub fn ship_log(&self, may_leave_gap: bool) -> Result<Shipped, ObjectError> {
+        let before = self.progress().clone();
+        if before.place != self.destination.hash() {
+            return Ok(Shipped::Unconfirmed);
+        }
+        let read = || self.leader.tail(before.shipped(), self.object_bytes);
         let now_ms = self.leader.now_ms();
-        let (tail, confirmed_ms) = match read() {
-            Some(tail) if is_busy(&tail, now_ms) => (Some(tail), None),
+        let (tail, is_confirmed) = match read() {
+            Some(tail) if is_busy(&tail, now_ms) => (Some(tail), false),
             // A deposed leader would take its group for idle, or its log for another one.
-            _ => (self.leader.confirm().and_then(|()| read()), Some(now_ms)),
+            _ => (self.leader.confirm().and_then(|()| read()), true),
         };
-        let (tip, entries, last, has_more) = match (tip, tail) {
+        let (tip, entries, last, has_more) = match (before.current, tail) {
             (Some(tip), Some(Tail::Follows { entries, last, has_more })) => (tip, entries, last, has_more),
-            (_, Some(Tail::Truncated(applied) | Tail::Diverged(applied))) => {
-                self.begin_timeline(applied);
-                return Ok(false);
-            }
-            _ => return Ok(false),
+            (_, Some(Tail::Diverged(_))) => return Err(ObjectError::MustFork(ForkCause::Diverged)),
+            (_, Some(Tail::Truncated(applied))) => return self.bridge(&before, applied, may_leave_gap),
+            _ => return Ok(Shipped::Unconfirmed),
         };
         let mut bytes = 0;
         if !entries.is_empty() {
-            let content = segment::encode(&entries);
-            bytes = SEGMENT_COST_BYTES_MIN.max(content.len() as u64);
-            let name = self.name(tip.timeline, Content::Segment(SegmentName { after: tip.position, last }));
-            self.objects.put(&name, content)?;
+            bytes = Segment::new(self.folder, tip, last, entries).put(self.objects)?.max(SEGMENT_COST_BYTES_MIN);
         }
-        let mut progress = self.progress();
-        if progress.current == Some(tip) && progress.place == self.setting.place_hash() {
+        let known_ms = last.time_ms.max(before.complete_ms().unwrap_or(0)).min(now_ms);
+        self.advance(&before, |progress| {
             progress.current = Some(Tip { position: last, ..tip });
             progress.log_bytes += bytes;
-            progress.complete(confirmed_ms.filter(|_| !has_more).unwrap_or(last.time_ms));
-        }
-        Ok(has_more)
+            progress.complete(if is_confirmed && !has_more { now_ms } else { known_ms });
+        });
+        Ok(if has_more { Shipped::Partly } else { Shipped::All })
     }
 
-    fn begin_timeline(&self, position: Position) {
-        let mut progress = self.progress();
+    /// Continues after the segments that other members have shipped, or else in a new timeline.
+    fn bridge(&self, before: &Progress, applied: Position, may_leave_gap: bool) -> Result<Shipped, ObjectError> {
+        if let Some(wanted @ Wanted { tip, .. }) = before.wanted() {
+            let position = Inventory::end_after(self.objects, self.folder, tip)?;
+            if position != tip.position {
+                self.advance(before, |progress| progress.current = Some(Tip { position, ..tip }));
+                return Ok(Shipped::Partly);
+            }
+            if !may_leave_gap || ExtraMutation::TruncatedLogNeverShipped.is_on() {
+                return Ok(Shipped::Lacking(wanted));
+            }
+        }
         // The wall clock may have been set back.
-        let timeline = self.leader.now_ms().max(progress.current.map_or(0, |tip| tip.timeline + 1));
-        (progress.current, progress.base, progress.log_bytes) = (Some(Tip { timeline, position }), None, 0);
-        progress.epoch = self.leader.epoch();
+        let timeline = self.leader.now_ms().max(before.current.map_or(0, |tip| tip.timeline + 1));
+        self.advance(before, |progress| {
+            progress.current = Some(Tip { timeline, position: applied });
+            progress.base = None;
+            progress.log_bytes = 0;
+            progress.epoch = self.leader.epoch();
+        });
+        Ok(Shipped::All)
+    }
+
+    /// Changes the progress, unless a message or another destination has replaced it during a step.
+    fn advance(&self, before: &Progress, change: impl FnOnce(&mut Progress)) {
+        let mut progress = self.progress();
+        if (progress.current, progress.place) == (before.current, before.place) {
+            change(&mut progress);
+        }
     }
 
     /// Returns whether [`Shipper::ship_base`] has something to do.
     pub fn is_base_due(&self) -> bool {
+        let now_ms = self.leader.now_ms();
         let progress = self.progress();
         let Some(base) = progress.base else { return progress.current.is_some() };
-        // Without a newer base, deleted data would stay in the store for ever.
-        let is_old = self.leader.now_ms().saturating_sub(base.written_ms) > self.setting.keep_ms;
-        let is_from_future = base.written_ms > self.leader.now_ms() + CLOCK_ERROR_MS_MAX;
+        // Without a newer base, deleted data would stay in the store for ever. A lifecycle rule of the store would
+        // also reach the only base of an idle group.
+        let is_old = now_ms.saturating_sub(base.written_ms) > self.destination.setting.keep_ms;
+        let is_from_future = base.written_ms > now_ms + CLOCK_ERROR_MS_MAX;
         is_from_future
-            || base.keys != self.setting.keys_hash()
+            || base.keys != self.destination.setting.keys_hash()
             || progress.log_bytes >= base.bytes.max(SEGMENTS_PER_BASE_MIN * self.object_bytes as u64)
-            || (is_old && progress.log_bytes > 0)
+            || is_old
     }
 
     /// Ships a base. Returns false if the replica has stopped to lead, or the timeline has ended.
@@ -178,7 +217,8 @@ impl Shipper<'_> {
         };
         let mut progress = self.progress();
         if progress.current.is_some_and(|tip| tip.timeline == timeline) {
-            progress.base = Some(ShippedBase { written_ms: name.written_ms, bytes, keys: self.setting.keys_hash() });
+            progress.base =
+                Some(ShippedBase { written_ms: name.written_ms, bytes, keys: self.destination.setting.keys_hash() });
             progress.log_bytes = progress.log_bytes.saturating_sub(log_bytes);
         }
         Ok(true)
@@ -213,7 +253,7 @@ impl Shipper<'_> {
 
     /// Lists the objects, and removes those that no time since `keep_ms` before `now_ms` needs. If the newest
     /// state cannot be restored, a base becomes due. Returns whether it has come so far.
-    pub fn survey(&self, now_ms: u64) -> Result<bool, ObjectError> {
+    pub fn survey(&self, now_ms: u64, keep_ms: u64) -> Result<bool, ObjectError> {
         let before = self.progress().clone();
         let Some(tip) = before.current else { return Ok(false) };
         let reaches = before.reaches.iter().copied().chain([Reach { tip, until_ms: u64::MAX }]).collect();
@@ -223,22 +263,30 @@ impl Shipper<'_> {
         }
         // A disk that was rolled back only a little lets a leader continue from a tip that is not the last one.
         let mut tails = inventory.newest_positions(tip.timeline).map(|at| self.leader.tail(Some(at), 0));
-        if let Some(Some(Tail::Diverged(applied))) = tails.find(|tail| matches!(tail, Some(Tail::Diverged(_)))) {
-            self.begin_timeline(applied);
-            return Ok(false);
+        if tails.any(|tail| matches!(tail, Some(Tail::Diverged(_)))) {
+            return Err(ObjectError::MustFork(ForkCause::Diverged));
         }
         drop(tails);
         let is_intact = inventory.reaches_tip(tip);
-        let expired = inventory.remove_expired(now_ms, self.setting.keep_ms, tip.timeline);
+        let expired = inventory.remove_expired(now_ms, keep_ms, tip.timeline);
         let spans = inventory.spans();
         {
             let mut progress = self.progress();
+            if (progress.timeline(), progress.place) != (before.timeline(), self.destination.hash()) {
+                return Ok(false);
+            }
             if !is_intact && progress.base == before.base {
                 progress.base = None;
             }
             progress.earliest_ms = spans.first().map(|span| span.from_ms);
             let gaps = spans.windows(2).map(|pair| Span { from_ms: pair[0].until_ms, until_ms: pair[1].from_ms });
-            progress.gaps = gaps.skip(spans.len().saturating_sub(TIMELINES_KEPT + 1)).collect();
+            progress.gaps = gaps.collect();
+            let lost =
+                spans.last().zip(progress.complete_ms()).filter(|(last, complete_ms)| last.until_ms < *complete_ms);
+            progress
+                .gaps
+                .extend(lost.map(|(last, complete_ms)| Span { from_ms: last.until_ms, until_ms: complete_ms + 1 }));
+            progress.forget_oldest();
         }
         self.objects.delete(&expired).map(|()| true)
     }

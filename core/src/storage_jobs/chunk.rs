@@ -124,6 +124,11 @@ pub(crate) fn version_in_first_chunk(data: Bytes, bucket: &BucketName) -> Result
     chunk.meta.map(|meta| meta.version).ok_or(DecodeError("this is not the first chunk"))
 }
 
+/// Returns the last stamp of a snapshot's state.
+pub(crate) fn stamp_in_first_chunk(data: Bytes) -> Option<Stamp> {
+    Some(Chunk::decode(data).ok()?.meta?.stamp).filter(|stamp| stamp.clock_ms > 0)
+}
+
 /// A chunk that is being read.
 pub(super) struct Chunk {
     pub(super) head: ChunkHeader,

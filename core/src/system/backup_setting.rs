@@ -67,6 +67,9 @@ impl Members {
     }
 
     pub(crate) fn set_backup(&mut self, setting: &BackupSetting) {
+        if self.last_backup().is_some_and(|last| last.place != setting.place) {
+            self.backup_state.forget_verifications();
+        }
         if self.last_backup() != Some(setting) {
             self.backup = Some(Box::new(setting.clone()));
             self.changes += 1;

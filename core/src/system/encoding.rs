@@ -1,9 +1,9 @@
 //! The byte format of a cluster's members.
 //!
 //! ```text
-//! format u8 = 6 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
+//! format u8 = 7 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
 //! | the cluster's format u16 | identities, as `system::identities` says
-//! | revoked names, as `system::revoked` says | the setting of backups, as `codec` says
+//! | revoked names, as `system::revoked` says | the setting and the state of backups, as `codec` says
 //! member: id u64 | flags u8 | name length u8 | name | address length u16 | address | [incarnation u64]
 //!         | [count u16 | count x group u32]
 //! ```
@@ -19,6 +19,7 @@
 //! - Format 3 has no identities. It is written until there is one.
 //! - Format 4 has no revoked names. It is written until there is one.
 //! - Format 5 has no setting of backups. It is written while there is none.
+//! - Format 6 has no state of backups. It is written while that has its defaults.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,8 @@ use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
 
-const FORMAT: u8 = 6;
+const FORMAT: u8 = 7;
+const FORMAT_WITHOUT_BACKUP_STATE: u8 = 6;
 const FORMAT_WITHOUT_BACKUP: u8 = 5;
 const FORMAT_WITHOUT_REVOKED: u8 = 4;
 const FORMAT_WITHOUT_IDENTITIES: u8 = 3;
@@ -48,7 +50,8 @@ impl Members {
         let mut out = Vec::new();
         let format = match self.format {
             0 => FORMAT_NEVER_RAISED,
-            _ if self.backup.is_some() => FORMAT,
+            _ if self.backup_state != Default::default() => FORMAT,
+            _ if self.backup.is_some() => FORMAT_WITHOUT_BACKUP_STATE,
             _ if self.identities.is_empty() => FORMAT_WITHOUT_IDENTITIES,
             _ if self.revoked.is_empty() => FORMAT_WITHOUT_REVOKED,
             _ => FORMAT_WITHOUT_BACKUP,
@@ -65,14 +68,17 @@ impl Members {
         if self.format > 0 {
             out.put_u16_le(self.format);
         }
-        if !self.identities.is_empty() || format == FORMAT {
+        if !self.identities.is_empty() || format >= FORMAT_WITHOUT_BACKUP_STATE {
             self.identities.encode(&mut out);
         }
         if format >= FORMAT_WITHOUT_BACKUP {
             self.revoked.encode(&mut out);
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_BACKUP_STATE {
             self.backup.put(&mut out);
+        }
+        if format == FORMAT {
+            self.backup_state.put(&mut out);
         }
         out.into()
     }
@@ -121,8 +127,11 @@ impl Members {
         if format >= FORMAT_WITHOUT_BACKUP {
             members.revoked = RevokedNames::take(input)?;
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_BACKUP_STATE {
             members.backup = Codec::take(input, 0)?;
+        }
+        if format == FORMAT {
+            members.backup_state = Codec::take(input, 0)?;
         }
         Ok(members)
     }

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
 use crate::system::revoked::RevokedNames;
-use crate::system::{BackupSetting, Identities};
+use crate::system::{BackupSetting, BackupState, Identities};
 use crate::types::{GroupId, Incarnation, NodeId};
 use crate::wire::format::FORMAT_OLDEST;
 use crate::wire::handshake::PeerStatus;
@@ -77,6 +77,7 @@ pub struct Members {
     pub(super) identities: Identities,
     pub(super) revoked: RevokedNames,
     pub(super) backup: Option<Box<BackupSetting>>,
+    pub(super) backup_state: BackupState,
     /// Whether some members are known only from a peer. Not stored.
     has_unconfirmed: bool,
 }

@@ -7,6 +7,7 @@
 //! forgotten, and its id is never used again.
 
 mod backup_setting;
+mod backup_state;
 mod changes;
 mod encoding;
 pub(crate) mod format_upgrade;
@@ -21,6 +22,8 @@ mod write;
 
 #[doc(hidden)]
 pub use backup_setting::BackupSetting;
+#[doc(hidden)]
+pub use backup_state::{BackupChange, BackupState};
 pub use identities::{Grant, Identities, Identity, Permission, TokenHash};
 pub use members::{Founder, Member, Members, Vote, check_address, check_name};
 

@@ -19,6 +19,7 @@
 //! | 15 | [collections](crate::collection), and the tasks of blocked clients |
 //! | 16 | buffers in the pages of collections |
 //! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage; a flag in replies for values that begin like a collection; functions of buckets; fields that expire; patches of bitmaps; the present [limits](crate::limits), with writes in pieces and messages in fragments; links between rounds; replaced values by version |
+//! | 18 | the interval, the forks and the verifications of continuous backups; protections that also refuse to delete nearly all keys |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -31,7 +32,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 17;
+pub const FORMAT: u16 = 18;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -65,5 +66,7 @@ pub const FORMAT_WITH_BUFFERS: u16 = 16;
 /// The format that introduced further bounds on what applying an entry does. From it on, the leader
 /// gives each entry the cluster's format, so that all replicas apply it by the same rules.
 pub const FORMAT_WITH_BOUNDS: u16 = 17;
+/// The format that introduced forks of continuous backups, and stricter protections.
+pub const FORMAT_WITH_FORKS: u16 = 18;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

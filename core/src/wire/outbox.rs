@@ -294,7 +294,7 @@ mod tests {
             Envelope { group: GroupId(transfer as u32), body }
         };
         let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
-        outbox.up(5, FORMAT - 1);
+        outbox.up(5, FORMAT_WITH_BOUNDS - 1);
         assert_eq!(outbox.push(&chunk(0)).map(drop), Err(SendError::Unreadable));
         outbox.up(6, FORMAT);
         (1..=3).for_each(|transfer| _ = outbox.push(&chunk(transfer)).unwrap());

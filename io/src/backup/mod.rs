@@ -22,8 +22,7 @@ use crate::threads::mailbox::{self, Reply};
 pub use identities::{RestoredIdentities, WithIdentities};
 pub use restore::{RestoreOptions, Restored, Upload};
 pub use save::Backup;
-pub use shipping::LedGroup;
-pub(crate) use shipping::Shipped;
+pub use shipping::{LedGroup, Shipped};
 pub use snapshots::Snapshot;
 pub(crate) use snapshots::remove_unfinished;
 

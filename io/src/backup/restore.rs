@@ -11,12 +11,8 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use bytes::Bytes;
-use drey_core::archive::{
-    ArchiveError, Part, Reader, Record, expiring_batches, is_unfinished, last_possible_version, loading_writes,
-    restoring_batches, unfinished_names,
-};
-use drey_core::collection;
-use drey_core::internal::{Command, Operation};
+use drey_core::archive::{ArchiveError, Part, Reader, Record, is_unfinished, last_possible_version, unfinished_names};
+use drey_core::internal::{self, Loader, Operation};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::system::Identities;
@@ -29,7 +25,7 @@ use super::repeat::{PATIENCE, START_PATIENCE, is_not_applied, is_temporary, repe
 use super::snapshots::SpaceGuard;
 use super::{spawn, stopped};
 use crate::calls::{buckets, functions, history, protection};
-use crate::embedded::{Batch, Bucket, BucketOptions};
+use crate::embedded::BucketOptions;
 use crate::node::handle::NodeHandle;
 use crate::runtime;
 use crate::threads::mailbox::Reply;
@@ -342,44 +338,34 @@ impl<'a> Restoration<'a> {
 
     /// Writes all histories and keys. Returns the number of keys.
     async fn write(&mut self, archive: &mut File) -> Result<u64, Error> {
-        let (node, mut reader) = (self.node, open(archive)?);
-        let (mut keys, mut history_parts, mut is_copy) = (0, 0, false);
-        let mut target: Option<&mut BucketInfo> = None;
-        let mut writes = Writes::default();
+        let mut reader = open(archive)?;
+        let mut keys = 0;
+        let mut current: Option<(&mut BucketInfo, Loader)> = None;
+        let mut batches = Writes::default();
         while let Some(part) = reader.next_part().map_err(unreadable)? {
-            match (part, target.as_deref_mut()) {
-                (Part::Record(Record::Bucket(bucket)), _) => {
-                    is_copy = self.targets.get(&bucket.name).is_some_and(|target| target.name != bucket.name);
-                    (target, history_parts) = (self.unfinished.get_mut(&bucket.name), 0);
+            if let Part::Record(Record::Bucket(bucket)) = &part {
+                let is_copy = self.targets.get(&bucket.name).is_some_and(|target| target.name != bucket.name);
+                current = self.unfinished.get_mut(&bucket.name).map(|target| {
+                    let loader = Loader::new(target.name.clone(), target.default_ttl_ms.is_some(), is_copy);
+                    (target, loader)
+                });
+            }
+            let Some((target, loader)) = &mut current else { continue };
+            let load = loader.load(part, runtime::now().wall_ms)?;
+            keys += load.keys;
+            for command in load.commands {
+                let is_batch = matches!(command.write, internal::Write::Batch { .. });
+                let written = write(self.node.clone(), Operation::Write(command));
+                if is_batch {
+                    batches.pending.push(Box::pin(async { written.await.map(drop) }));
+                    batches.wait(BATCHES_MAX - 1).await?;
+                } else if let internal::Reply::Created { bucket, .. } = written.await? {
+                    // The replay of a history gives the bucket another version of its creation.
+                    **target = bucket;
                 }
-                (Part::History(steps), Some(target)) => {
-                    let replay = || buckets::replay(node, target.name.clone(), history_parts, steps.clone(), is_copy);
-                    *target = repeat(PATIENCE, is_temporary, replay).await?;
-                    history_parts += 1;
-                }
-                (Part::Record(Record::Entries { read_ms, entries }), Some(target)) => {
-                    let bucket = node.bucket(target.name.as_bytes().clone());
-                    let elapsed_ms = runtime::now().wall_ms.saturating_sub(read_ms);
-                    let mut batches =
-                        if history_parts > 0 { expiring_batches(&entries, elapsed_ms)? } else { Vec::new() };
-                    batches.extend(restoring_batches(entries, elapsed_ms, target.default_ttl_ms.is_some())?);
-                    for batch in batches {
-                        keys += batch.keys;
-                        writes.pending.push(Box::pin(write(bucket.clone(), Batch::of(batch.ops))));
-                        writes.wait(BATCHES_MAX - 1).await?;
-                    }
-                }
-                (Part::Collections { read_ms, parts }, Some(target)) => {
-                    keys += load(node, &target.name, read_ms, parts).await?
-                }
-                (Part::Functions(code), Some(target)) => {
-                    // The bucket is new, so only an earlier attempt can have set any.
-                    let set = || functions::replace(node, target.name.clone(), None, Version(0), code.clone());
-                    repeat(PATIENCE, is_temporary, set).await?;
-                }
-                _ => writes.wait(0).await?,
             }
         }
+        batches.wait(0).await?;
         Ok(keys)
     }
 
@@ -424,26 +410,8 @@ impl<'a> Restoration<'a> {
     }
 }
 
-/// Writes parts of collections, in order. Returns the number of complete ones.
-async fn load(
-    node: &NodeHandle,
-    bucket: &BucketName,
-    read_ms: u64,
-    mut parts: Vec<collection::Part>,
-) -> Result<u64, Error> {
-    let elapsed_ms = runtime::now().wall_ms.saturating_sub(read_ms);
-    let keys = parts.iter().filter(|part| !part.more && part.ttl_ms.is_none_or(|ttl_ms| ttl_ms > elapsed_ms)).count();
-    parts.iter_mut().for_each(|part| part.age(elapsed_ms));
-    for write in loading_writes(parts, true)? {
-        let load = Operation::Write(Command { bucket: bucket.clone(), id: None, write: write.into() });
-        repeat(PATIENCE, is_temporary, || node.perform(load.clone())).await?;
-    }
-    Ok(keys as u64)
-}
-
-/// Writes a batch. It can be repeated, because it only sets keys.
-async fn write(bucket: Bucket, batch: Batch) -> Result<(), Error> {
-    repeat(PATIENCE, is_temporary, || bucket.batch(batch.clone())).await.map(drop)
+async fn write(node: NodeHandle, operation: Operation) -> Result<internal::Reply, Error> {
+    repeat(PATIENCE, is_temporary, || node.perform(operation.clone())).await
 }
 
 type PendingWrite = Pin<Box<dyn Future<Output = Result<(), Error>>>>;

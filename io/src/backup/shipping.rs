@@ -1,15 +1,19 @@
 //! What a node gives to the threads of a continuous backup, which the program around it runs: the logs and states
 //! of its groups, and the progress that it has heard of. The methods wait, so no executor may call them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
-use drey_core::internal::shipping::{Base, Position, Progress, Tail};
-use drey_core::internal::{Operation, ReadOp};
+use drey_core::internal::shipping::{Base, Message, Position, Progress, Published, Segment, Tail, Wanted};
+use drey_core::internal::{Command, Operation, ReadOp, Write};
+use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_core::placement::{all_groups, shard_of};
-use drey_core::{GroupId, LogIndex, Shard, ShardId, Term};
+use drey_core::system::BackupChange;
+use drey_core::{Error, GroupId, LogIndex, Shard, ShardId, Term};
 use futures_lite::future::block_on;
 
 use crate::extension::questions::Request;
@@ -18,6 +22,8 @@ use crate::shard::mail::Mail;
 use crate::shard::storage_jobs::InlineWorker;
 
 const CONFIRM_TIMEOUT_MS: u64 = 2_000;
+/// The size of the segments that a shard leaves when it ends.
+const LAST_SEGMENT_BYTES: usize = 2 << 20;
 
 /// A group that this node leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,65 +34,97 @@ pub struct LedGroup {
     pub term: Term,
     /// The size of the entries that the backup lacks.
     pub unshipped_bytes: u64,
+    /// How far the median of the voters' wall clocks is ahead of this node's.
+    pub walls_ahead_ms: i64,
 }
 
 /// The part of a node's shared state that is for continuous backups.
-pub(crate) struct Shipped {
+#[derive(Default)]
+pub struct Shipped {
     /// By group.
     progress: Vec<Mutex<Progress>>,
     /// By shard. They must not keep the store open.
-    pub workers: Vec<OnceLock<Weak<dyn InlineWorker>>>,
+    pub(crate) workers: Vec<OnceLock<Weak<dyn InlineWorker>>>,
+    /// The last manifest that this node has heard of.
+    pub published: Mutex<Published>,
+    /// How often the leaders were asked to ship at once.
+    pub flushes: AtomicU64,
+    /// The entries that other leaders have asked for.
+    pub wanted: Mutex<BTreeMap<GroupId, Wanted>>,
+    /// Whether a graceful shutdown has begun.
+    pub is_stopping: AtomicBool,
+    /// The entries that had not arrived when their shard ended, by group.
+    pub last_segments: Mutex<Vec<(Wanted, Vec<Segment>)>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shipped {
     pub(crate) fn new(groups: u32, shards: u32) -> Shipped {
         let progress = all_groups(groups).map(|group| Mutex::new(Progress::new(group, 0))).collect();
-        Shipped { progress, workers: (0..shards).map(|_| OnceLock::new()).collect() }
+        Shipped { progress, workers: (0..shards).map(|_| OnceLock::new()).collect(), ..Shipped::default() }
     }
 
-    /// Notes what another member has said about the groups that it leads. A leader that has just started may know
-    /// nothing, and be unable to read the store. Returns what to tell it then.
+    /// Takes the message of another member, and returns the answer if it needs one.
     pub(crate) fn hear(&self, notice: Bytes) -> Option<Bytes> {
-        let mut answer = Vec::new();
-        for heard in Progress::decode_all(notice).unwrap_or_default() {
-            let Some(known) = self.progress.get(heard.group.0 as usize) else { continue };
-            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-            let is_same_place = heard.place == known.place;
-            match (heard.shipped(), known.shipped()) {
-                (None, Some(_)) if is_same_place && heard.term >= known.term => {
-                    // Without a term, it replaces nothing that the leader has learned meanwhile.
-                    known.term = Term(0);
-                    answer.push(known.clone());
-                    (known.term, known.log_problem) = (heard.term, heard.log_problem);
-                }
-                _ if heard.term >= known.term => *known = heard,
-                (Some(_), None) if is_same_place => {
-                    let (term, log_problem) = (known.term, known.log_problem.take());
+        match Message::decode(notice).ok()? {
+            Message::Progress(groups) => {
+                let hear = |heard: Progress| locked(self.progress.get(heard.group.0 as usize)?).hear(heard);
+                let answer: Vec<Progress> = groups.into_iter().filter_map(hear).collect();
+                return (!answer.is_empty()).then(|| Message::Progress(answer).encode());
+            }
+            Message::Published(heard) => {
+                let mut known = locked(&self.published);
+                if heard.term >= known.term {
                     *known = heard;
-                    (known.term, known.log_problem) = (term, log_problem);
                 }
-                _ => {}
+            }
+            Message::Flush => _ = self.flushes.fetch_add(1, Ordering::Relaxed),
+            Message::Wanted(wanted) => {
+                self.progress.get(wanted.group.0 as usize)?;
+                locked(&self.wanted).insert(wanted.group, wanted);
             }
         }
-        (!answer.is_empty()).then(|| Progress::encode_all(&answer))
+        None
     }
 }
 
 #[doc(hidden)]
 impl NodeHandle {
+    /// Keeps what the backup lacks of a shard that acknowledges no more writes.
+    pub(crate) fn keep_last_segments(&self, shard: &Shard) {
+        let place = self.shared.roster.members().backup_destination().map(|destination| destination.hash());
+        let begun = all_groups(self.groups()).filter_map(|group| self.backup_progress(group).wanted());
+        for wanted in begun.filter(|wanted| Some(wanted.place) == place) {
+            let tail = |after| shard.applied_tail(wanted.group, Some(after), LAST_SEGMENT_BYTES);
+            let segments: Vec<Segment> = wanted.segments(self.groups(), tail).collect();
+            locked(&self.shipped().last_segments).extend((!segments.is_empty()).then_some((wanted, segments)));
+        }
+    }
+
     pub fn shared_backup_progress(&self, group: GroupId) -> &Mutex<Progress> {
         &self.shared.shipped.progress[group.0 as usize]
     }
 
     pub fn backup_progress(&self, group: GroupId) -> MutexGuard<'_, Progress> {
-        self.shared_backup_progress(group).lock().unwrap_or_else(PoisonError::into_inner)
+        locked(self.shared_backup_progress(group))
     }
 
-    pub fn tell_backup_progress(&self, groups: &Vec<Progress>) {
-        if !groups.is_empty() {
-            // The caller repeats it anyway.
-            drop(self.send_mail(ShardId(0), Mail::Ask(Request::TellShipped(Progress::encode_all(groups)))));
-        }
+    pub fn shipped(&self) -> &Shipped {
+        &self.shared.shipped
+    }
+
+    /// Sends a message to the other members.
+    pub fn tell_about_backup(&self, message: &Message) {
+        // The caller repeats it anyway.
+        drop(self.send_mail(ShardId(0), Mail::Ask(Request::TellShipped(message.encode()))));
+    }
+
+    pub fn change_backup(&self, change: BackupChange) -> Result<(), Error> {
+        let command = Command { bucket: BucketName::DEFAULT, id: None, write: Write::ChangeBackup(Box::new(change)) };
+        block_on(self.request(Operation::Write(command), CONFIRM_TIMEOUT_MS)).map(drop)
     }
 
     /// Lets the logs keep the entries that were not shipped to a place. Returns the groups that this node leads.
@@ -101,19 +139,32 @@ impl NodeHandle {
             let shipped = shipped.clone();
             self.visit_shard(ShardId(shard), move |shard| {
                 shard.hold_for_backup(|group| shipped[group.0 as usize]);
-                shard.groups_to_ship()
+                let now = crate::shard::main_loop::now();
+                let describe = |(group, term, unshipped_bytes)| {
+                    let agreed_ms = shard.agreed_wall_ms(group, now).unwrap_or(now.wall_ms);
+                    LedGroup {
+                        group,
+                        term,
+                        unshipped_bytes,
+                        walls_ahead_ms: agreed_ms.wrapping_sub(now.wall_ms).cast_signed(),
+                    }
+                };
+                shard.groups_to_ship().into_iter().map(describe).collect::<Vec<_>>()
             })
         };
-        let led = (0..self.shared.shards).filter_map(of_shard).flatten();
-        led.map(|(group, term, unshipped_bytes)| LedGroup { group, term, unshipped_bytes }).collect()
+        (0..self.shared.shards).filter_map(of_shard).flatten().collect()
     }
 
-    /// Waits until this node has applied all acknowledged writes of a group. Fails unless it still leads.
-    pub fn confirm_lead(&self, led: LedGroup) -> Option<()> {
+    /// Makes a linearizable read. Afterwards, this node has applied all acknowledged writes of the group, unless it
+    /// is a follower that lags far behind.
+    pub fn read_barrier(&self, group: GroupId) -> Option<()> {
         // No bucket has this prefix, so the read costs nothing.
-        let read = Operation::Read(led.group, ReadMode::Linearizable, ReadOp::ListBuckets { prefix: " ".to_owned() });
-        block_on(self.call_shard(shard_of(led.group, self.shared.shards), read, CONFIRM_TIMEOUT_MS)).ok()?;
-        self.log_tail(led, None, 0).map(drop)
+        let read = Operation::Read(group, ReadMode::Linearizable, ReadOp::ListBuckets { prefix: " ".to_owned() });
+        block_on(self.call_shard(shard_of(group, self.shared.shards), read, CONFIRM_TIMEOUT_MS)).ok().map(drop)
+    }
+
+    pub fn applied_tail(&self, group: GroupId, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
+        self.visit_shard(shard_of(group, self.shared.shards), move |shard| shard.applied_tail(group, after, bytes_max))?
     }
 
     pub fn log_tail(&self, led: LedGroup, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
@@ -123,6 +174,15 @@ impl NodeHandle {
 
     pub fn open_base(&self, group: GroupId) -> Option<Base> {
         self.shared.shipped.workers[shard_of(group, self.shared.shards).0 as usize].get()?.upgrade()?.base(group)
+    }
+
+    /// Returns the address of this start, which the list of members may not have yet.
+    pub fn current_address(&self) -> &str {
+        &self.shared.address
+    }
+
+    pub fn uptime(&self) -> std::time::Duration {
+        self.shared.started.elapsed()
     }
 
     pub fn epoch(&self) -> u64 {

@@ -128,21 +128,6 @@ pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Ve
     node.request(Operation::Write(command)).await.map(|_| ())
 }
 
-/// Rebuilds a part of a history. Can be repeated: see [`Write::Replay`].
-pub(crate) async fn replay<A: Ask>(
-    node: &A,
-    bucket: BucketName,
-    part: u64,
-    steps: Bytes,
-    is_copy: bool,
-) -> Result<BucketInfo, Error> {
-    let write = Write::Replay { part, steps, is_copy };
-    match node.request(Operation::Write(Command { bucket, id: None, write })).await? {
-        Reply::Created { bucket, .. } => Ok(bucket),
-        other => Err(wrong_reply(&other)),
-    }
-}
-
 /// Describes one bucket.
 pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<BucketInfo, Error> {
     let group = group_of(&bucket, node.groups());

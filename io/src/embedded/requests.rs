@@ -112,11 +112,6 @@ impl Batch {
         Batch::default()
     }
 
-    /// Creates a batch of these operations.
-    pub(crate) fn of(ops: Vec<BatchOp>) -> Batch {
-        Batch { ops, error: None }
-    }
-
     /// Writes a key.
     #[must_use]
     pub fn put(self, key: impl IntoBytes, value: impl IntoBytes) -> Batch {

@@ -61,7 +61,10 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
             handle.node.begin_stop();
             ticker.cancel();
             return match ending {
-                StopReason::Left => None,
+                StopReason::Left => {
+                    handle.node.keep_last_segments(&shard);
+                    None
+                }
                 StopReason::Invited => Some(EndError::Invited),
                 StopReason::Failed(why) => Some(EndError::Failed(why.clone())),
                 StopReason::Damaged(why) => Some(EndError::Damaged(why.clone())),
@@ -79,6 +82,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
                 handle.push(Input::HandOver);
             } else if !shard.is_needed() || stop_by_ms.is_some_and(|by_ms| now.mono_ms >= by_ms) {
                 ticker.cancel();
+                handle.node.keep_last_segments(&shard);
                 // The replies of this turn are not sent yet.
                 runtime::sleep(LAST_REPLIES_WITHIN).await;
                 return None;

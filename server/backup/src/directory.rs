@@ -111,6 +111,22 @@ impl Store for Directory {
         upload.complete()
     }
 
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        let write = || {
+            let Draft { mut file, path, root } = self.draft(name)?;
+            file.as_file_mut().write_all(&content)?;
+            file.as_file().sync_all()?;
+            match file.persist_noclobber(&path) {
+                Ok(_) => {}
+                Err(refusal) if refusal.error.kind() == ErrorKind::AlreadyExists || path.exists() => return Ok(false),
+                // Some shared file systems have neither links nor renames that keep their target.
+                Err(refusal) => _ = refusal.file.persist(&path)?,
+            }
+            File::open(path.parent().unwrap_or(&root))?.sync_all().map(|()| true)
+        };
+        write().map_err(|error| failed(&self.root, &error))
+    }
+
     fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
         let mut file = self.open(name)?;
         if file.metadata().is_ok_and(|file| file.len() > OBJECT_BYTES_MAX) {
@@ -127,7 +143,7 @@ impl Store for Directory {
         Ok(modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+    fn list(&self, folder: &str, _first: &str) -> Result<Vec<String>, ObjectError> {
         let mut names = Vec::new();
         self.list_into(folder, 1, &mut names).map(|()| names)
     }

@@ -11,10 +11,11 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use drey_core::internal::shipping::{ObjectError, Objects, PROGRESS_NAME};
+use drey_core::internal::shipping::{ObjectError, Objects, has_user_data};
 use drey_core::printable::printable;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::downloads::Downloads;
 use crate::keys::{PrivateKeys, PublicKeys};
 use crate::store::{OBJECT_BYTES_MAX, Store, too_large};
 
@@ -29,24 +30,44 @@ pub(crate) struct Envelopes {
     pub store: Arc<dyn Store>,
     pub public: PublicKeys,
     pub private: PrivateKeys,
+    pub downloads: Option<Arc<Downloads>>,
+}
+
+impl Envelopes {
+    fn wrap(&self, name: &str, content: Bytes) -> Result<Bytes, ObjectError> {
+        // The nodes read the other objects themselves.
+        let keys = if has_user_data(name) { &self.public } else { &PublicKeys::default() };
+        let body = lz4_flex::block::compress_prepend_size(&content);
+        drop(content);
+        seal(name, body, keys).map_err(|error| ObjectError::Failed(format!("cannot encrypt: {error}")))
+    }
 }
 
 impl Objects for Envelopes {
     fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
-        // The nodes read this one themselves.
-        let keys = if name == PROGRESS_NAME { &PublicKeys::default() } else { &self.public };
-        let body = lz4_flex::block::compress_prepend_size(&content);
-        drop(content);
-        let object = seal(name, body, keys).map_err(|error| ObjectError::Failed(format!("cannot encrypt: {error}")))?;
-        self.store.put(name, object)
+        self.store.put(name, self.wrap(name, content)?)
+    }
+
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        self.store.put_new(name, self.wrap(name, content)?)
     }
 
     fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        open(name, &self.store.get(name)?, &self.private)
+        let downloads = if has_user_data(name) { self.downloads.as_ref() } else { None };
+        if let Some(content) = downloads.and_then(|kept| open(name, &kept.read(name)?, &self.private).ok()) {
+            return Ok(content);
+        }
+        let object = self.store.get(name)?;
+        downloads.inspect(|downloads| downloads.keep(name, &object));
+        open(name, &object, &self.private)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
-        self.store.list(folder)
+    fn list(&self, folder: &str, first: &str) -> Result<Vec<String>, ObjectError> {
+        self.store.list(folder, first)
+    }
+
+    fn children(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+        self.store.children(folder)
     }
 
     fn delete(&self, names: &[String]) -> Result<(), ObjectError> {

@@ -5,6 +5,7 @@
 //! - [`probe`] checks that all members reach the same place.
 //! - [`shipping`] has the threads of a node, and [`status`] says how far they are.
 //! - [`source`] finds a cluster's backup, [`restore`] turns it into an archive, and [`verify`] reads all of it.
+//! - [`replay`] brings one group to a moment, and [`downloads`] lets a restore resume.
 //!
 //! All calls wait for the store. Only drey's own crates use this one, so it may change in any release.
 
@@ -12,10 +13,12 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod directory;
+mod downloads;
 mod envelope;
 mod keys;
 mod place;
 mod probe;
+mod replay;
 mod restore;
 #[cfg(feature = "s3")]
 mod s3;
@@ -25,18 +28,24 @@ mod status;
 mod store;
 mod verify;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+pub use downloads::Downloads;
 pub use drey_core::internal::shipping::{ObjectError, Span};
 pub use keys::{ENCRYPTED_START, EncryptedWriter, PrivateKeys, PublicKeys, new_key};
 pub use place::Place;
 pub use probe::Probe;
-pub use restore::{At, Output, Request};
-pub use shipping::Shipping;
-pub use source::Source;
+pub use restore::{At, Output, Request, Restored};
+pub use shipping::{Shipping, flush, flush_before_stop};
+pub use source::{Choice, Source};
 pub use status::Status;
-pub use store::{Store, Upload};
+pub use store::{Store, Upload, wait_out_outages};
 pub use verify::Report;
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 fn now_ms() -> u64 {
     drey_io::runtime::now().wall_ms

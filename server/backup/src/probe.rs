@@ -46,8 +46,8 @@ impl Probe {
             )));
         }
         let own = name(RandomState::new().hash_one(()));
-        store.put(&own, Bytes::new())?;
-        let listed = store.get(&own).and_then(|_| store.list(FOLDER));
+        store.put_new(&own, Bytes::new())?;
+        let listed = store.get(&own).and_then(|_| store.list(FOLDER, ""));
         store.delete(std::slice::from_ref(&own))?;
         match listed?.contains(&own) {
             true => Ok(()),

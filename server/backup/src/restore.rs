@@ -2,7 +2,7 @@
 //!
 //! It replays one group after the other in a scratch store, so it needs the disk space of the largest group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::thread;
@@ -10,23 +10,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::archive::{self, Writer, is_unfinished};
-use drey_core::internal::shipping::{
-    ObjectError, Objects, Plan, Progress, Replay, ReplayError, Span, Unreachable, Until, is_base_before,
-};
+use drey_core::internal::shipping::{ClockStep, Located, ObjectError, Progress, Unreachable, Until};
 use drey_core::name::BucketName;
 use drey_core::placement::{SYSTEM_GROUP, all_groups, group_of};
+use drey_core::system::Identities;
 use drey_core::{GroupId, Version};
-use drey_io::store::{LsmOptions, LsmStore};
-use tempfile::TempDir;
 
+use crate::replay::{Replayed, Replayer};
 use crate::source::Source;
 use crate::{format_time, now_ms};
 
 /// How long a restore waits for writes that are on their way to the store.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(15);
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How many unreadable objects a restore tries to go around.
-const UNREADABLE_MAX: usize = 16;
+/// The identities lag if the data is newer by two intervals and this time. Less is usual after a sudden loss.
+const IDENTITIES_MARGIN_MS: u64 = 1_000;
 
 /// The moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +44,10 @@ pub struct Request<'a> {
     /// The moment of the buckets.
     pub at: At,
     /// Whether to add the identities. They are the latest ones, so that none comes back that was revoked since.
-    pub with_identities: bool,
-    /// Whether the cluster is known to run, so that its last writes are still to come.
-    pub is_running: bool,
+    /// By default, a restore of all buckets has them, unless they lag behind the data.
+    pub identities: Option<bool>,
+    /// When the cluster was known to run, so that its writes up to then are still to come.
+    pub running_at_ms: Option<u64>,
     /// A directory for the scratch stores.
     pub scratch: &'a Path,
 }
@@ -56,51 +55,63 @@ pub struct Request<'a> {
 /// Takes the parts of an archive, and empty ones while there is nothing to take. Breaks if it wants no more.
 pub type Output<'a> = &'a mut dyn FnMut(Bytes) -> ControlFlow<()>;
 
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restored {
+    /// The archive has all writes to its buckets before this time.
+    pub time_ms: u64,
+    /// What the operator must know about it.
+    pub warnings: Vec<String>,
+    /// Whether the later state, with the highest versions, could be read.
+    pub knows_versions: bool,
+}
+
 struct Restore<'a> {
-    source: &'a Source,
+    /// The fork with the latest state.
+    head: &'a Source,
     request: &'a Request<'a>,
     /// The groups with the buckets.
-    groups: Vec<GroupId>,
-    /// The objects that were found to be damaged or missing, and the first such error.
-    unreadable: Vec<String>,
-    damage: Option<ObjectError>,
+    groups: &'a [GroupId],
+    warnings: Vec<String>,
+    knows_versions: bool,
 }
 
-/// A group at the moment. Its store is closed before its directory goes.
-struct Replayed {
-    replay: Replay<LsmStore>,
-    time_ms: u64,
-    _directory: TempDir,
+/// The versions in a later state of a group.
+struct Versions {
+    of_group: Version,
+    of_buckets: BTreeMap<BucketName, Version>,
 }
 
-fn refused(why: String) -> ObjectError {
+pub(crate) fn refused(why: String) -> ObjectError {
     ObjectError::Failed(why)
 }
 
-fn interrupted() -> ObjectError {
+pub(crate) fn interrupted() -> ObjectError {
     refused("nobody takes the archive".to_owned())
 }
 
 impl Source {
-    /// Writes an archive. Returns the time before which it has all writes to its buckets.
-    pub fn restore(&mut self, request: &Request<'_>, output: Output<'_>) -> Result<u64, ObjectError> {
+    /// Writes an archive.
+    pub fn restore(&mut self, request: &Request<'_>, output: Output<'_>) -> Result<Restored, ObjectError> {
         let groups: BTreeSet<GroupId> = match request.buckets {
             [] => all_groups(self.groups).filter(|group| *group != SYSTEM_GROUP).collect(),
             buckets => buckets.iter().map(|name| group_of(name, self.groups)).collect(),
         };
         let groups = Vec::from_iter(groups);
+        if request.running_at_ms.is_some() {
+            self.read_manifest()?;
+        }
         match request.at {
             At::Version(_) if request.buckets.len() != 1 => {
                 return Err(refused("a version belongs to one bucket: name it".to_owned()));
             }
-            At::TimeMs(time_ms) if time_ms > now_ms().max(self.progress.written_ms) => {
+            At::TimeMs(time_ms) if time_ms > now_ms().max(self.manifest.written_ms) => {
                 return Err(refused(format!("{} is in the future", format_time(time_ms))));
             }
             At::TimeMs(time_ms) => self.wait_for(&groups, time_ms)?,
-            At::Latest | At::Version(_) if request.is_running => self.wait_for(&groups, now_ms())?,
-            At::Latest | At::Version(_) => {}
+            At::Latest | At::Version(_) => request.running_at_ms.map_or(Ok(()), |ms| self.wait_for(&groups, ms))?,
         }
-        Restore { source: self, request, groups, unreadable: Vec::new(), damage: None }.write(output)
+        Restore { head: self, request, groups: &groups, warnings: Vec::new(), knows_versions: true }.write(output)
     }
 
     /// Waits until the groups have shipped all writes up to a time, if that is likely to happen soon.
@@ -109,204 +120,158 @@ impl Source {
         let is_recent = |time_ms: u64| now_ms().saturating_sub(time_ms) < ARRIVES_WITHIN.as_millis() as u64;
         loop {
             let has_arrived =
-                |group: &GroupId| self.progress.of(*group).and_then(Progress::complete_ms) >= Some(time_ms);
-            let is_expected = is_recent(time_ms) && is_recent(self.progress.written_ms);
+                |group: &GroupId| self.manifest.of(*group).and_then(Progress::complete_ms) >= Some(time_ms);
+            let is_expected = is_recent(time_ms) && is_recent(self.manifest.written_ms);
             if !is_expected || Instant::now() >= until || groups.iter().all(has_arrived) {
                 return Ok(());
             }
             thread::sleep(ASK_EVERY);
-            self.read_progress()?;
+            self.read_manifest()?;
         }
     }
 }
 
 impl Restore<'_> {
-    fn write(&mut self, output: Output<'_>) -> Result<u64, ObjectError> {
+    fn write(mut self, output: Output<'_>) -> Result<Restored, ObjectError> {
+        let (until, wanted_ms) = match (self.request.at, self.request.buckets) {
+            (At::TimeMs(time_ms), _) => (Until::TimeMs(time_ms), time_ms),
+            (At::Version(version), [bucket]) => (Until::Version(bucket.clone(), version), u64::MAX),
+            _ => (Until::End, u64::MAX),
+        };
+        let had_begun = |source: &Source| source.manifest.origin.is_none_or(|origin| origin.began_ms <= wanted_ms);
+        let earlier = if had_begun(self.head) { None } else { self.head.ancestors().find(had_begun) };
+        let mut replayer =
+            Replayer::new(earlier.as_ref().unwrap_or(self.head), until, self.request.scratch, self.groups);
         // All groups are planned first, so that a gap in the last one fails at once.
         let mut plans = Vec::new();
-        for group in self.groups.clone() {
-            plans.push((group, self.plan(group)?));
-            output(Bytes::new()).continue_value().ok_or_else(interrupted)?;
+        for &group in self.groups {
+            plans.push((group, replayer.plan(group)?));
+            send(output, [Bytes::new()])?;
         }
-        let mut members = None;
-        if self.request.with_identities {
-            let plan = self.plan(SYSTEM_GROUP)?;
-            members = self.replay(SYSTEM_GROUP, plan, output)?.replay.machine().members().cloned();
-        }
-        let mut time_ms = plans.iter().map(|(_, plan)| plan.until_ms).min().unwrap_or_default();
+        let planned = || plans.iter().filter_map(|(_, plan)| plan.as_ref());
+        self.warnings.extend(planned().find_map(|located| located.step).map(describe_step));
+        let last_write_ms = planned().map(|Located { plan, .. }| plan.end.time_ms).max().unwrap_or(0);
+        let identities = self.identities(last_write_ms.min(wanted_ms), output)?;
+        let mut time_ms = planned().map(|located| located.plan.until_ms).min().unwrap_or_default();
         let mut archive: Option<Writer> = None;
         for (group, plan) in plans {
-            let mut replayed = self.replay(group, plan, output)?;
+            let later = self.later_versions(group, output)?;
+            let replayed = replayer.replay(group, plan, output)?;
+            let buckets = self.buckets_of(group, replayed.as_ref())?;
+            let Some(mut replayed) = replayed else { continue };
             time_ms = time_ms.min(replayed.time_ms);
             let archive = match &mut archive {
                 Some(archive) => archive,
-                None => {
-                    let (cluster, program) = (self.source.cluster.clone(), env!("CARGO_PKG_VERSION").to_owned());
-                    let (mut writer, start) = Writer::start(&archive::Source { written_ms: time_ms, cluster, program });
-                    let identities = members.as_ref().map(|members| members.identities()).filter(|it| !it.is_empty());
-                    let identities = identities.map(|identities| writer.identities(identities));
-                    [start]
-                        .into_iter()
-                        .chain(identities)
-                        .try_for_each(&mut *output)
-                        .continue_value()
-                        .ok_or_else(interrupted)?;
-                    archive.insert(writer)
-                }
+                None => archive.insert(self.begin_archive(time_ms, &identities, output)?),
             };
-            for name in self.buckets_of(group, &replayed)? {
-                let exported = replayed.replay.export(&name, archive, output);
-                exported.map_err(|error| self.scratch_failed(&error))?.continue_value().ok_or_else(interrupted)?;
+            for name in buckets {
+                let seen = later.iter().map(|it| *it.of_buckets.get(&name).unwrap_or(&it.of_group)).max();
+                let exported =
+                    replayed.replay.export(&name, seen.unwrap_or(Version(0)), replayed.time_ms, archive, output);
+                exported.map_err(|error| replayer.scratch_failed(&error))?.continue_value().ok_or_else(interrupted)?;
             }
         }
-        archive.map(Writer::end).into_iter().try_for_each(output).continue_value().ok_or_else(interrupted)?;
-        Ok(time_ms)
+        send(output, [archive.ok_or_else(|| refused("no group has a whole copy".to_owned()))?.end()])?;
+        Ok(Restored { time_ms, warnings: self.warnings, knows_versions: self.knows_versions })
     }
 
-    fn buckets_of(&self, group: GroupId, replayed: &Replayed) -> Result<BTreeSet<BucketName>, ObjectError> {
-        let found = replayed.replay.machine().buckets();
-        if self.request.buckets.is_empty() {
-            return Ok(found.keys().filter(|name| !is_unfinished(name)).cloned().collect());
+    fn begin_archive(
+        &self,
+        written_ms: u64,
+        identities: &Identities,
+        output: Output<'_>,
+    ) -> Result<Writer, ObjectError> {
+        let program = env!("CARGO_PKG_VERSION").to_owned();
+        let (mut writer, start) =
+            Writer::start(&archive::Source { written_ms, cluster: self.head.cluster.clone(), program });
+        let identities = (!identities.is_empty()).then(|| writer.identities(identities));
+        send(output, [start].into_iter().chain(identities)).map(|()| writer)
+    }
+
+    fn latest(&self, source: &Source, group: GroupId, output: Output<'_>) -> Result<Option<Replayed>, ObjectError> {
+        let groups = if group == SYSTEM_GROUP { &[] } else { self.groups };
+        let mut replayer = Replayer::new(source, Until::End, self.request.scratch, groups);
+        replayer.replay(group, replayer.plan(group)?, output)
+    }
+
+    /// Returns the identities that belong into the archive, given the time of the last write that it has.
+    fn identities(&mut self, last_write_ms: u64, output: Output<'_>) -> Result<Identities, ObjectError> {
+        let is_demanded = self.request.identities == Some(true);
+        if !self.request.identities.unwrap_or(self.request.buckets.is_empty()) {
+            return Ok(Identities::default());
         }
-        let named = self.request.buckets.iter().filter(|name| group_of(name, self.source.groups) == group);
-        let check = |name: &BucketName| match found.contains_key(name) {
-            true => Ok(name.clone()),
-            false => Err(refused(format!(
-                "there was no bucket {:?} at {}: if it was dropped, give an earlier time with --at",
-                name.as_str(),
-                format_time(replayed.time_ms)
-            ))),
+        let has_base = self.head.inventory(SYSTEM_GROUP, &[])?.plan_latest() != Err(Unreachable::NotCovered);
+        let replayed = if has_base || is_demanded { self.latest(self.head, SYSTEM_GROUP, output)? } else { None };
+        let Some(Replayed { replay, time_ms, .. }) = &replayed else {
+            self.warnings.push("the backup has the data, but no identities: create the tokens again".to_owned());
+            return Ok(Identities::default());
+        };
+        let identities = replay.machine().members().map(|members| members.identities().clone()).unwrap_or_default();
+        let usual_ms = self.head.manifest.interval_ms.saturating_mul(2).saturating_add(IDENTITIES_MARGIN_MS);
+        if last_write_ms <= time_ms.saturating_add(usual_ms) {
+            return Ok(identities);
+        }
+        let consequence = match is_demanded {
+            _ if identities.is_empty() => "it had none by then, so create any later tokens again",
+            true => "revoke again what was revoked since",
+            false => "none is restored, because it may have been revoked since; --identities adds them anyway",
+        };
+        self.warnings.push(format!(
+            "the backup has data up to {}, but its identities are certain only up to {}: {consequence}",
+            format_time(last_write_ms),
+            format_time(*time_ms)
+        ));
+        Ok(if is_demanded { identities } else { Identities::default() })
+    }
+
+    /// Returns the highest versions that clients have seen after the restored moment, or before a disk was rolled
+    /// back. They can have jumped, as by an earlier restore. A running cluster knows its own.
+    fn later_versions(&mut self, group: GroupId, output: Output<'_>) -> Result<Vec<Versions>, ObjectError> {
+        let parent = self.head.ancestors().next();
+        let own = (self.request.at != At::Latest && self.request.running_at_ms.is_none()).then_some(self.head);
+        let mut later = Vec::new();
+        for source in own.into_iter().chain(&parent) {
+            match self.latest(source, group, output) {
+                Ok(replayed) => later.extend(replayed.map(|replayed| {
+                    let machine = replayed.replay.machine();
+                    let of_buckets = machine.buckets().keys().map(|name| (name.clone(), machine.version_of(name)));
+                    Versions { of_group: machine.version(), of_buckets: of_buckets.collect() }
+                })),
+                Err(error @ ObjectError::Unavailable(_)) => return Err(error),
+                Err(_) => self.knows_versions = false,
+            }
+        }
+        Ok(later)
+    }
+
+    fn buckets_of(&self, group: GroupId, replayed: Option<&Replayed>) -> Result<BTreeSet<BucketName>, ObjectError> {
+        let found = || replayed.iter().flat_map(|replayed| replayed.replay.machine().buckets().keys());
+        if self.request.buckets.is_empty() {
+            return Ok(found().filter(|name| !is_unfinished(name)).cloned().collect());
+        }
+        let named = self.request.buckets.iter().filter(|name| group_of(name, self.head.groups) == group);
+        let check = |name: &BucketName| {
+            found().find(|found| *found == name).cloned().ok_or_else(|| {
+                refused(format!(
+                    "there was no bucket {:?} at {}: if it was dropped, give an earlier time with --at",
+                    name.as_str(),
+                    format_time(replayed.map_or(self.head.manifest.written_ms, |replayed| replayed.time_ms))
+                ))
+            })
         };
         named.map(check).collect()
     }
-
-    fn until(&self, group: GroupId) -> Until {
-        match (self.request.at, self.request.buckets) {
-            _ if group == SYSTEM_GROUP => Until::End,
-            (At::TimeMs(time_ms), _) => Until::TimeMs(time_ms),
-            (At::Version(version), [bucket]) => Until::Version(bucket.clone(), version),
-            _ => Until::End,
-        }
-    }
-
-    fn plan(&self, group: GroupId) -> Result<Plan, ObjectError> {
-        let inventory = self.source.inventory(group, &self.unreadable)?;
-        let plan = match self.until(group) {
-            Until::TimeMs(time_ms) => inventory.plan_at(time_ms),
-            Until::Version(bucket, version) => {
-                let mut oldest = None;
-                for plan in inventory.plans() {
-                    if is_base_before(self.source.objects.get(&plan.objects[0])?, &bucket, version) {
-                        return Ok(plan);
-                    }
-                    oldest = Some(plan);
-                }
-                // A keyspace that was created after this base begins with low versions.
-                oldest.ok_or(Unreachable::NotCovered)
-            }
-            Until::End | Until::Index(_) => inventory.plan_latest(),
-        };
-        plan.map_err(|why| self.unreachable(group, why))
-    }
-
-    /// Replays a group. If an object cannot be read, another base or segment may do.
-    fn replay(&mut self, group: GroupId, mut plan: Plan, output: Output<'_>) -> Result<Replayed, ObjectError> {
-        loop {
-            let error = match self.follow(group, &plan, output) {
-                Ok(replayed) => return Ok(replayed),
-                Err(error) => error,
-            };
-            match &error {
-                ObjectError::Missing(name) | ObjectError::Damaged { name, .. }
-                    if self.unreadable.len() < UNREADABLE_MAX =>
-                {
-                    self.unreadable.push(name.clone());
-                }
-                _ => return Err(error),
-            }
-            self.damage = Some(error);
-            plan = self.plan(group)?;
-            self.damage = None;
-        }
-    }
-
-    fn follow(&self, group: GroupId, plan: &Plan, output: Output<'_>) -> Result<Replayed, ObjectError> {
-        let directory = TempDir::new_in(self.request.scratch).map_err(|error| self.scratch_failed(&error))?;
-        let store = LsmStore::open(directory.path(), LsmOptions::default());
-        let until = self.until(group);
-        let replay = store.and_then(|store| Replay::new(store, self.source.folder(group), until.clone()));
-        let mut replay = replay.map_err(|error| self.scratch_failed(&error))?;
-        let ended = self.source.fetch(&plan.objects, |name, content| {
-            match content.map_err(ReplayError::from).and_then(|content| replay.add(name, content)) {
-                Ok(ControlFlow::Continue(())) => output(Bytes::new()).map_break(|()| Err(interrupted())),
-                Ok(ControlFlow::Break(())) => ControlFlow::Break(Ok(())),
-                Err(ReplayError::Object(error)) => ControlFlow::Break(Err(error)),
-                Err(ReplayError::Store(error)) => ControlFlow::Break(Err(self.scratch_failed(&error))),
-            }
-        });
-        ended.break_value().transpose()?;
-        let time_ms = match until {
-            Until::TimeMs(time_ms) => time_ms,
-            Until::Version(bucket, version) => self.check_version(&replay, plan, &bucket, version)?,
-            Until::End | Until::Index(_) => plan.until_ms,
-        };
-        Ok(Replayed { replay, time_ms, _directory: directory })
-    }
-
-    /// Returns the time of a version, if a replay has arrived there.
-    fn check_version(
-        &self,
-        replay: &Replay<LsmStore>,
-        plan: &Plan,
-        bucket: &BucketName,
-        version: Version,
-    ) -> Result<u64, ObjectError> {
-        let (machine, time_ms) = (replay.machine(), replay.position().time_ms);
-        let (found, time) = (machine.version_of(bucket), format_time(time_ms));
-        let why = match (&plan.missing, machine.buckets().contains_key(bucket)) {
-            (_, true) if found == version => return Ok(time_ms),
-            (Some(missing), _) if found < version => format!("{missing} is missing"),
-            (_, true) => format!("the backup does not have version {version} of {:?}", bucket.as_str()),
-            (_, false) => {
-                return Err(refused(format!("there was no bucket {:?} at version {version}", bucket.as_str())));
-            }
-        };
-        let side = if found < version { "last" } else { "next" };
-        Err(refused(format!("{why}; the {side} version that it has is {found}, of {time}")))
-    }
-
-    /// Says why a moment cannot be reached, and which ones near it can.
-    fn unreachable(&self, group: GroupId, why: Unreachable) -> ObjectError {
-        let wanted_ms = if let At::TimeMs(time_ms) = self.request.at { time_ms } else { u64::MAX };
-        let why = match (&self.damage, why) {
-            (Some(damage), _) => damage.to_string(),
-            (None, Unreachable::Missing(what)) => format!("{what} is missing"),
-            (None, Unreachable::NotCovered) if wanted_ms == u64::MAX || group == SYSTEM_GROUP => {
-                format!("the backup has no whole copy of group {group}")
-            }
-            (None, Unreachable::NotCovered) => format!("the backup does not have {}", format_time(wanted_ms)),
-        };
-        if group == SYSTEM_GROUP {
-            return refused(format!("{why}; --no-identities restores the buckets without it"));
-        }
-        match self.source.spans(&self.groups, &self.unreadable) {
-            Ok(spans) => refused(format!("{why}; {}", nearest(&spans, wanted_ms, self.groups.len()))),
-            Err(error) => error,
-        }
-    }
-
-    fn scratch_failed(&self, error: &dyn std::fmt::Display) -> ObjectError {
-        refused(format!("cannot replay the backup in {} (see --scratch): {error}", self.request.scratch.display()))
-    }
 }
 
-fn nearest(spans: &[Span], time_ms: u64, groups: usize) -> String {
-    let before = spans.iter().filter(|span| span.from_ms <= time_ms).map(|span| span.until_ms.min(time_ms)).max();
-    let after = spans.iter().map(|span| span.from_ms).filter(|from_ms| *from_ms > time_ms).min();
-    match *before.into_iter().chain(after).map(format_time).collect::<Vec<_>>() {
-        [ref one] => format!("the nearest time that it can reach is {one}"),
-        [ref before, ref after] => format!("the nearest times that it can reach are {before} and {after}"),
-        _ if groups > 1 => "it can reach no time for all these buckets, but perhaps for some".to_owned(),
-        _ => "it can reach no time".to_owned(),
-    }
+fn send(output: Output<'_>, parts: impl IntoIterator<Item = Bytes>) -> Result<(), ObjectError> {
+    parts.into_iter().try_for_each(output).continue_value().ok_or_else(interrupted)
+}
+
+fn describe_step(ClockStep { after_ms, by_ms }: ClockStep) -> String {
+    let size = humantime::format_duration(Duration::from_secs((by_ms.unsigned_abs() + 500) / 1_000));
+    format!(
+        "the cluster's clocks were set {} by {size} after {}, so the restored moment may be off by as much: check the data",
+        if by_ms < 0 { "back" } else { "forward" },
+        format_time(after_ms)
+    )
 }

@@ -11,9 +11,9 @@ use tonic::{Response, Status, Streaming};
 
 use crate::logic::Kind;
 use crate::proto::{
-    BackupChunk, BackupRequest, CheckBackupPlaceRequest, DeleteSnapshotRequest, ListSnapshotsRequest, ProtectRequest,
-    RestoreOptions, RestoreResponse, RestoreSnapshotRequest, SetBackupRequest, SetBackupResponse, SnapshotInfo,
-    SnapshotRequest,
+    BackupChunk, BackupRequest, CheckBackupPlaceRequest, DeleteSnapshotRequest, FlushBackupRequest,
+    ListSnapshotsRequest, ProtectRequest, RecordVerificationRequest, RestoreOptions, RestoreResponse,
+    RestoreSnapshotRequest, SetBackupRequest, SetBackupResponse, SnapshotInfo, SnapshotRequest,
 };
 use crate::transport::{self, Stubs};
 use crate::{Bucket, Client, Code, Error};
@@ -24,6 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The time limit for the next part of a backup.
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The size of the messages of a restore. A node refuses much larger ones.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The time that a node gets to try the place of a continuous backup.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -81,7 +84,7 @@ impl Client {
                 return None;
             }
             let first = stream::once(BackupChunk { data: Bytes::new(), options: Some(options.clone()) });
-            let chunks = first.chain(archive.parts().map(|data| BackupChunk { data, options: None }));
+            let chunks = first.chain(archive.parts().flat_map(split).map(|data| BackupChunk { data, options: None }));
             let request = self.request(chunks);
             Some(async move { stubs.cluster.restore(request).await })
         })
@@ -146,6 +149,18 @@ impl Client {
     }
 
     #[doc(hidden)]
+    pub async fn flush_backup(&self) -> Result<bool, Error> {
+        let flush = |mut stubs: Stubs, request| async move { stubs.cluster.flush_backup(request).await };
+        Ok(self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, FlushBackupRequest {}, flush).await?.is_complete)
+    }
+
+    #[doc(hidden)]
+    pub async fn record_verification(&self, request: RecordVerificationRequest) -> Result<(), Error> {
+        let record = |mut stubs: Stubs, request| async move { stubs.cluster.record_verification(request).await };
+        self.call(Kind::Write, None, request, record).await.map(drop)
+    }
+
+    #[doc(hidden)]
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
         let check = |mut stubs: Stubs, request| async move { stubs.cluster.check_backup_place(request).await };
         self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, request, check).await.map(drop)
@@ -206,6 +221,12 @@ impl Archive {
             lock(&archive.parts).as_mut().poll_next(context)
         })
     }
+}
+
+/// An empty part stays, because it tells the node that the sender still works.
+fn split(part: Bytes) -> impl Stream<Item = Bytes> {
+    let starts = (0..part.len().max(1)).step_by(CHUNK_BYTES_MAX);
+    stream::iter(starts.map(move |start| part.slice(start..part.len().min(start + CHUNK_BYTES_MAX))))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use drey_client::proto::{
     self, BackupChunk, BackupRequest, CheckBackupPlaceRequest, CheckBackupPlaceResponse, DeleteSnapshotRequest,
-    DeleteSnapshotResponse, ListSnapshotsRequest, ListSnapshotsResponse, RestoreResponse, RestoreSnapshotRequest,
-    SetBackupRequest, SetBackupResponse, SnapshotInfo, SnapshotRequest,
+    DeleteSnapshotResponse, FlushBackupRequest, FlushBackupResponse, ListSnapshotsRequest, ListSnapshotsResponse,
+    RecordVerificationRequest, RecordVerificationResponse, RestoreResponse, RestoreSnapshotRequest, SetBackupRequest,
+    SetBackupResponse, SnapshotInfo, SnapshotRequest,
 };
 use drey_core::Error;
 use drey_io::internal::{RestoredIdentities, WithIdentities};
@@ -94,6 +95,19 @@ pub(crate) async fn check_place(
     request: CheckBackupPlaceRequest,
 ) -> Result<CheckBackupPlaceResponse, Error> {
     call.administration().await?.check_backup_place(request).await.map(|()| CheckBackupPlaceResponse {})
+}
+
+/// `Cluster.FlushBackup`.
+pub(crate) async fn flush(call: &Call, _: FlushBackupRequest) -> Result<FlushBackupResponse, Error> {
+    Ok(FlushBackupResponse { is_complete: call.administration().await?.flush_backup().await? })
+}
+
+/// `Cluster.RecordVerification`.
+pub(crate) async fn record_verification(
+    call: &Call,
+    request: RecordVerificationRequest,
+) -> Result<RecordVerificationResponse, Error> {
+    call.administration().await?.record_verification(request).await.map(|()| RecordVerificationResponse {})
 }
 
 fn restore_options(options: Option<proto::RestoreOptions>) -> (RestoreOptions, WithIdentities) {

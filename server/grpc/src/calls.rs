@@ -100,6 +100,8 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Cluster/DeleteSnapshot" => call.unary(backups::delete).await,
         "/drey.v1.Cluster/SetBackup" => call.for_administrators()?.unary(backups::set).await,
         "/drey.v1.Cluster/CheckBackupPlace" => call.unary(backups::check_place).await,
+        "/drey.v1.Cluster/FlushBackup" => call.for_administrators()?.unary(backups::flush).await,
+        "/drey.v1.Cluster/RecordVerification" => call.for_administrators()?.unary(backups::record_verification).await,
 
         "/grpc.health.v1.Health/Check" => call.unary(health::check).await,
         "/grpc.health.v1.Health/Watch" => call.stream(health::watch).await,

@@ -1,13 +1,16 @@
 //! The setting of the continuous backup. It only changes after the members have tried the place.
 
+use std::sync::Arc;
+
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
-use drey_client::proto::{CheckBackupPlaceRequest, SetBackupRequest, SetBackupResponse};
+use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
 use drey_core::Error;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::system::BackupSetting;
+use drey_core::printable::printable;
+use drey_core::system::{BackupChange, BackupSetting, Members};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
@@ -19,6 +22,7 @@ use crate::members::Administration;
 use crate::{Backend, wrong_reply};
 
 const KEEP_DEFAULT_MS: u64 = 7 * 24 * 3_600_000;
+const FAILURE_CHARS_MAX: usize = 300;
 
 /// Each try has a thread, which waits for as long as the store hangs.
 static TRIES: Semaphore = Semaphore::const_new(8);
@@ -26,17 +30,13 @@ static TRIES: Semaphore = Semaphore::const_new(8);
 #[doc(hidden)]
 impl<B: Backend> Administration<'_, B> {
     pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
-        let SetBackupRequest { place, keep_ms, encrypt_to, unencrypted } = request;
+        let SetBackupRequest { place, keep_ms, encrypt_to, unencrypted, interval_ms } = request;
         if unencrypted && !encrypt_to.is_empty() {
             return Err(Error::invalid("an unencrypted backup has no keys"));
         }
         let place = (!place.is_empty()).then(|| parse_place(&place)).transpose()?;
         // An option that is left out must neither end the encryption nor shorten the backup.
-        let members =
-            match self.call().ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members)).await? {
-                Reply::Members { members, .. } => members,
-                other => return Err(wrong_reply(&other)),
-            };
+        let members = self.current_members().await?;
         let before = members.last_backup();
         let recipients = match before {
             Some(before) if encrypt_to.is_empty() && !unencrypted => before.recipients.clone(),
@@ -49,14 +49,56 @@ impl<B: Backend> Administration<'_, B> {
             since_ms: runtime::now().wall_ms,
         };
         setting.validate()?;
+        let interval_ms = interval_ms.unwrap_or(members.backup_state().interval_ms);
+        let interval = BackupChange::IntervalMs(interval_ms);
+        interval.validate()?;
         let unchecked = match place {
             Some(place) => self.try_place(place).await,
             None => Ok(Vec::new()),
         };
         let unchecked = unchecked.or_else(|error| self.audit(&format!("back up to {}", setting.place), Err(error)))?;
-        let response =
-            SetBackupResponse { unchecked, keep_ms: setting.keep_ms, encrypt_to: setting.recipients.clone() };
-        self.store_setting(setting).await.map(|()| response)
+        if interval_ms != members.backup_state().interval_ms {
+            self.store(Write::ChangeBackup(Box::new(interval))).await?;
+        }
+        let ends = members.backup().is_some_and(|former| former.place != setting.place);
+        let response = SetBackupResponse {
+            unchecked,
+            keep_ms: setting.keep_ms,
+            encrypt_to: setting.recipients.clone(),
+            interval_ms,
+            is_former_incomplete: ends && self.flush_backup().await != Ok(true),
+        };
+        self.store(Write::SetBackup { setting: Box::new(setting) }).await.map(|()| response)
+    }
+
+    /// Returns whether the backup has all acknowledged writes.
+    pub async fn flush_backup(&self) -> Result<bool, Error> {
+        let node = self.call().backend().node()?.clone();
+        if self.current_members().await?.backup().is_none() {
+            return Err(Error::Refused("the cluster has no continuous backup".to_owned()));
+        }
+        try_store(move || Ok(drey_backup::flush(&node))).await
+    }
+
+    pub async fn record_verification(&self, request: RecordVerificationRequest) -> Result<(), Error> {
+        let RecordVerificationRequest { place, fork, failure } = request;
+        let destination = self.current_members().await?.backup_destination();
+        let Some(destination) = destination.filter(|own| own.setting.place == place && own.fork == fork) else {
+            return Err(Error::Refused("this is not the backup that the cluster writes".to_owned()));
+        };
+        let verified = BackupChange::Verified {
+            destination: destination.hash(),
+            at_ms: runtime::now().wall_ms,
+            failure: (!failure.is_empty()).then(|| printable(&failure, FAILURE_CHARS_MAX).to_string()),
+        };
+        self.store(Write::ChangeBackup(Box::new(verified))).await
+    }
+
+    async fn current_members(&self) -> Result<Arc<Members>, Error> {
+        match self.call().ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members)).await? {
+            Reply::Members { members, .. } => Ok(members),
+            other => Err(wrong_reply(&other)),
+        }
     }
 
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
@@ -94,8 +136,7 @@ impl<B: Backend> Administration<'_, B> {
         checked.into_iter().collect::<Result<(), Error>>().map(|()| unchecked).map_err(refused)
     }
 
-    async fn store_setting(&self, setting: BackupSetting) -> Result<(), Error> {
-        let write = Write::SetBackup { setting: Box::new(setting) };
+    async fn store(&self, write: Write) -> Result<(), Error> {
         let command = Command { bucket: BucketName::DEFAULT, id: None, write };
         let action = command.to_string();
         match self.audit(&action, self.call().ask(Operation::Write(command)).await)? {

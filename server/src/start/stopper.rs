@@ -90,6 +90,7 @@ impl Stopper {
 fn hand_over_and_stop(node: NodeHandle) {
     let stopping = node.clone();
     let stop = move || {
+        drey_backup::flush_before_stop(&stopping);
         drey_redis::internal::hand_over(&stopping);
         stopping.begin_stop();
     };

@@ -12,16 +12,16 @@ use crate::support::processes::Cluster;
 
 const WITHIN: Duration = Duration::from_secs(90);
 
-fn run(home: &Home, cluster: &Cluster, line: &str) -> CommandResult {
+pub(super) fn run(home: &Home, cluster: &Cluster, line: &str) -> CommandResult {
     let servers: Vec<_> = cluster.running().into_iter().map(|node| cluster.address(node)).collect();
     home.drey(&format!("--server {} --timeout 30s --output json {line}", servers.join(",")))
 }
 
-fn json(home: &Home, cluster: &Cluster, line: &str) -> Value {
+pub(super) fn json(home: &Home, cluster: &Cluster, line: &str) -> Value {
     run(home, cluster, line).done().json()
 }
 
-fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         match found() {
@@ -37,13 +37,13 @@ fn now_ms() -> u64 {
 }
 
 /// Waits until the backup has all writes so far. Returns a time at which it had them.
-fn until_shipped(home: &Home, cluster: &Cluster) -> String {
+pub(super) fn until_shipped(home: &Home, cluster: &Cluster) -> String {
     let began_ms = now_ms();
     let latest_ms = || run(home, cluster, "backup status").json()["latest_ms"].as_u64();
     drey_service::text::moment::format_time(until("the backup", || latest_ms().filter(|it| *it > began_ms)))
 }
 
-fn keys(home: &Home, cluster: &Cluster, bucket: &str) -> Vec<String> {
+pub(super) fn keys(home: &Home, cluster: &Cluster, bucket: &str) -> Vec<String> {
     let key = |line: &str| serde_json::from_str::<Value>(line).unwrap()["key"].as_str().unwrap().to_owned();
     run(home, cluster, &format!("scan {bucket}")).done().text().lines().map(key).collect()
 }
@@ -56,7 +56,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn objects(home: &Home, kind: &str) -> Vec<PathBuf> {
+pub(super) fn objects(home: &Home, kind: &str) -> Vec<PathBuf> {
     let is_wanted =
         |path: &PathBuf| path.to_str().unwrap().contains("group-1-of-1") && path.to_str().unwrap().contains(kind);
     files(&home.path("store")).into_iter().filter(is_wanted).collect()

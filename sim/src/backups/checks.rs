@@ -1,27 +1,43 @@
 //! The invariants of continuous backups.
 
 use drey_core::GroupId;
-use drey_core::internal::shipping::{Inventory, Objects, Plan, Position, Replay, SavedProgress, Until};
+use drey_core::internal::shipping::{
+    Coverage, InFork, Inventory, Located, Manifest, Objects, Plan, Position, Replay, Until,
+};
 use drey_core::placement::all_groups;
 use drey_core::store::MemoryStore;
 
 use super::store::Plain;
-use super::{Backups, Nodes};
+use super::{Backups, Nodes, true_ms};
 use crate::checkers::{Violation, ensure};
+use crate::node::process::Process;
 
 /// How far steady wall clocks differ.
 const CLOCK_SKEW_MS_MAX: u64 = 100;
+/// A smaller error of a clock is not corrected.
+const CLOCK_STEP_MS_MIN: u64 = 1_200;
 
 const SAME_STATE: &str = "a restore to an index has the group's state at that index";
 const NO_HOLE: &str = "a restore skips no object in silence";
 const RETAINED: &str = "retention removes nothing that is needed or foreign";
+const PROMISED: &str = "each time that the status calls restorable is restorable";
+const NOT_CUT_SHORT: &str = "a wrong clock cuts no restore short in silence";
+pub(super) const ONE_WRITER: &str = "a fork of the backup has one writer at a time";
+pub(super) const NEEDLESS_FORK: &str = "the backup of an undisturbed cluster does not fork";
 
 impl Backups {
     pub(super) fn check(&mut self, group: GroupId) -> Result<(), Violation> {
+        // The cluster is about to leave a fork that the image of its disk has taken.
+        if self.forks_of_staging.contains(&self.fork) {
+            return Ok(());
+        }
         let foreign = self.foreign_name(group);
         let mut checked = ensure(self.store.present.get(&foreign).is_ok(), RETAINED, || format!("{foreign} is gone"));
         checked = checked.and_then(|()| self.check_states(group));
-        // The other two are about times, and a clock that is set back makes a time mean several entries.
+        if !self.has_new_history {
+            checked = checked.and_then(|()| self.check_time(group));
+        }
+        // The other two take each stamp for the right time.
         if self.has_steady_clocks {
             checked = checked.and_then(|()| self.check_holes(group)).and_then(|()| self.check_retention(group));
         }
@@ -30,6 +46,9 @@ impl Backups {
 
     /// Returns a group whose latest restore has never yet been the state of its leader.
     pub(crate) fn behind(&mut self, nodes: &Nodes) -> Result<Option<String>, Violation> {
+        if self.forks_of_staging.contains(&self.fork) {
+            return Ok(Some(format!("the cluster has not left fork {}", self.fork)));
+        }
         let mut behind = None;
         for group in all_groups(self.groups).filter(|group| !self.complete.contains(group)).collect::<Vec<_>>() {
             let of_leader = nodes.iter().find_map(|node| {
@@ -54,8 +73,13 @@ impl Backups {
         Ok(behind)
     }
 
+    fn own<'a>(&self, root: &'a Plain) -> InFork<'a> {
+        InFork { root, fork: self.fork }
+    }
+
     fn inventory(&self, objects: &Plain, group: GroupId) -> Inventory {
-        let saved = SavedProgress::read_or_default(objects).expect("it has no faults");
+        let objects = &self.own(objects);
+        let saved = Manifest::read_or_default(objects).expect("it has no faults");
         let reaches = saved.of(group).map(|progress| progress.reaches.clone()).unwrap_or_default();
         Inventory::list(objects, self.folder(group), reaches).expect("it has no faults")
     }
@@ -71,7 +95,7 @@ impl Backups {
         let failed = |error: &dyn std::fmt::Display| Violation::new(SAME_STATE, format!("group {group}: {error}"));
         let mut replay = Replay::new(MemoryStore::new(), self.folder(group), until).map_err(|error| failed(&error))?;
         for name in &plan.objects {
-            let content = objects.get(name).map_err(|error| failed(&error))?;
+            let content = self.own(objects).get(name).map_err(|error| failed(&error))?;
             if replay.add(name, content).map_err(|error| failed(&error))?.is_break() {
                 break;
             }
@@ -117,7 +141,7 @@ impl Backups {
         let plan = plan.map_err(|why| Violation::new(NO_HOLE, format!("{time_ms} is in {span:?}, but: {why:?}")))?;
         let (expected, _) = self.restore(&self.store.present, group, &plan, Until::TimeMs(time_ms))?;
         let (holed, taken) = (self.store.present.clone(), self.rng.pick(&plan.objects));
-        holed.0.borrow_mut().remove(taken);
+        holed.0.borrow_mut().remove(&self.own(&holed).path(taken));
         let Ok(other) = self.inventory(&holed, group).plan_at(time_ms) else { return Ok(()) };
         let (found, _) = self.restore(&holed, group, &other, Until::TimeMs(time_ms))?;
         // It may lack an entry that was proposed before that time, but applied later.
@@ -128,6 +152,50 @@ impl Backups {
                     && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
             });
         ensure(skipped.is_none(), NO_HOLE, || format!("at {time_ms}: {skipped:?} is lost without {taken}"))
+    }
+
+    /// Restores to a time. That has each write from before it whose own stamp is right, or fails, or warns.
+    fn check_time(&mut self, group: GroupId) -> Result<(), Violation> {
+        let time_ms = true_ms(self.now_ms) - self.rng.below(self.now_ms.min(self.setting.keep_ms) + 1);
+        let present = &self.store.present;
+        let located = self.inventory(present, group).locate(&self.own(present), time_ms).expect("it has no faults");
+        let Ok(Located { plan, until, step: None }) = located else { return Ok(()) };
+        let (found, _) = self.restore(present, group, &plan, until.clone())?;
+        let mut later = self.applied_ms.range((group, found)..).take_while(|((of, _), _)| *of == group);
+        let skipped = later.find(|((_, at), applied_ms)| {
+            at.index > found.index
+                && at.time_ms != found.time_ms
+                && at.time_ms.max(**applied_ms) + CLOCK_STEP_MS_MIN < time_ms
+        });
+        ensure(skipped.is_none(), NOT_CUT_SHORT, || {
+            format!("at {time_ms}: {skipped:?} is not in {found:?}, by {until:?} of {plan:?}")
+        })
+    }
+
+    /// Takes the status of a node at its word, as if the cluster were lost now.
+    pub(super) fn check_status(&mut self, process: &Process) -> Result<(), Violation> {
+        let groups = process.backup.all_progress();
+        let published = process.backup.published.borrow().clone();
+        let place = process.backup_destination().filter(|it| it.fork == self.fork).map(|it| it.hash());
+        let is_current = groups.iter().all(|it| it.place == published.place) && Some(published.place) == place;
+        if !is_current || !self.has_steady_clocks || self.has_new_history || self.forks_of_staging.contains(&self.fork)
+        {
+            return Ok(());
+        }
+        let coverage = Coverage::of(&groups, published.complete_ms);
+        let Some((earliest_ms, latest_ms)) = coverage.earliest_ms.zip(coverage.latest_ms) else { return Ok(()) };
+        let mut times = vec![earliest_ms, self.rng.between(earliest_ms, latest_ms), latest_ms];
+        // The node may not have heard yet of what retention has just removed.
+        times.retain(|time_ms| time_ms + self.setting.keep_ms >= self.surveyed_ms);
+        times.retain(|time_ms| !coverage.gaps.iter().any(|gap| gap.from_ms < *time_ms && *time_ms < gap.until_ms));
+        for group in all_groups(self.groups).skip(1) {
+            let inventory = self.inventory(&self.store.present, group);
+            let lacking = times.iter().find(|time_ms| inventory.plan_at(**time_ms).is_err());
+            ensure(lacking.is_none(), PROMISED, || {
+                format!("group {group} has {:?}, and not {lacking:?} of {coverage:?}", inventory.spans())
+            })?;
+        }
+        Ok(())
     }
 
     fn check_retention(&mut self, group: GroupId) -> Result<(), Violation> {

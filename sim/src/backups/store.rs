@@ -25,9 +25,27 @@ impl Objects for Plain {
         self.0.borrow().get(name).cloned().ok_or_else(|| ObjectError::Missing(name.to_owned()))
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
-        let folder = format!("{folder}/");
-        Ok(self.0.borrow().keys().filter(|name| name.starts_with(&folder)).cloned().collect())
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        if self.get(name).is_ok() { Ok(false) } else { self.put(name, content).map(|()| true) }
+    }
+
+    fn list(&self, folder: &str, first: &str) -> Result<Vec<String>, ObjectError> {
+        // `0` is the character after `/`.
+        Ok(self
+            .0
+            .borrow()
+            .range(format!("{folder}/{first}")..format!("{folder}0"))
+            .map(|(name, _)| name.clone())
+            .collect())
+    }
+
+    fn children(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+        let folder = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+        let objects = self.0.borrow();
+        let mut children: Vec<&str> =
+            objects.keys().filter_map(|name| name.strip_prefix(&folder)?.split('/').next()).collect();
+        children.dedup();
+        Ok(children.into_iter().map(str::to_owned).collect())
     }
 
     fn delete(&self, names: &[String]) -> Result<(), ObjectError> {
@@ -71,9 +89,10 @@ impl Faulty {
         !self.late.borrow().is_empty()
     }
 
+    /// A late put keeps its condition, and the others never change an object.
     fn store(&self, name: &str, content: &Bytes) {
         for objects in [&self.present, &self.ever] {
-            objects.0.borrow_mut().insert(name.to_owned(), content.clone());
+            objects.0.borrow_mut().entry(name.to_owned()).or_insert_with(|| content.clone());
         }
     }
 
@@ -101,8 +120,20 @@ impl Objects for Faulty {
         self.maybe_fail().and_then(|()| self.present.get(name))
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
-        self.maybe_fail().and_then(|()| self.present.list(folder))
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        if self.present.get(name).is_ok() {
+            self.maybe_fail().map(|()| false)
+        } else {
+            self.put(name, content).map(|()| true)
+        }
+    }
+
+    fn list(&self, folder: &str, first: &str) -> Result<Vec<String>, ObjectError> {
+        self.maybe_fail().and_then(|()| self.present.list(folder, first))
+    }
+
+    fn children(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+        self.maybe_fail().and_then(|()| self.present.children(folder))
     }
 
     fn delete(&self, names: &[String]) -> Result<(), ObjectError> {

@@ -41,7 +41,7 @@ pub use self::{CrashKind as Death, CrashPoint as Behind, PlannedCrash as Doom};
 /// The id of the cluster.
 pub const CLUSTER: ClusterId = ClusterId(0x5eed);
 /// The time of the wall clocks when the world begins, in milliseconds since 1970.
-const EPOCH_MS: u64 = 1_800_000_000_000;
+pub(crate) const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The largest error of a wall clock that counts as right.
 const SKEW_MS_MAX: u64 = WALL_CLOCK_SKEW_MS_MAX / 4;
 

@@ -83,6 +83,14 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
 const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 40),
     (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 8),
+    (ExtraMutation::SegmentLosesCommands, "a restore to an index has the group's state at that index", 0),
+    (ExtraMutation::MissingSegmentIgnored, "a restore skips no object in silence", 0),
+    (ExtraMutation::RetentionIgnoresKeep, "retention removes nothing that is needed or foreign", 0),
+    (ExtraMutation::TruncatedLogNeverShipped, "the backup of a calm cluster becomes complete", 0),
+    (ExtraMutation::SecondWriterIgnored, "a fork of the backup has one writer at a time", 0),
+    (ExtraMutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 0),
+    (ExtraMutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 0),
+    (ExtraMutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 0),
 ];
 
 /// A planted bug with a mutation of either type.
@@ -159,8 +167,6 @@ mod tests {
                 "a full bucket lets go of what it has",
                 "a member that came keeps its place",
                 "a node does not start without its data",
-                "a restore skips no object in silence",
-                "a restore to an index has the group's state at that index",
                 "a session that is used stays",
                 "a shard serves while nothing failed",
                 "a survivor can continue alone",
@@ -180,10 +186,8 @@ mod tests {
                 "replicas agree though peers lie",
                 "replicas converge",
                 "replicas that hold the same are not told apart",
-                "retention removes nothing that is needed or foreign",
                 "somebody can administer the cluster",
                 "tasks starve no other write",
-                "the backup of a calm cluster becomes complete",
                 "the cluster uses what all members speak",
                 "the log is bounded",
                 "the store takes what core gives it",

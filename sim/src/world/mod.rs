@@ -156,10 +156,10 @@ impl World {
             self.correct_wall_clocks();
         }
         self.handle_crashes(now_ms);
-        let shared = self.shared.borrow();
+        let mut shared = self.shared.borrow_mut();
         match (shared.violation(), &mut self.backups) {
             (Some(violation), _) => Err(violation.clone()),
-            (None, Some(backups)) => backups.step(&self.nodes, &shared),
+            (None, Some(backups)) => backups.step(&self.nodes, &mut shared),
             (None, None) => Ok(()),
         }
     }

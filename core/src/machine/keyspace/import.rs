@@ -63,6 +63,7 @@ impl Applier<'_> {
                     | Write::OpenSession
                     | Write::Protect { .. }
                     | Write::SetBackup { .. }
+                    | Write::ChangeBackup(_)
             )
         };
         match self.machine.histories.get(bucket).and_then(History::import).is_none() || is_allowed() {

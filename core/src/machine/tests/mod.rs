@@ -10,6 +10,7 @@ mod leases;
 mod limits;
 mod memory;
 mod model;
+mod protection;
 mod sessions;
 mod sizes;
 mod spills;

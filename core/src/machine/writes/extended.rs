@@ -26,6 +26,7 @@ tagged! {
         8: SetFunctions { former, functions },
         9: Protect { is_protected },
         10: SetBackup { setting },
+        11: ChangeBackup(change),
     }
 }
 

@@ -12,9 +12,9 @@ use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Write};
 use crate::system::SystemWrite;
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_IDENTITIES,
-    FORMAT_WITH_KEYSPACES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES, FORMAT_WITH_READ_REPLICAS,
-    FORMAT_WITH_RENAMES,
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY,
+    FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES,
+    FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
 };
 
 impl Command {
@@ -46,6 +46,7 @@ impl Write {
     fn format_of_kind(&self) -> u16 {
         match self {
             Write::System(write) => write.format_needed(),
+            Write::ChangeBackup(_) => FORMAT_WITH_FORKS,
             Write::SetFunctions { .. } | Write::Protect { .. } | Write::SetBackup { .. } => FORMAT_WITH_BOUNDS,
             Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
             Write::Keyspace(

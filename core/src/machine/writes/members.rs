@@ -15,7 +15,7 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::operation::typed::Reply;
 use crate::placement::all_groups;
-use crate::system::{BackupSetting, Members, SystemWrite};
+use crate::system::{Members, SystemWrite};
 use crate::types::NodeId;
 
 pub(super) fn encode(write: &SystemWrite, out: &mut CommandWriter) {
@@ -65,9 +65,9 @@ impl Applier<'_> {
         self.store_members(id, members)
     }
 
-    pub(super) fn set_backup(&mut self, setting: &BackupSetting) -> Outcome {
+    pub(super) fn edit_members(&mut self, edit: impl FnOnce(&mut Members)) -> Outcome {
         let mut members = self.copy_members()?;
-        members.set_backup(setting);
+        edit(&mut members);
         self.store_members(NodeId(0), members)
     }
 

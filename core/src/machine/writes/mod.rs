@@ -194,7 +194,8 @@ impl Command {
             | Write::Load { .. }
             | Write::SetFunctions { .. }
             | Write::Protect { .. }
-            | Write::SetBackup { .. }) => {
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)) => {
                 extended::encode(write, out);
                 EXTENDED
             }
@@ -285,6 +286,7 @@ impl Write {
             Write::SetFunctions { functions, .. } => super::functions::validate(functions),
             Write::Protect { .. } => Ok(()),
             Write::SetBackup { setting } => setting.validate(),
+            Write::ChangeBackup(change) => change.validate(),
         }
     }
 
@@ -448,7 +450,8 @@ impl Applier<'_> {
             Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
             Write::SetFunctions { former, functions } => self.set_functions(name, *former, functions),
             Write::Protect { is_protected } => self.protect(name, *is_protected),
-            Write::SetBackup { setting } => self.set_backup(setting),
+            Write::SetBackup { setting } => self.edit_members(|members| members.set_backup(setting)),
+            Write::ChangeBackup(change) => self.edit_members(|members| members.change_backup(change)),
         }
     }
 }

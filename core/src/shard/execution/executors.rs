@@ -180,7 +180,11 @@ impl Shard {
         let Some(replica) = self.replicas.get(&group) else { return false };
         let has_fence = |bucket| self.has_fence(replica, bucket);
         match &command.write {
-            Write::System(_) | Write::SetBackup { .. } | Write::OpenSession | Write::SkipVersions { .. } => false,
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::OpenSession
+            | Write::SkipVersions { .. } => false,
             Write::RenameBucket { to, .. } => has_fence(to) || has_fence(&command.bucket),
             _ => has_fence(&command.bucket),
         }

@@ -15,19 +15,40 @@ pub(super) const NO_CREDENTIALS: &str =
 const METADATA_HOSTS: &str = "//169.254.";
 const CODE_BYTES_MAX: usize = 64;
 
-pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> ObjectError {
-    let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
-    let text = error.to_string();
+/// Returns the code and the status in the text of an error. Either can be empty.
+fn answer_in(text: &str) -> (&str, &str) {
     let word = |before: &str| {
         let word = text.split_once(before)?.1.split(|next: char| !next.is_ascii_alphanumeric()).next()?;
         (1..=CODE_BYTES_MAX).contains(&word.len()).then_some(word)
     };
-    let status = word("status code: ").unwrap_or_default();
     // The second form is that of one key in a request to delete.
-    let code = word("<Code>").or_else(|| word("(code: ")).unwrap_or_default();
+    (word("<Code>").or_else(|| word("(code: ")).unwrap_or_default(), word("status code: ").unwrap_or_default())
+}
+
+fn is_temporary(answer: (&str, &str)) -> bool {
+    matches!(
+        answer,
+        ("RequestTimeout" | "SlowDown" | "InternalError", _) | (_, "408" | "429" | "500" | "502" | "503" | "504")
+    )
+}
+
+/// Returns whether the server may take the same request in another form.
+pub(super) fn is_unsupported(error: &object_store::Error) -> bool {
+    matches!(answer_in(&error.to_string()), answer @ (_, "400" | "405" | "501") if !is_temporary(answer))
+}
+
+pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> ObjectError {
+    let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
+    let transport = causes().find_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind);
+    let text = error.to_string();
+    let (code, status) = answer_in(&text);
     let why = match (code, status) {
         _ if text.contains(METADATA_HOSTS) => return ObjectError::Failed(NO_CREDENTIALS.to_owned()),
         ("NoSuchKey" | "", "404") => return ObjectError::Missing(name.to_owned()),
+        ("InvalidObjectState", _) => {
+            let why = "a lifecycle rule has archived it, so restore it in S3 first".to_owned();
+            return ObjectError::Damaged { name: name.to_owned(), why };
+        }
         ("NoSuchBucket", _) => format!("S3 has no bucket {bucket}: create it first"),
         ("ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired", _) => {
             "the credentials for S3 have expired: renew them".to_owned()
@@ -48,7 +69,7 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> 
             format!("S3 denies access: drey must put, get, list and delete objects in the bucket {bucket}")
         }
         (_, "412") => "the object was replaced while it was read".to_owned(),
-        ("", "") => match causes().find_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind) {
+        ("", "") => match transport {
             Some(HttpErrorKind::Timeout) => "S3 does not answer in time".to_owned(),
             // The innermost cause has no URL.
             Some(_) => format!("cannot reach S3: {}", causes().last().map(ToString::to_string).unwrap_or_default()),
@@ -56,8 +77,13 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> 
         },
         _ => "S3 has failed".to_owned(),
     };
-    match format!("{status} {code}").trim() {
-        "" => ObjectError::Failed(why),
-        answer => ObjectError::Failed(format!("{why} ({answer})")),
+    let why = match format!("{status} {code}").trim() {
+        "" => why,
+        answer => format!("{why} ({answer})"),
+    };
+    if transport.is_some() || is_temporary((code, status)) {
+        ObjectError::Unavailable(why)
+    } else {
+        ObjectError::Failed(why)
     }
 }

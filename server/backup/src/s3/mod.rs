@@ -5,9 +5,11 @@
 //! none is left. A key has 1,024 bytes at most. Each request here can be repeated.
 //!
 //! - `settings` finds the credentials, the region and the server.
+//! - `client` gives each request its timeout and its retries, and learns what the server needs.
 //! - `errors` says what has failed, without the server's own words.
 //! - `transfers` streams objects of any size.
 
+mod client;
 mod errors;
 mod settings;
 #[cfg(test)]
@@ -15,93 +17,32 @@ mod tests;
 mod transfers;
 
 use std::io::Read;
-use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::internal::shipping::ObjectError;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::aws::AmazonS3;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
-use tokio::runtime::{Builder, Handle};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
 use crate::store::{OBJECT_BYTES_MAX, Store, Upload, too_large};
+use client::{Client, Quirk, within};
 use settings::Settings;
 
-/// How often the files with the credentials are read again.
-const READ_AGAIN: Duration = Duration::from_secs(1);
 /// The most keys that one request deletes.
 const DELETED_PER_REQUEST: usize = 1_000;
+/// About the size of a page of a list, or of a request to delete.
+const PAGE_BYTES: u64 = 1 << 20;
 
 pub(crate) struct S3 {
-    bucket: String,
     path: String,
-    read_settings: Box<dyn Fn() -> Result<Settings, String> + Send + Sync>,
-    client: Mutex<Option<(Client, Settings, Instant)>>,
-}
-
-/// Makes requests for threads that wait.
-#[derive(Clone)]
-struct Client {
-    s3: AmazonS3,
-    bucket: String,
-}
-
-impl Client {
-    /// Waits for a request about an object or a folder of this name.
-    fn request<T: Send + 'static, F>(&self, name: &str, request: impl FnOnce(AmazonS3) -> F) -> Result<T, ObjectError>
-    where
-        F: Future<Output = object_store::Result<T>> + Send + 'static,
-    {
-        let (sender, answer) = mpsc::channel();
-        let request = request(self.s3.clone());
-        runtime()?.spawn(async move { drop(sender.send(request.await)) });
-        let answer = answer.recv().map_err(|_| ObjectError::Failed("the client of S3 has panicked".to_owned()))?;
-        answer.map_err(|error| errors::explain(&error, &self.bucket, name))
-    }
-}
-
-/// Returns the runtime of all requests. Its thread begins with the first one.
-fn runtime() -> Result<&'static Handle, ObjectError> {
-    static RUNTIME: OnceLock<Handle> = OnceLock::new();
-    if let Some(runtime) = RUNTIME.get() {
-        return Ok(runtime);
-    }
-    let start = || {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let handle = runtime.handle().clone();
-        thread::Builder::new()
-            .name("drey-s3".to_owned())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        std::io::Result::Ok(handle)
-    };
-    let started = start().map_err(|error| ObjectError::Failed(format!("cannot start a thread: {error}")))?;
-    Ok(RUNTIME.get_or_init(|| started))
+    client: Arc<Client>,
 }
 
 impl S3 {
     pub(crate) fn new(bucket: &str, path: &str) -> S3 {
-        let read_settings = Box::new(|| Settings::read(&|name| std::env::var(name).ok()));
-        S3 { bucket: bucket.to_owned(), path: path.to_owned(), read_settings, client: Mutex::default() }
-    }
-
-    /// Returns a client with the present credentials.
-    fn client(&self) -> Result<Client, ObjectError> {
-        let mut known = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((client, ..)) = known.as_ref().filter(|(.., read_at)| read_at.elapsed() < READ_AGAIN) {
-            return Ok(client.clone());
-        }
-        let settings = (self.read_settings)().map_err(ObjectError::Failed)?;
-        let client = match known.take() {
-            Some((client, before, _)) if before == settings => client,
-            _ => {
-                Client { s3: settings.connect(&self.bucket).map_err(ObjectError::Failed)?, bucket: self.bucket.clone() }
-            }
-        };
-        *known = Some((client.clone(), settings, Instant::now()));
-        Ok(client)
+        let client = Client::new(bucket, || Settings::read(&|name| std::env::var(name).ok()));
+        S3 { path: path.to_owned(), client }
     }
 
     fn key(&self, name: &str) -> Result<Path, ObjectError> {
@@ -116,36 +57,61 @@ impl Store for S3 {
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
-        let key = self.key(name)?;
-        self.client()?.request(name, |s3| async move { s3.put(&key, content.into()).await.map(drop) })
+        self.client.request(name, &[Quirk::Checksums], (self.key(name)?, content), |s3, (key, content)| async move {
+            within(content.len() as u64, s3.put(&key, content.into())).await.map(drop)
+        })
+    }
+
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        let quirks = [Quirk::Checksums, Quirk::NoConditions];
+        self.client.request(name, &quirks, (self.key(name)?, content), |s3, (key, content)| async move {
+            let put =
+                |mode: PutMode| within(content.len() as u64, s3.put_opts(&key, content.clone().into(), mode.into()));
+            match put(PutMode::Create).await {
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                // The client says so without a request, once it has the quirk.
+                Err(object_store::Error::NotImplemented { .. }) => put(PutMode::Overwrite).await.map(|_| true),
+                created => created.map(|_| true),
+            }
+        })
     }
 
     fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let key = self.key(name)?;
-        let content = self.client()?.request(name, |s3| async move {
-            let object = s3.get(&key).await?;
-            if object.meta.size > OBJECT_BYTES_MAX { Ok(None) } else { object.bytes().await.map(Some) }
+        let content = self.client.request(name, &[], self.key(name)?, |s3, key| async move {
+            let object = within(0, s3.get(&key)).await?;
+            match object.meta.size {
+                bytes @ ..=OBJECT_BYTES_MAX => within(bytes, object.bytes()).await.map(Some),
+                _ => Ok(None),
+            }
         });
         content?.ok_or_else(|| too_large(name))
     }
 
     fn modified_ms(&self, name: &str) -> Result<u64, ObjectError> {
-        let key = self.key(name)?;
-        let object = self.client()?.request(name, |s3| async move { s3.head(&key).await })?;
+        let object = self.client.head(name, self.key(name)?)?;
         Ok(object.last_modified.timestamp_millis().try_into().unwrap_or_default())
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+    fn list(&self, folder: &str, first: &str) -> Result<Vec<String>, ObjectError> {
         let key = self.key(folder)?;
-        let keys: Vec<Path> =
-            self.client()?.request(folder, |s3| s3.list(Some(&key)).map_ok(|object| object.location).try_collect())?;
+        let offset = (!first.is_empty()).then(|| self.key(&format!("{folder}/{first}"))).transpose()?;
+        let keys = self.client.request(folder, &[], (key.clone(), offset), |s3, (key, offset)| async move {
+            let mut objects =
+                offset.map_or_else(|| s3.list(Some(&key)), |first| s3.list_with_offset(Some(&key), &first));
+            let mut keys = Vec::new();
+            while let Some(object) = within(PAGE_BYTES, objects.try_next()).await? {
+                keys.push(object.location);
+            }
+            Ok(keys)
+        })?;
         let name = |found: Path| Some(format!("{folder}{}", found.as_ref().strip_prefix(key.as_ref())?));
         Ok(keys.into_iter().filter_map(name).collect())
     }
 
     fn children(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
-        let key = self.key(folder)?;
-        let found = self.client()?.request(folder, |s3| async move { s3.list_with_delimiter(Some(&key)).await })?;
+        let found = self.client.request(folder, &[], self.key(folder)?, |s3, key| async move {
+            within(PAGE_BYTES, s3.list_with_delimiter(Some(&key))).await
+        })?;
         let keys = found.common_prefixes.iter().chain(found.objects.iter().map(|object| &object.location));
         Ok(keys.filter_map(|key| key.filename().map(str::to_owned)).collect())
     }
@@ -153,17 +119,25 @@ impl Store for S3 {
     fn delete(&self, names: &[String]) -> Result<(), ObjectError> {
         for names in names.chunks(DELETED_PER_REQUEST) {
             let keys = names.iter().map(|name| self.key(name)).collect::<Result<Vec<_>, _>>()?;
-            let keys = stream::iter(keys).map(Ok).boxed();
-            self.client()?.request("", |s3| s3.delete_stream(keys).try_collect::<Vec<_>>())?;
+            self.client.request("", &[Quirk::SingleDeletes], keys, |s3, keys| async move {
+                let mut deleted = s3.delete_stream(stream::iter(keys).map(Ok).boxed());
+                loop {
+                    match within(PAGE_BYTES, deleted.try_next()).await {
+                        // Unlike Amazon's, some servers refuse to delete a key that does not exist.
+                        Ok(Some(_)) | Err(object_store::Error::NotFound { .. }) => {}
+                        last => return last.map(drop),
+                    }
+                }
+            })?;
         }
         Ok(())
     }
 
     fn upload(&self, name: &str) -> Result<Box<dyn Upload>, ObjectError> {
-        Ok(Box::new(transfers::Multipart::begin(self.client()?, self.key(name)?)?))
+        Ok(Box::new(transfers::Multipart::new(Arc::clone(&self.client), self.key(name)?)))
     }
 
     fn download(&self, name: &str) -> Result<Box<dyn Read + Send>, ObjectError> {
-        Ok(Box::new(transfers::Ranges::begin(self.client()?, self.key(name)?)?))
+        Ok(Box::new(transfers::Ranges::begin(Arc::clone(&self.client), self.key(name)?)?))
     }
 }

@@ -29,6 +29,8 @@ pub(super) const VARIABLES: [&str; 17] = [
     "virtual_hosted_style_request",
     "request_payer",
 ];
+/// The variables that name another server than Amazon's. Other tools use the last two.
+const ENDPOINT_VARIABLES: [&str; 4] = ["endpoint_url_s3", "endpoint_url", "s3_endpoint", "endpoint"];
 /// With one of these, object_store does not ask the machine's metadata address for credentials.
 const SOURCES: [&[&str]; 4] = [
     &["access_key_id"],
@@ -39,8 +41,6 @@ const SOURCES: [&[&str]; 4] = [
 /// What a profile can have that needs other programs or requests.
 const UNSUPPORTED: [&str; 4] = ["credential_process", "role_arn", "sso_session", "sso_start_url"];
 
-/// The time limit of a request, which is enough for the largest one at 1 Mbit/s.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Values = BTreeMap<String, String>;
@@ -56,10 +56,12 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn read(variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, String> {
         let aws = |name: &str| variable(&format!("AWS_{}", name.to_uppercase())).filter(|value| !value.is_empty());
-        let name = aws("profile").unwrap_or_else(|| "default".to_owned());
+        let chosen = aws("profile").or_else(|| aws("default_profile"));
+        let name = chosen.clone().unwrap_or_else(|| "default".to_owned());
         let in_home = |file| variable("HOME").map(|home| format!("{home}/.aws/{file}"));
-        let section = if name == "default" { name.clone() } else { format!("profile {name}") };
-        let mut profile = read_section(aws("config_file"), in_home("config"), &section)?;
+        let config = |section: &str| read_section(aws("config_file"), in_home("config"), section);
+        let mut profile = if name == "default" { config(&name)? } else { Values::new() };
+        profile.extend(config(&format!("profile {name}"))?);
         profile.extend(read_section(aws("shared_credentials_file"), in_home("credentials"), &name)?);
 
         let mut values: Values = VARIABLES.iter().filter_map(|name| Some(((*name).to_owned(), aws(name)?))).collect();
@@ -86,17 +88,28 @@ impl Settings {
                 ));
             }
             let is_disabled = aws("ec2_metadata_disabled").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-            if is_disabled || aws("profile").is_some() {
+            if is_disabled || chosen.is_some() {
                 return Err(super::errors::NO_CREDENTIALS.to_owned());
             }
         }
+        let mut endpoint = ENDPOINT_VARIABLES.into_iter().find_map(aws);
+        if let (None, Some(services)) = (&endpoint, profile.get("services")) {
+            let mut section = config(&format!("services {services}"))?;
+            if section.is_empty() {
+                return Err(format!("the profile {name} names the services {services}, which are not configured"));
+            }
+            endpoint = section.remove("s3.endpoint_url");
+        }
         let endpoint =
-            aws("endpoint_url_s3").or_else(|| aws("endpoint_url")).or_else(|| profile.remove("endpoint_url"));
+            endpoint.or_else(|| profile.remove("s3.endpoint_url")).or_else(|| profile.remove("endpoint_url"));
         let is_plain = |url: reqwest::Url| {
             matches!(url.scheme(), "http" | "https") && !url.authority().contains('@') && url.query().is_none()
         };
         if endpoint.as_ref().is_some_and(|url| url.contains(char::is_whitespace) || !url.parse().is_ok_and(is_plain)) {
-            return Err("AWS_ENDPOINT_URL must look like https://HOST or http://HOST:PORT".to_owned());
+            return Err(
+                "AWS_ENDPOINT_URL, AWS_ENDPOINT or endpoint_url must look like https://HOST or http://HOST:PORT"
+                    .to_owned(),
+            );
         }
         Ok(Settings { values, endpoint, ca_bundle: aws("ca_bundle").or_else(|| profile.remove("ca_bundle")) })
     }
@@ -110,7 +123,7 @@ impl Settings {
             .with_allow_http(is_http)
             .with_no_system_certificates(is_http && self.values.contains_key("access_key_id"))
             .with_connect_timeout(CONNECT_TIMEOUT)
-            .with_timeout(REQUEST_TIMEOUT);
+            .with_timeout_disabled();
         if let Some(path) = &self.ca_bundle {
             let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE {path}: {error}"))?;
             let roots = Certificate::from_pem_bundle(&pem).map_err(|_| format!("{path} has no certificates"))?;
@@ -133,7 +146,8 @@ impl Settings {
     }
 }
 
-/// Reads a section of a file that a variable has named, or else of the usual one, if that is there.
+/// Reads a section of a file that a variable has named, or else of the usual one, if that is there. A setting
+/// that is indented below `s3 =` gets a name such as `s3.endpoint_url`.
 fn read_section(named: Option<String>, usual: Option<String>, section: &str) -> Result<Values, String> {
     let is_named = named.is_some();
     let Some(path) = named.or(usual) else { return Ok(Values::new()) };
@@ -142,13 +156,22 @@ fn read_section(named: Option<String>, usual: Option<String>, section: &str) -> 
         Err(error) if !is_named || error.kind() == ErrorKind::NotFound => return Ok(Values::new()),
         Err(error) => return Err(format!("cannot read {path}: {error}")),
     };
-    let (mut values, mut is_inside) = (Values::new(), false);
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']))
-    {
-        if let Some((name, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+    let mut values = Values::new();
+    let mut is_inside = false;
+    // The last setting without a value, and its indentation.
+    let mut parent: Option<(String, usize)> = None;
+    for line in text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().starts_with(['#', ';'])) {
+        let indentation = line.len() - line.trim_start().len();
+        if let Some((name, _)) = line.trim().strip_prefix('[').and_then(|line| line.split_once(']')) {
             is_inside = name.split_whitespace().eq(section.split_whitespace());
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| is_inside) {
-            values.insert(name.trim().to_lowercase(), value.trim().to_owned());
+            parent = None;
+        } else if is_inside && let Some((name, value)) = line.split_once('=') {
+            let mut name = name.trim().to_lowercase();
+            match &parent {
+                Some((parent, outer)) if indentation > *outer => name = format!("{parent}.{name}"),
+                _ => parent = value.trim().is_empty().then(|| (name.clone(), indentation)),
+            }
+            values.insert(name, value.trim().to_owned());
         }
     }
     values.retain(|_, value| !value.is_empty());

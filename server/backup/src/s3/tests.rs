@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::sync::Arc;
+use std::sync::Mutex;
+use std::thread;
 
 use super::*;
 
@@ -19,12 +20,12 @@ fn store_at(endpoint: &str) -> S3 {
     let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
     let variables: Vec<_> = names.into_iter().zip(SECRETS).chain([("AWS_ENDPOINT_URL", endpoint)]).collect();
     let settings = settings(&variables);
-    S3 { read_settings: Box::new(move || settings.clone()), ..S3::new("b", "drey") }
+    S3 { path: "drey".to_owned(), client: Client::new("b", move || settings.clone()) }
 }
 
 type Requests = Arc<Mutex<Vec<(String, String)>>>;
 
-/// Answers each request with a status and a body, given its first line and its number. Notes its body.
+/// Answers each request with a status and a body, given its head and its number. Notes its body.
 fn serve(answer: impl Fn(&str, usize) -> (u16, String) + Send + 'static) -> (S3, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (store, requests) = (store_at(&format!("http://{}", listener.local_addr().unwrap())), Requests::default());
@@ -37,7 +38,7 @@ fn serve(answer: impl Fn(&str, usize) -> (u16, String) + Send + 'static) -> (S3,
             let mut body = String::new();
             (&mut stream).take(length.unwrap_or(0)).read_to_string(&mut body).unwrap();
             noted.lock().unwrap().push((head[0].clone(), body));
-            let (status, body) = answer(&head[0], number);
+            let (status, body) = answer(&head.join("\n"), number);
             let head =
                 format!("HTTP/1.1 {status} X\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}", body.len());
             write!(stream.get_mut(), "{head}\r\n\r\n{body}").unwrap();
@@ -89,7 +90,7 @@ fn a_list_goes_on_after_a_page_without_keys() {
         let next = format!("<NextContinuationToken>t{number}</NextContinuationToken>");
         (200, format!("<ListBucketResult>{key}{}</ListBucketResult>", if number < 2 { &next } else { "" }))
     });
-    assert_eq!(store.list("g").unwrap(), ["g/0", "g/2"]);
+    assert_eq!(store.list("g", "").unwrap(), ["g/0", "g/2"]);
     let (last, _) = &requests.lock().unwrap()[2];
     assert!(last.contains("continuation-token=t1") && last.contains("prefix=drey%2Fg%2F"), "{last}");
 }
@@ -133,4 +134,49 @@ fn variables_come_before_the_profile() {
 fn the_client_knows_each_variable() {
     let values = settings::VARIABLES.map(|name| format!("aws_{name}").parse::<object_store::aws::AmazonS3ConfigKey>());
     assert!(values.iter().all(Result::is_ok));
+}
+
+#[test]
+fn every_way_to_name_a_server_is_honored() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = "[default]\nservices = local\n[services local]\ns3 =\n  endpoint_url = http://127.0.0.1:1\n\
+                  sqs =\n  endpoint_url = http://127.0.0.1:2\n[profile typo]\nservices = lokal\n";
+    std::fs::write(&file, config).unwrap();
+    let path = file.path().to_str().unwrap();
+    let endpoint = |variable| {
+        let usual = [("AWS_CONFIG_FILE", path), ("AWS_ACCESS_KEY_ID", "x"), ("AWS_SECRET_ACCESS_KEY", "y"), variable];
+        settings(&usual).map(|found| found.endpoint.unwrap())
+    };
+    assert_eq!(endpoint(("AWS_PROFILE", "default")).unwrap(), "http://127.0.0.1:1");
+    assert_eq!(endpoint(("AWS_ENDPOINT", "http://127.0.0.1:3")).unwrap(), "http://127.0.0.1:3");
+    assert!(endpoint(("AWS_DEFAULT_PROFILE", "typo")).unwrap_err().contains("lokal"));
+}
+
+#[test]
+fn the_client_learns_the_forms_that_a_server_takes() {
+    let (store, requests) = serve(|head, _| match head {
+        _ if head.starts_with("POST") || head.contains("if-none-match:") => (400, error("NotImplemented")),
+        _ if head.starts_with("PUT") && !head.contains("x-amz-checksum-sha256:") => (400, error("InvalidRequest")),
+        _ => (200, String::new()),
+    });
+    let count_requests = || {
+        assert!(store.put_new("a", "1".into()).unwrap());
+        store.put("b", "1".into()).unwrap();
+        store.delete(&["a".to_owned(), "b".to_owned()]).unwrap();
+        std::mem::take(&mut *requests.lock().unwrap()).len()
+    };
+    assert_eq!([count_requests(), count_requests()], [8, 4]);
+}
+
+#[test]
+fn a_conditional_put_loses_to_an_existing_object() {
+    let (store, _) = serve(|head, _| (if head.contains("if-none-match: *") { 412 } else { 200 }, String::new()));
+    assert_eq!(store.put_new("a", "1".into()), Ok(false));
+}
+
+#[test]
+fn a_small_request_does_not_wait_for_a_silent_server() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let answer = store_at(&format!("http://{}", silent.local_addr().unwrap())).put("a", "1".into());
+    assert_eq!(answer, Err(ObjectError::Unavailable("S3 does not answer in time".to_owned())));
 }

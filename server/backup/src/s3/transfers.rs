@@ -1,14 +1,15 @@
 //! Streams objects of any size, part by part. A part that fails is repeated alone.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use drey_core::internal::shipping::ObjectError;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{GetOptions, MultipartId, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, MultipartId, ObjectMeta, ObjectStore};
 
-use super::Client;
+use super::client::{Client, Quirk, within};
 use crate::store::Upload;
 
 /// The size of each uploaded part but the last. S3 needs at least 5 MiB, and some look-alikes equal sizes.
@@ -18,32 +19,43 @@ const PARTS_MAX: usize = 10_000;
 const RANGE_BYTES: u64 = 8 << 20;
 
 pub(super) struct Multipart {
-    client: Client,
+    client: Arc<Client>,
     key: Path,
-    /// None when the object is complete.
+    /// None before the first part, and when the object is complete.
     id: Option<MultipartId>,
     parts: Vec<PartId>,
     next: Vec<u8>,
 }
 
 impl Multipart {
-    pub(super) fn begin(client: Client, key: Path) -> Result<Multipart, ObjectError> {
-        let own = key.clone();
-        let id = client.request(key.as_ref(), |s3| async move { s3.create_multipart(&own).await })?;
-        Ok(Multipart { client, key, id: Some(id), parts: Vec::new(), next: Vec::new() })
+    pub(super) fn new(client: Arc<Client>, key: Path) -> Multipart {
+        Multipart { client, key, id: None, parts: Vec::new(), next: Vec::new() }
     }
 
     fn send(&mut self) -> Result<(), ObjectError> {
-        let (key, id, number) = (self.key.clone(), self.id.clone().unwrap_or_default(), self.parts.len());
+        let number = self.parts.len();
         if number >= PARTS_MAX {
             let limit = (PARTS_MAX * PART_BYTES) >> 30;
             let why = format!("an archive in S3 has {limit} GiB at most: save fewer buckets, or use `drey backup to`");
             return Err(ObjectError::Failed(why));
         }
-        let part = std::mem::take(&mut self.next).into();
-        let sent =
-            self.client.request(self.key.as_ref(), |s3| async move { s3.put_part(&key, &id, number, part).await });
-        sent.map(|part| self.parts.push(part))
+        let input = (self.key.clone(), self.id.clone(), Bytes::from(std::mem::take(&mut self.next)));
+        // An upload declares its checksums when it begins, and only its first part shows whether it needs them.
+        let quirks: &[Quirk] = if number == 0 { &[Quirk::Checksums] } else { &[] };
+        let (id, part) = self.client.request(self.key.as_ref(), quirks, input, |s3, (key, id, part)| async move {
+            let id = match id {
+                Some(id) => id,
+                None => within(0, s3.create_multipart(&key)).await?,
+            };
+            let sent = within(part.len() as u64, s3.put_part(&key, &id, number, part.into())).await;
+            if sent.is_err() && number == 0 {
+                drop(within(0, s3.abort_multipart(&key, &id)).await);
+            }
+            Ok((id, sent?))
+        })?;
+        self.id = Some(id);
+        self.parts.push(part);
+        Ok(())
     }
 }
 
@@ -65,8 +77,11 @@ impl Write for Multipart {
 impl Upload for Multipart {
     fn complete(mut self: Box<Self>) -> Result<(), ObjectError> {
         self.send()?;
-        let (key, id, parts) = (self.key.clone(), self.id.clone().unwrap_or_default(), self.parts.clone());
-        self.client.request(self.key.as_ref(), |s3| async move { s3.complete_multipart(&key, &id, parts).await })?;
+        let input = (self.key.clone(), self.id.clone().unwrap_or_default(), self.parts.clone());
+        self.client.request(self.key.as_ref(), &[], input, |s3, (key, id, parts)| async move {
+            // The server can need minutes to join the parts.
+            within(PART_BYTES as u64, s3.complete_multipart(&key, &id, parts)).await
+        })?;
         self.id = None;
         Ok(())
     }
@@ -75,15 +90,16 @@ impl Upload for Multipart {
 impl Drop for Multipart {
     fn drop(&mut self) {
         if let Some(id) = self.id.take() {
-            let key = self.key.clone();
             // The store keeps the parts otherwise. The caller reports why the upload has ended.
-            drop(self.client.request("", |s3| async move { s3.abort_multipart(&key, &id).await }));
+            drop(self.client.request("", &[], (self.key.clone(), id), |s3, (key, id)| async move {
+                Ok(within(0, s3.abort_multipart(&key, &id)).await.is_ok())
+            }));
         }
     }
 }
 
 pub(super) struct Ranges {
-    client: Client,
+    client: Arc<Client>,
     object: ObjectMeta,
     /// Where the next range begins.
     position: u64,
@@ -91,8 +107,8 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    pub(super) fn begin(client: Client, key: Path) -> Result<Ranges, ObjectError> {
-        let object = client.request(key.clone().as_ref(), |s3| async move { s3.head(&key).await })?;
+    pub(super) fn begin(client: Arc<Client>, key: Path) -> Result<Ranges, ObjectError> {
+        let object = client.head(key.clone().as_ref(), key)?;
         Ok(Ranges { client, object, position: 0, unread: Bytes::new() })
     }
 }
@@ -102,9 +118,12 @@ impl Read for Ranges {
         if self.unread.is_empty() && self.position < self.object.size {
             let range = self.position..self.object.size.min(self.position + RANGE_BYTES);
             let options = GetOptions::new().with_range(Some(range)).with_if_match(self.object.e_tag.clone());
-            let key = self.object.location.clone();
-            let get = |s3: object_store::aws::AmazonS3| async move { s3.get_opts(&key, options).await?.bytes().await };
-            self.unread = self.client.request(self.object.location.as_ref(), get).map_err(io::Error::other)?;
+            let key = &self.object.location;
+            let read =
+                self.client.request(key.as_ref(), &[], (key.clone(), options), |s3, (key, options)| async move {
+                    within(RANGE_BYTES, within(0, s3.get_opts(&key, options)).await?.bytes()).await
+                });
+            self.unread = read.map_err(io::Error::other)?;
             self.position += self.unread.len() as u64;
         }
         let length = buffer.len().min(self.unread.len());

@@ -1,44 +1,37 @@
-//! The threads that ship to one place, and when they take each step. A few share the logs of all groups. One more
-//! ships bases and removes old objects, so that neither delays a segment.
+//! What the threads that ship to one destination share. A few ship the logs of the groups with buckets. The system
+//! group, the bases and the manifests have one each, so that none of them delays another.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use drey_core::internal::shipping::{Base, GroupFolder, ObjectError, PROGRESS_NAME, Progress, SavedProgress, Shipper};
-use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::GroupId;
+use drey_core::internal::shipping::{
+    Base, Destination, ForkCause, GroupFolder, InFork, Message, ObjectError, Origin, Progress, Published, Shipper,
+};
+use drey_core::placement::SYSTEM_GROUP;
 use drey_core::printable::printable;
-use drey_core::system::BackupSetting;
-use drey_core::{GroupId, Term};
+use drey_core::system::{BackupChange, BackupSetting};
+use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::NodeHandle;
-use drey_io::internal::{LedGroup, MemoryPlan};
+use drey_io::internal::{LedGroup, MemoryPlan, members};
 
 use super::leader::LedReplica;
+use super::logs::LOG_THREADS;
 use crate::directory::Directory;
 use crate::envelope::Envelopes;
 use crate::keys::{PrivateKeys, PublicKeys};
-use crate::now_ms;
 use crate::place::Place;
 use crate::probe::folder_of;
+use crate::{locked, now_ms};
 
-const LOG_THREADS: u32 = 4;
-/// How often a group's new entries are shipped, and the progress is saved.
-const SHIP_EVERY: Duration = Duration::from_secs(4);
-/// With so much to ship, a node does not wait for that time. Its log holds far more.
-const URGENT_BYTES: u64 = 4 << 20;
-/// But a group that has less still does.
-const URGENT_GROUP_BYTES: u64 = 64 << 10;
-/// After such a pause, the machine may have been set back to an earlier state.
-const PAUSE_MS_MAX: u64 = 15_000;
 /// The pause of a thread without work.
-const IDLE: Duration = Duration::from_millis(100);
-/// The pause after a segment has failed, and after the first base that has.
-const RETRY: Duration = Duration::from_secs(1);
-const BASE_RETRY_MAX: Duration = Duration::from_secs(120);
-/// The limits of the time between two lists of a group's objects.
-const SURVEY_EVERY_MS: (u64, u64) = (2_000, 3_600_000);
+pub(super) const IDLE: Duration = Duration::from_millis(100);
+/// The pause after the first failure of a step.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+/// The longest pause after a segment or a manifest has failed.
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 /// The limits of the size of objects. Each thread holds up to three.
 const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
 const OBJECTS_IN_MEMORY_BUDGET: u64 = 256;
@@ -48,41 +41,21 @@ type View = Mutex<Option<Base>>;
 
 pub(super) struct Job {
     pub node: NodeHandle,
-    pub setting: BackupSetting,
+    pub destination: Destination,
     /// The setting may be unusable for this node.
     objects: Result<Envelopes, ObjectError>,
-    led: Mutex<Vec<LedGroup>>,
+    pub led: Mutex<Vec<LedGroup>>,
+    /// Why the last manifest was not saved.
+    pub manifest_error: Mutex<Option<ObjectError>>,
+    /// The fork that this node has reserved for the cluster.
+    next_fork: Mutex<Option<u32>>,
     view: Mutex<Weak<View>>,
     has_stopped: AtomicBool,
 }
 
-/// When a thread last shipped the log of a group.
-struct LogState {
-    term: Term,
-    due: Instant,
-    /// The wall time of the last step that has succeeded.
-    shipped_ms: u64,
-    has_failed: bool,
-    had_base: bool,
-    /// What the system group's leader has saved.
-    saved: Option<SavedProgress>,
-}
-
-/// When the thread for bases looks at a group again.
-struct BaseState {
-    term: Term,
-    base_due: Instant,
-    survey_due: Instant,
-    retry: Duration,
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Job {
-    pub(super) fn start(node: &NodeHandle, setting: BackupSetting) -> Result<Arc<Job>, ObjectError> {
-        let place = Place::parse(&setting.place).map_err(ObjectError::Failed);
+    pub(super) fn start(node: &NodeHandle, destination: Destination) -> Result<Arc<Job>, ObjectError> {
+        let place = Place::parse(&destination.setting.place).map_err(ObjectError::Failed);
         // The cluster's id may still come, so the caller tries again.
         let folder = match place {
             Ok(place) => Ok(folder_of(node, &place)?),
@@ -90,15 +63,21 @@ impl Job {
         };
         let job = Arc::new(Job {
             node: node.clone(),
-            objects: folder.and_then(|folder| open(node, folder, &setting)),
-            setting,
+            objects: folder.and_then(|folder| open(node, folder, &destination.setting)),
+            destination,
             led: Mutex::default(),
+            manifest_error: Mutex::default(),
+            next_fork: Mutex::default(),
             view: Mutex::default(),
             has_stopped: AtomicBool::new(false),
         });
-        for number in 0..=LOG_THREADS {
+        for number in 0..LOG_THREADS + 2 {
             let own = Arc::clone(&job);
-            let work = move || if number == LOG_THREADS { own.ship_bases() } else { own.ship_logs(number) };
+            let work = move || match number {
+                ..LOG_THREADS => own.ship_logs(number),
+                LOG_THREADS => own.ship_bases(),
+                _ => own.save_manifests(),
+            };
             if let Err(error) = thread::Builder::new().name(format!("drey-ship-{number}")).spawn(work) {
                 job.stop();
                 return Err(ObjectError::Failed(format!("cannot start a thread: {error}")));
@@ -126,7 +105,7 @@ impl Job {
 
     /// Finds the groups that this node leads now, and returns their progress.
     pub(super) fn follow_leaders(&self) -> Vec<Progress> {
-        let place = self.setting.place_hash();
+        let place = self.destination.hash();
         let led = self.node.hold_for_backup(Some(place));
         let take_over = |led: &LedGroup| {
             let mut progress = self.node.backup_progress(led.group);
@@ -141,143 +120,83 @@ impl Job {
         progress
     }
 
-    fn with_shipper<T>(
+    /// Tells the other members about the groups that this node leads.
+    pub(super) fn tell(&self, led: &[Progress]) {
+        if !led.is_empty() {
+            self.node.tell_about_backup(&Message::Progress(led.to_vec()));
+        }
+        if led.iter().any(|progress| progress.group == SYSTEM_GROUP)
+            && let Some(published) = self.published()
+        {
+            self.node.tell_about_backup(&Message::Published(published));
+        }
+    }
+
+    pub(super) fn published(&self) -> Option<Published> {
+        crate::status::published(&self.node, &self.destination)
+    }
+
+    /// Returns whether the system group's leader has found the fork to be this cluster's own. No group ships before.
+    pub(super) fn owns_fork(&self) -> bool {
+        // A leader of an older version announces no manifests.
+        let has_begun = self.node.backup_progress(SYSTEM_GROUP).wanted().map(|wanted| wanted.place);
+        has_begun == Some(self.destination.hash()) || self.published().is_some()
+    }
+
+    pub(super) fn root(&self) -> Result<&Envelopes, ObjectError> {
+        self.objects.as_ref().map_err(ObjectError::clone)
+    }
+
+    pub(super) fn objects(&self) -> Result<InFork<'_>, ObjectError> {
+        Ok(InFork { root: self.root()?, fork: self.destination.fork })
+    }
+
+    pub(super) fn with_shipper<T>(
         &self,
         led: LedGroup,
         step: impl FnOnce(&Shipper<'_>) -> Result<T, ObjectError>,
     ) -> Result<T, ObjectError> {
-        let object_bytes = MemoryPlan::current().budget() / OBJECTS_IN_MEMORY_BUDGET;
-        step(&Shipper {
+        let outcome = step(&Shipper {
             leader: &LedReplica { job: self, led },
-            objects: self.objects.as_ref().map_err(ObjectError::clone)?,
+            objects: &self.objects()?,
             folder: GroupFolder { group: led.group, groups: self.node.groups() },
-            setting: &self.setting,
+            destination: &self.destination,
             progress: self.node.shared_backup_progress(led.group),
-            object_bytes: object_bytes.clamp(OBJECT_BYTES.0, OBJECT_BYTES.1) as usize,
-        })
-    }
-
-    fn ship_logs(&self, number: u32) {
-        let mut states: BTreeMap<GroupId, LogState> = BTreeMap::new();
-        while !self.has_stopped() {
-            let all = locked(&self.led).clone();
-            let is_urgent = all.iter().map(|led| led.unshipped_bytes).sum::<u64>() >= URGENT_BYTES;
-            states.retain(|group, state| all.iter().any(|led| (led.group, led.term) == (*group, state.term)));
-            let mut has_more = false;
-            for led in all.into_iter().filter(|led| led.group.0 % LOG_THREADS == number) {
-                let state = states.entry(led.group).or_insert_with(|| LogState::new(led.term));
-                let has_base = self.node.backup_progress(led.group).has_base();
-                let is_early = (is_urgent && led.unshipped_bytes >= URGENT_GROUP_BYTES) || has_base != state.had_base;
-                if Instant::now() >= state.due || (is_early && !state.has_failed) {
-                    state.had_base = has_base;
-                    has_more |= self.ship_log(led, state);
-                }
-            }
-            if !has_more {
-                thread::sleep(IDLE);
-            }
-        }
-    }
-
-    /// Returns whether more entries wait.
-    fn ship_log(&self, led: LedGroup, state: &mut LogState) -> bool {
-        let began = Instant::now();
-        let shipped = self.with_shipper(led, |shipper| {
-            if now_ms().abs_diff(state.shipped_ms) > PAUSE_MS_MAX {
-                shipper.catch_up()?;
-            }
-            // This comes first, so that the backup of an idle cluster is late, too, while the store fails.
-            if led.group == SYSTEM_GROUP {
-                self.save_progress(shipper, &mut state.saved)?;
-            }
-            shipper.ship_log()
+            object_bytes: object_bytes(),
         });
-        locked(&self.led).iter_mut().filter(|it| it.group == led.group).for_each(|it| it.unshipped_bytes = 0);
-        state.has_failed = shipped.is_err();
-        state.due = match shipped {
-            Ok(true) => began,
-            Ok(false) => began + SHIP_EVERY,
-            Err(_) => Instant::now() + RETRY,
+        if let Err(ObjectError::MustFork(cause)) = outcome {
+            self.fork(cause)?;
+        }
+        outcome
+    }
+
+    /// Moves the cluster to a new fork, which ends this job.
+    fn fork(&self, cause: ForkCause) -> Result<(), ObjectError> {
+        let failed = |why: &str| ObjectError::Failed(format!("{}, but {why}", ObjectError::MustFork(cause)));
+        if members(&self.node).format() < FORMAT_WITH_FORKS {
+            return Err(failed("not all members are upgraded"));
+        }
+        let from = self.destination.fork;
+        let mut reserved = locked(&self.next_fork);
+        let to = match *reserved {
+            Some(to) => to,
+            None => *reserved.insert(Origin::reserve(self.root()?, &self.destination, cause, now_ms())?),
         };
-        if shipped.is_ok() {
-            state.shipped_ms = now_ms();
-        }
-        self.report(led.group, |progress| &mut progress.log_problem, shipped.as_ref().err());
-        shipped.unwrap_or(false)
-    }
-
-    fn save_progress(&self, shipper: &Shipper<'_>, saved: &mut Option<SavedProgress>) -> Result<(), ObjectError> {
-        if shipper.leader.confirm().is_none() {
-            return Ok(());
-        }
-        let saved = match saved {
-            Some(saved) => saved,
-            None => saved.insert(SavedProgress::read_or_default(shipper.objects)?),
-        };
-        let heard = all_groups(self.node.groups()).map(|group| self.node.backup_progress(group).clone());
-        heard.filter(|progress| progress.place == self.setting.place_hash()).for_each(|it| saved.update(it));
-        saved.written_ms = now_ms();
-        saved.write(shipper.objects)
-    }
-
-    fn ship_bases(&self) {
-        let mut states: BTreeMap<GroupId, BaseState> = BTreeMap::new();
-        while !self.has_stopped() {
-            let all = locked(&self.led).clone();
-            states.retain(|group, state| all.iter().any(|led| (led.group, led.term) == (*group, state.term)));
-            for led in &all {
-                self.ship_base(*led, states.entry(led.group).or_insert_with(|| BaseState::new(led.term)));
-            }
-            // A list can take a minute, and a base is more urgent.
-            let has_begun = |led: &&LedGroup| self.node.backup_progress(led.group).shipped().is_some();
-            let next = all.iter().filter(has_begun).min_by_key(|led| states[&led.group].survey_due);
-            match next.and_then(|led| Some((*led, states.get_mut(&led.group)?))) {
-                Some((led, state)) if state.survey_due <= Instant::now() => self.survey(led, state),
-                _ => thread::sleep(IDLE),
-            }
-        }
-    }
-
-    fn ship_base(&self, led: LedGroup, state: &mut BaseState) {
-        // A view keeps old data on the disk, so none is opened for a store that takes nothing.
-        if Instant::now() < state.base_due || self.node.backup_progress(led.group).log_problem.is_some() {
-            return;
-        }
-        match self.with_shipper(led, |shipper| if shipper.is_base_due() { shipper.ship_base() } else { Ok(false) }) {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::info!(group = led.group.0, "shipped a whole copy of the group to the backup");
-                *state = BaseState::new(led.term);
-            }
-            Err(error) => {
-                self.report(led.group, |progress| &mut progress.base_problem, Some(&error));
-                state.base_due = Instant::now() + state.retry;
-                state.retry = BASE_RETRY_MAX.min(2 * state.retry);
-            }
-        }
-    }
-
-    fn survey(&self, led: LedGroup, state: &mut BaseState) {
-        let surveyed = self.with_shipper(led, |shipper| {
-            // If one of the two clocks is far ahead, the other one still keeps the backup.
-            let store_ms = match self.objects.as_ref().map_err(ObjectError::clone)?.store.modified_ms(PROGRESS_NAME) {
-                Err(ObjectError::Missing(_)) => 0,
-                modified_ms => modified_ms?,
-            };
-            shipper.survey(now_ms().min(store_ms))
-        });
-        let every_ms = (self.setting.keep_ms / 4).clamp(SURVEY_EVERY_MS.0, SURVEY_EVERY_MS.1);
-        let every_ms = if surveyed == Ok(true) { every_ms } else { SURVEY_EVERY_MS.0.max(every_ms / 360) };
-        state.survey_due = Instant::now() + Duration::from_millis(every_ms);
-        // The problem of a base that has failed stays until one succeeds.
-        if state.retry == RETRY {
-            self.report(led.group, |progress| &mut progress.base_problem, surveyed.as_ref().err());
-        }
+        self.node.change_backup(BackupChange::Fork { from, to }).map_err(|error| failed(&error.to_string()))?;
+        tracing::warn!(from, to, %cause, "the backup continues in a new fork, and leaves the earlier objects as they are");
+        Ok(())
     }
 
     /// Notes a problem or its end, and logs the change.
-    fn report(&self, group: GroupId, slot: fn(&mut Progress) -> &mut Option<String>, error: Option<&ObjectError>) {
-        let members = drey_io::internal::members(&self.node);
+    pub(super) fn report(
+        &self,
+        group: GroupId,
+        slot: fn(&mut Progress) -> &mut Option<String>,
+        error: Option<&ObjectError>,
+    ) {
+        // The fork has its own line in the log, and is no failure.
+        let error = error.filter(|error| !matches!(error, ObjectError::MustFork(_)));
+        let members = members(&self.node);
         let name = members.get(self.node.node_id()).map_or("this node", |own| &own.name);
         let problem = error.map(|error| format!("{name}: {}", printable(&error.to_string(), PROBLEM_CHARS_MAX)));
         if self.has_stopped()
@@ -299,17 +218,9 @@ fn open(node: &NodeHandle, folder: Place, setting: &BackupSetting) -> Result<Env
         (folder, _) => folder.open()?,
     };
     let public = PublicKeys::parse(&setting.recipients).map_err(ObjectError::Failed)?;
-    Ok(Envelopes { store, public, private: PrivateKeys::default() })
+    Ok(Envelopes { store, public, private: PrivateKeys::default(), downloads: None })
 }
 
-impl LogState {
-    fn new(term: Term) -> LogState {
-        LogState { term, due: Instant::now(), shipped_ms: 0, has_failed: false, had_base: false, saved: None }
-    }
-}
-
-impl BaseState {
-    fn new(term: Term) -> BaseState {
-        BaseState { term, base_due: Instant::now(), survey_due: Instant::now(), retry: RETRY }
-    }
+pub(super) fn object_bytes() -> usize {
+    (MemoryPlan::current().budget() / OBJECTS_IN_MEMORY_BUDGET).clamp(OBJECT_BYTES.0, OBJECT_BYTES.1) as usize
 }

@@ -13,7 +13,7 @@ pub(super) struct LedReplica<'a> {
 
 impl Leader for LedReplica<'_> {
     fn now_ms(&self) -> u64 {
-        crate::now_ms()
+        crate::now_ms().saturating_add_signed(self.led.walls_ahead_ms)
     }
 
     fn epoch(&self) -> u64 {
@@ -21,7 +21,7 @@ impl Leader for LedReplica<'_> {
     }
 
     fn confirm(&self) -> Option<()> {
-        self.job.node.confirm_lead(self.led)
+        self.job.node.read_barrier(self.led.group).and_then(|()| self.tail(None, 0)).map(drop)
     }
 
     fn tail(&self, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
@@ -32,7 +32,7 @@ impl Leader for LedReplica<'_> {
     fn base(&self) -> Option<Base> {
         let base = self.job.node.open_base(self.led.group)?;
         let (position, view) = (base.position, self.job.keep_view(base)?);
-        let next_part = move |bytes_max| match &mut *super::job::locked(&view) {
+        let next_part = move |bytes_max| match &mut *crate::locked(&view) {
             Some(base) => (base.next_part)(bytes_max),
             None => Err(StoreError::Failed("the backup has ended".to_owned())),
         };

@@ -2,10 +2,16 @@
 //!
 //! One thread follows the setting and the leaders, lets the log keep what is not shipped, and tells the other
 //! members the progress. It never waits for the store. While there is a setting, it has a [`job`] with the
-//! threads that do.
+//! threads that do: those of [`logs`], [`bases`] and [`manifests`]. [`flush`](mod@flush) ships the last writes
+//! before planned work, and [`origin`] recognizes a copied data directory.
 
+mod bases;
+mod flush;
 mod job;
 mod leader;
+mod logs;
+mod manifests;
+mod origin;
 
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -14,6 +20,7 @@ use std::time::{Duration, Instant};
 use drey_core::internal::shipping::Progress;
 use drey_io::NodeHandle;
 
+pub use flush::{flush, flush_before_stop};
 use job::Job;
 
 /// How often the shards are asked while there is a setting. The log must not fill in that time.
@@ -23,7 +30,7 @@ const IDLE_EVERY: Duration = Duration::from_millis(500);
 /// How often the members are told the same progress, in case they have missed it.
 const REPEAT_EVERY: Duration = Duration::from_secs(2);
 
-/// Ships until it is dropped.
+/// Ships until it is dropped. If the node has stopped by then, it ships the last entries first.
 pub struct Shipping {
     // Dropping the sender ends the thread.
     stop: Option<mpsc::Sender<()>>,
@@ -50,13 +57,15 @@ fn run(node: &NodeHandle, stopped: &mpsc::Receiver<()>) {
     let mut job: Option<Arc<Job>> = None;
     let mut told = (Vec::new(), Instant::now());
     loop {
-        let members = drey_io::internal::members(node);
-        if let Some(ended) = job.take_if(|job| members.backup() != Some(&job.setting)) {
+        let destination = drey_io::internal::members(node).backup_destination();
+        if let Some(ended) = job.take_if(|job| destination.as_ref() != Some(&job.destination)) {
             ended.stop();
-            node.hold_for_backup(None);
+            if destination.is_none() {
+                node.hold_for_backup(None);
+            }
         }
-        if let (None, Some(setting)) = (&job, members.backup()) {
-            match Job::start(node, setting.clone()) {
+        if let (None, Some(destination)) = (&job, destination) {
+            match Job::start(node, destination) {
                 Ok(started) => job = Some(started),
                 Err(error) => tracing::error!(%error, "cannot start the continuous backup"),
             }
@@ -64,13 +73,13 @@ fn run(node: &NodeHandle, stopped: &mpsc::Receiver<()>) {
         if let Some(job) = &job {
             let progress: Vec<Progress> = job.follow_leaders();
             if progress != told.0 || told.1.elapsed() >= REPEAT_EVERY {
-                node.tell_backup_progress(&progress);
+                job.tell(&progress);
                 told = (progress, Instant::now());
             }
         }
         let pause = if job.is_some() { ASK_EVERY } else { IDLE_EVERY };
         if stopped.recv_timeout(pause) != Err(mpsc::RecvTimeoutError::Timeout) {
-            return job.iter().for_each(|job| job.stop());
+            return job.iter().for_each(flush::finish);
         }
     }
 }

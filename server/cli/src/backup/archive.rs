@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use drey_backup::Span;
 use drey_core::archive::{ArchiveError, Count, Part, Reader, Record, Source};
+use drey_core::internal::Loader;
 use drey_service::text::duration;
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 use serde::Serialize;
@@ -30,12 +31,16 @@ struct ContentsView<'a> {
     /// The periods to which a continuous backup can be restored, each as its first and last time.
     #[serde(skip_serializing_if = "Option::is_none")]
     restorable_ms: Option<Vec<[u64; 2]>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    notes: &'a [String],
 }
 
 /// The times that a continuous backup reaches.
 pub(crate) struct Reach {
     pub spans: Vec<Span>,
     pub text: String,
+    /// What else its verification has to say.
+    pub notes: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -46,16 +51,28 @@ struct BucketView<'a> {
 }
 
 impl Contents {
-    /// Reads and verifies a whole archive.
+    /// Reads and verifies a whole archive, and makes each write that its restore would commit.
     pub(crate) fn read(input: impl Read) -> Result<Contents, ArchiveError> {
         let mut reader = Reader::new(input)?;
         let mut buckets = Vec::new();
-        let (mut current, mut identities) = (None, 0);
+        let mut identities = 0;
+        let mut current: Option<(String, Loader)> = None;
         while let Some(part) = reader.next_part()? {
-            match part {
-                Part::Identities(all) => identities = all.iter().count() as u64,
-                Part::Record(Record::Bucket(bucket)) => current = Some(bucket.name.as_str().to_owned()),
-                Part::Record(Record::EndOfBucket(count)) => buckets.extend(current.take().map(|name| (name, count))),
+            match (part, &mut current) {
+                (Part::Identities(all), _) => identities = all.iter().count() as u64,
+                (Part::Record(Record::Bucket(bucket)), _) => {
+                    let name = bucket.name.as_str().to_owned();
+                    current = Some((name, Loader::new(bucket.name, bucket.default_ttl_ms.is_some(), false)));
+                }
+                (Part::Record(Record::EndOfBucket(count)), _) => {
+                    buckets.extend(current.take().map(|(name, _)| (name, count)))
+                }
+                (part, Some((name, loader))) => {
+                    loader.load(part, drey_io::runtime::now().wall_ms).map_err(|error| ArchiveError::Damaged {
+                        at: reader.position(),
+                        why: format!("a restore of bucket {name:?} would fail: {error}"),
+                    })?;
+                }
                 _ => {}
             }
         }
@@ -74,6 +91,7 @@ impl Contents {
 
     pub(crate) fn print(&self, output: &mut Output, reach: Option<&Reach>) -> Result<(), Failure> {
         let Source { written_ms, cluster, program } = &self.source;
+        let notes = reach.map_or(&[][..], |reach| &reach.notes);
         if output.is_json() {
             let view = |(bucket, count): &'_ (String, Count)| (bucket.clone(), *count);
             let buckets: Vec<(String, Count)> = self.buckets.iter().map(view).collect();
@@ -85,6 +103,7 @@ impl Contents {
                 version: program,
                 buckets: buckets.collect(),
                 identities: self.identities,
+                notes,
                 restorable_ms: reach.map(|reach| reach.spans.iter().map(|it| [it.from_ms, it.until_ms]).collect()),
             };
             return Ok(output.json(&view)?);
@@ -98,6 +117,7 @@ impl Contents {
         output.table(&["BUCKET", "KEYS", "SIZE"], &[1, 2], self.buckets.iter().map(row).collect())?;
         output.line("")?;
         reach.iter().try_for_each(|reach| output.line(&format!("Read {}.", reach.text)))?;
+        super::print_notes(output, notes)?;
         let kind = if reach.is_some() { "backup" } else { "archive" };
         Ok(output.line(&format!("The {kind} is complete and undamaged: {}.", self.summary()))?)
     }

@@ -2,13 +2,15 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use drey_backup::{Place, PublicKeys};
 use drey_client::Code;
-use drey_client::proto::{BackupStatus, SetBackupRequest, SetBackupResponse};
+use drey_client::proto::{SetBackupRequest, SetBackupResponse, StatusResponse};
 use drey_io::private_files;
 use drey_service::json::backup::BackupView;
+use drey_service::text::duration;
 use drey_service::text::moment::{self, format_time};
 use serde::Serialize;
 
@@ -26,6 +28,9 @@ pub struct ToArgs {
     /// How far back a restore can reach: 12h, 14d, or forever [default: as before, or 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_keep_ms)]
     keep: Option<u64>,
+    /// How often new writes are shipped, from 1s to 1h [default: as before, or 4s]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    interval: Option<Duration>,
     /// Encrypt to this public key of age; repeat it for several, or give `none` [default: as before]
     #[arg(long, value_name = "KEY")]
     encrypt_to: Vec<String>,
@@ -49,6 +54,8 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
         keep_ms: u64,
         encrypt_to: &'a [String],
         unchecked: &'a [String],
+        interval_ms: u64,
+        is_former_incomplete: bool,
     }
     let what = "cannot set up the backup";
     let invalid = |why: String| Failure::usage(what, &why, "drey backup to --help");
@@ -60,9 +67,15 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
     let unencrypted = args.encrypt_to == ["none"];
     let keys =
         if unencrypted { PublicKeys::default() } else { PublicKeys::parse(&args.encrypt_to).map_err(invalid)? };
-    let before = backup_status(context, what).await?;
-    let request =
-        SetBackupRequest { place: text.clone(), keep_ms: args.keep, encrypt_to: keys.to_texts(), unencrypted };
+    let before = cluster_status(context, what).await?.backup;
+    let interval_ms = args.interval.map(|interval| interval.as_millis().try_into().unwrap_or(u64::MAX));
+    let request = SetBackupRequest {
+        place: text.clone(),
+        keep_ms: args.keep,
+        encrypt_to: keys.to_texts(),
+        unencrypted,
+        interval_ms,
+    };
     let set = context.client.set_backup(request).await.map_err(|error| {
         Failure::of_call(what, &error, |code| match code {
             Code::Refused | Code::InvalidArgument => "drey backup to --help".to_owned(),
@@ -70,15 +83,28 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
             code => context.suggest_for(code),
         })
     })?;
-    let SetBackupResponse { unchecked, keep_ms, encrypt_to } = &set;
+    let SetBackupResponse { ref unchecked, keep_ms, ref encrypt_to, interval_ms, is_former_incomplete } = set;
+    if is_former_incomplete {
+        eprintln!("warning: the backup that has ended may lack the last writes, because they did not arrive in time");
+    }
+    if args.interval.is_some() && interval_ms == 0 {
+        eprintln!("warning: the node has an older version, and has ignored --interval");
+    }
     if context.output.is_json() {
         let place = place.and(Some(text.as_str()));
-        return Ok(context.output.json(&Set { place, keep_ms: *keep_ms, encrypt_to, unchecked })?);
+        return Ok(context.output.json(&Set {
+            place,
+            keep_ms,
+            encrypt_to,
+            unchecked,
+            interval_ms,
+            is_former_incomplete,
+        })?);
     }
     let mut lines = Vec::new();
     if place.is_some() {
         let encryption = if encrypt_to.is_empty() { "not encrypted" } else { "encrypted" };
-        let keep = moment::format_keep(*keep_ms);
+        let keep = moment::format_keep(keep_ms);
         lines.push(format!("the cluster backs itself up to {text}, {encryption}, and keeps {keep}"));
         lines.push(format!("`{}` shows when the first copy is complete", context.suggest("backup status")));
     } else {
@@ -93,20 +119,22 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
 }
 
 pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
-    let Some(status) = backup_status(context, "cannot show the backup").await? else {
-        let (what, why) = ("there is no continuous backup", "none was set up for this cluster");
-        return Err(Failure::new(Exit::ConditionFailed, what, why, context.suggest("backup to URL")));
-    };
+    let status = cluster_status(context, "cannot show the backup").await?.backup.ok_or_else(|| no_backup(context))?;
     let backup = BackupView::from(&status);
     if context.output.is_json() {
         context.output.json(&backup)?;
     } else {
         let time = |time_ms: Option<u64>| time_ms.map_or("-".to_owned(), format_time);
         let keys = if backup.encrypt_to.is_empty() { "no".to_owned() } else { backup.encrypt_to.join(", ") };
+        let fork = if backup.fork == 0 { String::new() } else { format!(", fork {}", backup.fork) };
+        let verified = backup.verified_ms.map_or("never".to_owned(), format_time);
+        let failure = backup.verification_failure.map(|why| format!("; the last attempt FAILED: {why}"));
         let lines = [
-            ("place", backup.place.to_owned()),
+            ("place", format!("{}{fork}", backup.place)),
+            ("interval", if backup.interval_ms == 0 { "-".to_owned() } else { duration::format(backup.interval_ms) }),
             ("keeps", moment::format_keep(backup.keep_ms)),
             ("encrypted", keys),
+            ("verified", verified + &failure.unwrap_or_default()),
             ("earliest", time(backup.earliest_ms)),
             ("latest", time(backup.latest_ms)),
         ];
@@ -122,13 +150,22 @@ pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
     context.output.finish()?;
     match backup.is_late {
         true => Err(Failure::new(Exit::ConditionFailed, "the backup is late", status.problem, "")),
+        false if backup.has_second_writer => {
+            let next =
+                "`drey backup to none` on the cluster that is not production, and `drey backup to` again on the other";
+            Err(Failure::new(Exit::ConditionFailed, "the backup has a second writer", status.problem, next))
+        }
         false => Ok(()),
     }
 }
 
-async fn backup_status(context: &Context, what: &str) -> Result<Option<BackupStatus>, Failure> {
-    let status = context.client.status().await;
-    Ok(status.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))?.backup)
+pub(super) async fn cluster_status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {
+    context.client.status().await.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
+}
+
+pub(super) fn no_backup(context: &Context) -> Failure {
+    let why = "none was set up for this cluster";
+    Failure::new(Exit::ConditionFailed, "there is no continuous backup", why, context.suggest("backup to URL"))
 }
 
 pub(super) fn key(context: &mut Context, KeyArgs { file }: &KeyArgs) -> Result<(), Failure> {

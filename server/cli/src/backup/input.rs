@@ -6,25 +6,29 @@ use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use drey_backup::{ENCRYPTED_START, ObjectError, Place, PrivateKeys, Source};
-use tempfile::TempDir;
+use drey_backup::{Choice, ENCRYPTED_START, ObjectError, Place, PrivateKeys, Source};
+use drey_client::proto::StatusResponse;
 
 use super::refused;
-use crate::output::file::remove_after_signal;
+use super::scratch::Scratch;
 use crate::output::shell_word;
 use crate::{Exit, Failure};
 
 /// The size of the parts in which a file is read and sent.
 const PART_BYTES: usize = 256 << 10;
 
-/// Unlike `/tmp`, it is on a disk.
-const SCRATCH_DEFAULT: &str = "/var/tmp";
-
 /// A backup to read.
-#[derive(Debug, Args)]
 pub(super) struct InputArgs {
-    /// Archive, or place of a continuous backup: a path, or s3://BUCKET/NAME; - means stdin
-    file: PathBuf,
+    pub file: PathBuf,
+    pub options: InputOptions,
+}
+
+/// How to read a backup.
+#[derive(Debug, Args)]
+pub(super) struct InputOptions {
+    /// Fork of a continuous backup that several copies of a cluster have written
+    #[arg(long, value_name = "NUMBER")]
+    fork: Option<u32>,
     /// File with the private key of an encrypted backup; repeat it for several
     #[arg(long, value_name = "FILE")]
     key_file: Vec<PathBuf>,
@@ -61,15 +65,20 @@ impl InputArgs {
         })
     }
 
-    /// Of several clusters that back up to the place, this takes only `preferred`.
-    pub(super) fn open(&self, preferred: Option<&str>) -> Result<Input, Failure> {
+    /// Of several clusters that back up to the place, this takes only the one with this status.
+    pub(super) fn open(&self, preferred: Option<&StatusResponse>) -> Result<Input, Failure> {
+        let choice = Choice {
+            cluster: preferred.map(StatusResponse::cluster_id),
+            own_fork: preferred.and_then(|status| Some(status.backup.as_ref()?.fork)),
+            fork: self.options.fork,
+        };
         let mut keys = PrivateKeys::default();
-        let added = self.key_file.iter().try_for_each(|file| keys.add_file(file));
+        let added = self.options.key_file.iter().try_for_each(|file| keys.add_file(file));
         added.map_err(|why| Failure::usage("invalid --key-file", &why, "drey backup key --help"))?;
         let folder = self.folder()?;
         let what = format!("cannot read {}", self.name());
         let archive = match folder {
-            Some(place) => match Source::find(&place, preferred, &keys).map_err(|error| refused(&what, error))? {
+            Some(place) => match Source::find(&place, choice, &keys).map_err(|error| refused(&what, error))? {
                 Some(source) => return Ok(Input::Continuous(Box::new(source))),
                 None => download(&place).map_err(|error| match error {
                     ObjectError::Missing(_) => no_backup(&what, &place),
@@ -99,21 +108,8 @@ impl InputArgs {
         Ok(Box::new(file))
     }
 
-    /// Creates a directory that only the user can read, and that goes when the command ends.
-    pub(super) fn scratch(&self) -> Result<TempDir, Failure> {
-        let parent = self.scratch.clone().unwrap_or_else(|| {
-            let is_usable = rustix::fs::access(SCRATCH_DEFAULT, rustix::fs::Access::WRITE_OK).is_ok();
-            if is_usable && std::env::var_os("TMPDIR").is_none() {
-                SCRATCH_DEFAULT.into()
-            } else {
-                std::env::temp_dir()
-            }
-        });
-        let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let created = tempfile::Builder::new().prefix("drey-restore-").permissions(permissions).tempdir_in(&parent);
-        let created = created.and_then(|directory| remove_after_signal(directory.path()).map(|()| directory));
-        let what = format!("cannot write to {}", parent.display());
-        created.map_err(|error| Failure::new(Exit::Refused, what, error.to_string(), "--scratch DIR"))
+    pub(super) fn scratch(&self) -> Result<Scratch, Failure> {
+        Scratch::create(self.options.scratch.clone())
     }
 }
 

@@ -5,6 +5,7 @@ mod continuous;
 mod input;
 mod restore;
 mod save;
+mod scratch;
 pub(crate) mod snapshot;
 mod verify;
 
@@ -19,6 +20,7 @@ use drey_service::text::moment;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
+use crate::output::{Output, printable};
 use crate::{Context, Exit, Failure};
 use archive::format_identities;
 
@@ -43,7 +45,7 @@ pub enum BackupCommand {
     To(continuous::ToArgs),
     /// Show how far back the continuous backup reaches, and how far behind it is
     ///
-    /// It exits with 3 if there is none, or if it is late.
+    /// It exits with 3 if there is none, if it is late, or if it has a second writer.
     Status,
     /// Make a key for encrypted backups
     ///
@@ -56,7 +58,8 @@ pub enum BackupCommand {
     Save(save::SaveArgs),
     /// Verify an archive or a continuous backup, and list its buckets
     ///
-    /// It reads all objects of a continuous backup, and restores its latest state into nothing.
+    /// It reads all objects of a continuous backup, and tests a restore of its latest state without changing any
+    /// bucket. If it can reach the backup's cluster, it records the result there.
     Verify(verify::VerifyArgs),
     /// Load buckets from a continuous backup, an archive, or a file of `drey recover --save`
     ///
@@ -74,7 +77,7 @@ pub(crate) struct Selection {
     /// Replace buckets that exist
     #[arg(long)]
     replace: bool,
-    /// Add the archive's identities, also to a cluster that is in use
+    /// Add the archive's identities, also to a cluster that is in use, or if they are older than the data
     ///
     /// A new cluster gets them anyway, unless you name buckets. No identity is changed, and no
     /// revoked name comes back.
@@ -103,12 +106,13 @@ impl Selection {
 
 impl BackupCommand {
     pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+        drey_backup::wait_out_outages(|error| eprintln!("warning: {error}; retrying"));
         match self {
             BackupCommand::To(args) => continuous::to(context, args).await,
             BackupCommand::Status => continuous::status(context).await,
             BackupCommand::Key(args) => continuous::key(context, &args),
             BackupCommand::Save(args) => Box::pin(save::save(context, args)).await,
-            BackupCommand::Verify(args) => verify::verify(context, &args),
+            BackupCommand::Verify(args) => Box::pin(verify::verify(context, args)).await,
             BackupCommand::Restore(args) => Box::pin(restore::restore(context, args)).await,
         }
     }
@@ -119,9 +123,10 @@ pub(crate) fn print_restored(
     RestoreResponse { buckets, keys, identities, omitted_identities }: RestoreResponse,
     started: Instant,
     as_of_ms: Option<u64>,
+    notes: &[String],
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Restored {
+    struct Restored<'a> {
         buckets: u64,
         keys: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,12 +135,14 @@ pub(crate) fn print_restored(
         omitted_identities: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         as_of_ms: Option<u64>,
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        notes: &'a [String],
     }
     let output = &mut context.output;
     if output.is_json() {
         let [identities, omitted_identities] =
             [identities, omitted_identities].map(|count| (count > 0).then_some(count));
-        return Ok(output.json(&Restored { buckets, keys, identities, omitted_identities, as_of_ms })?);
+        return Ok(output.json(&Restored { buckets, keys, identities, omitted_identities, as_of_ms, notes })?);
     }
     let (buckets, keys) = (format_quantity(buckets, "bucket"), format_quantity(keys, "key"));
     let seconds = started.elapsed().as_secs_f64();
@@ -151,7 +158,11 @@ pub(crate) fn print_restored(
         output
             .line("a cluster in use gets identities only with --identities, and none whose name it has or has had")?;
     }
-    Ok(())
+    print_notes(output, notes)
+}
+
+fn print_notes(output: &mut Output, notes: &[String]) -> Result<(), Failure> {
+    Ok(notes.iter().try_for_each(|note| output.line(&format!("note: {}", printable(note.as_bytes()))))?)
 }
 
 /// Returns the error of a failed restore, with a command that helps.
@@ -179,4 +190,8 @@ fn refused(what: &str, why: impl ToString) -> Failure {
 
 fn damaged(what: &str, error: &ArchiveError) -> Failure {
     Failure::new(Exit::Refused, what, error.to_string(), "")
+}
+
+fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
+    warnings.into_iter().for_each(|warning| eprintln!("warning: {}", printable(warning.as_bytes())));
 }

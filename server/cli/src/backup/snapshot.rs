@@ -113,7 +113,7 @@ async fn restore(context: &mut Context, id: &str, selection: Selection) -> Resul
         Code::NotFound => Failure::of_call(what, &error, |_| context.suggest("snapshot ls")),
         _ => failed_restore(context, what, &error),
     })?;
-    print_restored(context, restored, started, None)
+    print_restored(context, restored, started, None, &[])
 }
 
 async fn rm(context: &mut Context, id: &str) -> Result<(), Failure> {

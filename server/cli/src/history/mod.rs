@@ -62,8 +62,8 @@ pub(crate) enum HistoryCommand {
     Compact(CompactArgs),
     /// Refuse to drop, replace or empty a bucket
     ///
-    /// This holds in all protocols, also for FLUSHALL, until you lift it with --off. Keys and ranges that leave
-    /// others can still be deleted. `drey ls` shows which buckets are protected.
+    /// This holds in all protocols, also for FLUSHALL, until you lift it with --off. Single keys can still be
+    /// deleted, and ranges unless they have nearly all keys. `drey ls` shows which buckets are protected.
     Protect(protect::ProtectArgs),
 }
 

@@ -92,6 +92,11 @@ impl Failure {
         Failure { why: format!("{}\n{line}", self.why), ..self }
     }
 
+    /// Returns its reasons in one line.
+    pub(crate) fn reasons(&self) -> String {
+        self.why.replace('\n', "; ")
+    }
+
     /// Creates an error for a mistake in the command line that clap cannot detect.
     pub(crate) fn usage(what: &str, why: &str, next: &str) -> Failure {
         Failure::new(Exit::Usage, what, why, next)

@@ -24,10 +24,20 @@ pub struct BackupView<'a> {
     pub gaps: Vec<GapView>,
     /// The backup has all writes that are older than this.
     pub age_ms: u64,
-    /// The age is above 30 seconds.
+    /// The age is above two intervals and 22 seconds, which is 30 seconds by default.
     pub is_late: bool,
     /// What fails, or why the backup is late.
     pub problem: Option<&'a str>,
+    /// How often new writes are shipped.
+    pub interval_ms: u64,
+    /// The fork of the backup that the cluster writes.
+    pub fork: u32,
+    /// Another cluster with the same id has written to the same place recently.
+    pub has_second_writer: bool,
+    /// When `drey backup verify` last succeeded.
+    pub verified_ms: Option<u64>,
+    /// Why it has failed since.
+    pub verification_failure: Option<&'a str>,
 }
 
 /// A period that a backup lacks.
@@ -50,6 +60,11 @@ impl<'a> From<&'a BackupStatus> for BackupView<'a> {
             age_ms: status.age_ms,
             is_late: status.is_late,
             problem: Some(status.problem.as_str()).filter(|problem| !problem.is_empty()),
+            interval_ms: status.interval_ms,
+            fork: status.fork,
+            has_second_writer: status.has_second_writer,
+            verified_ms: status.verified_ms,
+            verification_failure: Some(status.verification_failure.as_str()).filter(|failure| !failure.is_empty()),
         }
     }
 }

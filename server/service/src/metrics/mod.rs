@@ -242,6 +242,18 @@ impl Snapshot {
         let help = "The continuous backup has all writes that are older than this. 0 if there is none.";
         let age_ms = self.backup.as_ref().map_or(0, |backup| backup.age_ms);
         out.gauge("drey_backup_age", help, Some(&Unit::Seconds), age_ms as f64 / 1e3)?;
+        let help = "Whether the continuous backup is further behind than its interval explains: 1 or 0.";
+        out.gauge("drey_backup_late", help, None, u64::from(self.backup.as_ref().is_some_and(|it| it.is_late)))?;
+        let state = self.backup.as_ref().map(|backup| backup.state.clone()).unwrap_or_default();
+        let help = "When `drey backup verify` last succeeded, as a Unix time. 0 if it never has.";
+        out.gauge(
+            "drey_backup_verified_timestamp",
+            help,
+            Some(&Unit::Seconds),
+            state.verified_ms.unwrap_or(0) / 1_000,
+        )?;
+        let help = "Whether the last `drey backup verify` has failed: 1 or 0.";
+        out.gauge("drey_backup_verification_failed", help, None, u64::from(state.verification_failure.is_some()))?;
         // The library does not escape the value of a label.
         let problem = self.backup.as_ref().and_then(|backup| backup.problem.as_ref());
         let problem = problem.map(|why| (label("why", why.replace(['"', '\\', '\n'], "'")), 1));

@@ -32,6 +32,8 @@ pub fn sample() -> String {
 fn backup() -> drey_backup::Status {
     drey_backup::Status {
         setting: BackupSetting { place: String::new(), keep_ms: 0, recipients: Vec::new(), since_ms: 0 },
+        state: Default::default(),
+        second_writer: None,
         earliest_ms: None,
         latest_ms: None,
         gaps: Vec::new(),

@@ -187,5 +187,10 @@ fn backup(status: drey_backup::Status) -> proto::BackupStatus {
         age_ms: status.age_ms,
         is_late: status.is_late,
         problem: status.problem.unwrap_or_default(),
+        interval_ms: status.state.interval_ms,
+        fork: status.state.fork,
+        has_second_writer: status.second_writer.is_some(),
+        verified_ms: status.state.verified_ms,
+        verification_failure: status.state.verification_failure.unwrap_or_default(),
     }
 }

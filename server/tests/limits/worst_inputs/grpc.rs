@@ -426,6 +426,12 @@ fn cluster() -> Vec<Input> {
             probe: 0,
         })
         .refused("place"),
+        call("Cluster/FlushBackup", "without a backup", |_| FlushBackupRequest {}).refused("backup"),
+        call("Cluster/RecordVerification", "an endless failure", |_| RecordVerificationRequest {
+            failure: endless(),
+            ..Default::default()
+        })
+        .refused("backup"),
         call("Cluster/DeleteSnapshot", "an endless name", |_| DeleteSnapshotRequest { id: endless() }).refused("name"),
     ]
 }

@@ -36,6 +36,9 @@ pub(super) fn protection(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.succeeds(client.write(delete(prefix("old/"))))?;
     let left = client.list(KeyRange::default())?;
     ensure("a protected bucket deletes ranges", left.iter().map(|entry| &entry.key).eq(["kept"]), left)?;
+    client.apply((0..200).map(|number| put(format!("many/{number:03}"), "1")))?;
+    client.fails("a protected bucket is not nearly emptied", client.write(delete(prefix("many/"))), "refused")?;
+    client.succeeds(client.write(delete(prefix("many/0"))))?;
     client.extended(ExtendedWrite::Protect { is_protected: false })?;
     client.succeeds(client.write(delete(KeyRange::default())))?;
     // This stays for the audit.

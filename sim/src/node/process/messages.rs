@@ -74,7 +74,7 @@ impl Process {
     pub(super) fn submit(&mut self, command: Command, now_ms: u64, shared: &mut Shared) {
         self.submitted += 1;
         let id = RequestId(SUBMITTED + self.submitted);
-        let shard = self.shard_of(command.group(self.config.groups));
+        let shard = self.shard_of(drey_core::internal::Command::from(command.clone()).group(self.config.groups));
         let request = Request { deadline_ms: now_ms + SUBMIT_TIMEOUT_MS, operation: Operation::Write(command) };
         shared.trace.hash_only(&(self.node, shard, id, &request));
         // If it is refused, the shard makes it again.

@@ -15,12 +15,10 @@ mod tasks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 
 use drey_core::config::{Config, LiveSettings};
-use drey_core::internal::shipping::Progress;
 use drey_core::log::SegmentId;
-use drey_core::placement::{all_groups, shard_of};
+use drey_core::placement::shard_of;
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
@@ -124,7 +122,7 @@ pub struct Process {
     /// The last hash of each group's state, and the store's number of batches at that time.
     hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
     /// By group.
-    backup_progress: Vec<Mutex<Progress>>,
+    pub(crate) backup: crate::backups::Memory,
 }
 
 impl Process {
@@ -160,7 +158,7 @@ impl Process {
         Process {
             host,
             node: config.node,
-            backup_progress: all_groups(config.groups).map(|group| Mutex::new(Progress::new(group, 0))).collect(),
+            backup: crate::backups::Memory::new(config.groups),
             config,
             storage,
             hand_over_every_ms: plan.hand_over_every_ms,

@@ -1,9 +1,9 @@
 //! What a process gives to the [continuous backup](crate::backups).
 
-use std::sync::Mutex;
-
-use drey_core::internal::shipping::{Base, Leader, Position, Progress, Tail};
+use drey_core::internal::shipping::{Base, Destination, Leader, Position, Progress, Tail};
+use drey_core::internal::{Command, Write};
 use drey_core::machine::Machine;
+use drey_core::name::BucketName;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::wire::format::FORMAT;
 use drey_core::{GroupId, LogIndex, Term};
@@ -28,12 +28,21 @@ impl Process {
         is_raised && !self.is_dead() && now_ms >= self.paused_until_ms
     }
 
-    pub(crate) fn backup_progress(&self, group: GroupId) -> &Mutex<Progress> {
-        &self.backup_progress[group.0 as usize]
+    pub(crate) fn backup_destination(&self) -> Option<Destination> {
+        self.shards[self.shard_of(SYSTEM_GROUP)].worker.group(SYSTEM_GROUP)?.members()?.backup_destination()
+    }
+
+    pub(crate) fn write_for_backup(&mut self, write: Write, shared: &mut Shared) {
+        let command = Command { bucket: BucketName::DEFAULT, id: None, write };
+        self.submit(command.into(), self.clock.read(shared.now_ms).mono_ms, shared);
+    }
+
+    pub(crate) fn applied_tail(&self, group: GroupId, after: Position, bytes_max: usize) -> Option<Tail> {
+        self.shards[self.shard_of(group)].shard.applied_tail(group, Some(after), bytes_max)
     }
 
     pub(crate) fn hold_for_backup(&mut self, shipped: impl Fn(&Progress) -> LogIndex) {
-        let of_group = |group: GroupId| Some(shipped(&*self.backup_progress[group.0 as usize].lock().ok()?));
+        let of_group = |group: GroupId| Some(shipped(&self.backup.progress(group)));
         self.shards.iter_mut().for_each(|running| running.shard.hold_for_backup(of_group));
     }
 
@@ -58,7 +67,11 @@ impl Process {
 
 impl Leader for LedReplica<'_> {
     fn now_ms(&self) -> u64 {
-        self.process.clock.read(self.now_ms).wall_ms
+        let now = self.process.clock.read(self.now_ms);
+        self.process.shards[self.process.shard_of(self.group)]
+            .shard
+            .agreed_wall_ms(self.group, now)
+            .unwrap_or(now.wall_ms)
     }
 
     fn epoch(&self) -> u64 {

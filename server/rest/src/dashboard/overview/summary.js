@@ -49,7 +49,13 @@ function assess(nodes, groups, findings) {
 function describeBackup(backup) {
   const age = duration(Math.max(1, Math.ceil(backup.age_ms / 1000)) * 1000);
   const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no complete copy that the nodes know of";
-  return `The backup in ${backup.place} ${state}.${backup.problem ? ` Cause: ${backup.problem}.` : ""}`;
+  const sentences = [
+    `The backup in ${backup.place} ${state}.`,
+    backup.problem && `Problem: ${backup.problem}.`,
+    backup.verified_ms ? `It was last verified on ${new Date(backup.verified_ms).toLocaleString()}.` : "No verification has succeeded yet.",
+    backup.verification_failure && `The last verification failed: ${backup.verification_failure}.`,
+  ];
+  return sentences.filter(Boolean).join(" ");
 }
 
 export function summary(nodes, groups, backup, findings) {

@@ -1,6 +1,9 @@
 //! Plans and retention for fixed lists of objects, and replays that stop within an entry. The simulator covers
 //! leaders and faults.
 
+mod clock_steps;
+mod writers;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -30,12 +33,25 @@ impl Objects for Names {
         self.0.borrow().get(name).cloned().ok_or_else(|| ObjectError::Missing(name.to_owned()))
     }
 
-    fn list(&self, _: &str) -> Result<Vec<String>, ObjectError> {
-        Ok(self.0.borrow().keys().cloned().collect())
+    fn put_new(&self, name: &str, content: Bytes) -> Result<bool, ObjectError> {
+        // Like a store without conditional puts.
+        self.put(name, content).map(|()| true)
     }
 
-    fn delete(&self, _: &[String]) -> Result<(), ObjectError> {
-        unreachable!("these tests only plan")
+    fn list(&self, folder: &str, _: &str) -> Result<Vec<String>, ObjectError> {
+        Ok(self.0.borrow().keys().filter(|name| name.starts_with(folder)).cloned().collect())
+    }
+
+    fn children(&self, folder: &str) -> Result<Vec<String>, ObjectError> {
+        let child = |name: String| name[folder.len()..].trim_start_matches('/').split('/').next().unwrap().to_owned();
+        let mut children: Vec<String> = self.list(folder, "")?.into_iter().map(child).collect();
+        children.dedup();
+        Ok(children)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), ObjectError> {
+        self.0.borrow_mut().retain(|name, _| !names.contains(name));
+        Ok(())
     }
 }
 
@@ -148,6 +164,16 @@ fn retention_keeps_the_last_base_before_its_time() {
     assert_eq!(expired(1_499), all[..2]);
     assert_eq!(expired(1_500), all[..4]);
     assert_eq!(expired(1 << 40), [&all[..3], &all[7..], &all[3..4]].concat(), "the last state stays for ever");
+}
+
+#[test]
+fn a_base_from_a_clock_that_was_behind_expires_nothing() {
+    let wrong = BaseName { position: Position { time_ms: 1, ..at(25) }, written_ms: 1 };
+    let content = Content::BasePart { base: wrong, part: 0, is_last: true };
+    let wrong = ObjectName { folder: FOLDER, timeline: 2_000, content }.to_string();
+    let mut found = inventory(&[base(2_000, 20), log(2_000, 20, 24), wrong, log(2_000, 24, 30)], &[]);
+    assert_eq!(found.remove_expired(3_100, 1_000, 2_000), [""; 0]);
+    assert_eq!(spans(&found), [(2_000, 3_000)]);
 }
 
 #[test]

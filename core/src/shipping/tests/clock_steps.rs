@@ -1,0 +1,56 @@
+//! Restores to a time in logs that were written while a clock was wrong.
+
+use super::*;
+
+const START_MS: u64 = 1_800_000_000_000;
+const HOUR_MS: i64 = 3_600_000;
+
+/// Writes one entry a second, with these errors of the wall clock. Returns the number of entries that a restore to
+/// the middle of each second has, and whether it warns.
+fn restores(errors_ms: &[i64], per_segment: usize) -> Vec<(u64, bool)> {
+    let objects = Names::default();
+    let store = MemoryStore::new();
+    let mut machine = Machine::load(&store, FOLDER.group, 1).unwrap();
+    machine.bootstrap((LogIndex(1), Term(1)), Bytes::new(), &[]);
+    let (first, _) = (StorageWorker::new(store, [machine], 0).base(FOLDER.group).unwrap().next_part)(1 << 20).unwrap();
+    objects.put(&base(1, 1), first).unwrap();
+    let mut tip = Tip { timeline: 1, position: at(1) };
+    for errors_ms in errors_ms.chunks(per_segment) {
+        let after = tip;
+        let entry = |&walls_ahead_ms: &i64| {
+            let index = LogIndex(tip.position.index.0 + 1);
+            let stamp = Stamp { clock_ms: START_MS + 1_000 * (index.0 - 2), walls_ahead_ms, counted_since: Term(1) };
+            tip.position = Position { index, term: Term(1), time_ms: wall_time_ms(stamp) };
+            let commands = EntryBuilder::new().finish(0, stamp).into();
+            Committed { index, term: Term(1), commands, wants_replies: false, configuration: None }
+        };
+        let entries = errors_ms.iter().map(entry).collect();
+        Segment::new(FOLDER, after, tip.position, entries).put(&objects).unwrap();
+    }
+    let inventory = Inventory::list(&objects, FOLDER, vec![Reach { tip, until_ms: START_MS + 60_000 }]).unwrap();
+    let restore = |second: u64| {
+        let Located { plan, until, step } =
+            inventory.locate(&objects, START_MS + 1_000 * second + 500).unwrap().unwrap();
+        let mut replay = Replay::new(MemoryStore::new(), FOLDER, until).unwrap();
+        let _ = plan.objects.iter().try_for_each(|name| replay.add(name, objects.get(name).unwrap()).unwrap());
+        (replay.position().index.0 - 1, step.is_some())
+    };
+    (0..errors_ms.len() as u64).map(restore).collect()
+}
+
+#[test]
+fn each_moment_is_exact_if_the_clock_was_right_before_and_after() {
+    for wrong_ms in [[HOUR_MS; 3], [-HOUR_MS; 3], [2_000, HOUR_MS, 9_000]] {
+        for per_segment in [1, 2, 3, 8] {
+            let found = restores(&[&[0, 0][..], &wrong_ms, &[0, 0, 0]].concat(), per_segment);
+            assert!(found.iter().map(|(entries, _)| *entries).eq(1..=8), "{wrong_ms:?} {per_segment}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn only_an_uncertain_moment_gets_a_warning() {
+    assert_eq!(restores(&[0, 50, 0], 1), [(1, false), (2, false), (3, false)]);
+    assert_eq!(restores(&[0, HOUR_MS, 0], 1), [(1, false), (2, true), (3, false)]);
+    assert_eq!(restores(&[0, HOUR_MS, HOUR_MS], 1), [(1, true), (2, true), (3, true)]);
+}
