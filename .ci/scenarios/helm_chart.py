@@ -297,6 +297,9 @@ def test_options(release: Release) -> None:
     release.exec("backup", "restore", "/backup", "default=restored", "--scratch=/data")
     is_restored = release.exec("get", "restored", "greeting") == "hello"
     check(any(backup.iterdir()) and is_restored, "the backup in the shared volume restores a key")
+    release.scale(3, "--set=backup.interval=2s", "--set=backup.verify.schedule=* * * * *")
+    until("the CronJob has run", lambda: release.status()["backup"]["verified_ms"])
+    check(release.status()["backup"]["interval_ms"] == 2_000, "the chart sets the interval, and verifies the backup")
 
 
 PARTS = {"values": test_values, "scaling": test_scaling, "options": test_options, "spreading": test_spreading,

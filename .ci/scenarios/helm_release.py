@@ -18,7 +18,7 @@ CHART = "deploy/helm/drey"
 CLAIMS = f"{CORE}/persistentvolumeclaims"
 STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/drey"
 JOBS = "/apis/batch/v1/namespaces/default/jobs"
-CONTROLLERS = ["statefulset", "job", "disruption", "endpointslice", "garbage-collector", "serviceaccount",
+CONTROLLERS = ["statefulset", "job", "cronjob", "disruption", "endpointslice", "garbage-collector", "serviceaccount",
                "persistentvolumeclaim-protection", "ttl-after-finished"]
 COMMAND_WITHIN_S = 330
 REPLICAS_MAX = 7

@@ -133,7 +133,7 @@ groups:
           runbook: docs/operations.md#a-disk-is-full
 
       - alert: DreyBackupLate
-        expr: drey_backup_age_seconds{job="drey"} > 60
+        expr: drey_backup_age_seconds{job="drey"} > 60 unless drey_backup_late{job="drey"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -148,6 +148,15 @@ groups:
         annotations:
           summary: "the backup has a problem: {{ $labels.why }}"
           action: Mend the cause. The cluster tries again by itself.
+          runbook: docs/operations.md#a-backup-is-late
+
+      - alert: DreyBackupVerificationFails
+        expr: drey_backup_verification_failed{job="drey"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: the last verification of the backup has failed
+          action: "`drey backup status` says why."
           runbook: docs/operations.md#a-backup-is-late
 
       - alert: DreyLimitReached

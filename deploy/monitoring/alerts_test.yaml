@@ -25,6 +25,7 @@ tests:
       - {series: 'drey_disk_reserve_bytes{job="drey", instance="a"}', values: 10x480}
       - {series: 'drey_limit_refused_total{job="drey", instance="a", limit="calls"}', values: 0+100x480}
       - {series: 'drey_backup_age_seconds{job="drey", instance="a"}', values: 0+60x480}
+      - {series: 'drey_backup_verification_failed{job="drey", instance="a"}', values: 1x480}
       - {series: 'drey_backup_problem{job="drey", instance="a", why="the store is full"}', values: 1x480}
       - {series: 'drey_limit_used{job="drey", instance="a", limit="open_files"}', values: 95x480}
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
@@ -34,6 +35,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DreyBackupFails"}', value: 1}
           - {labels: '{alertname="DreyBackupLate"}', value: 1}
+          - {labels: '{alertname="DreyBackupVerificationFails"}', value: 1}
           - {labels: '{alertname="DreyConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="DreyDiskFillsUp"}', value: 1}
           - {labels: '{alertname="DreyDiskLow"}', value: 1}

@@ -81,12 +81,23 @@ backup:
   # s3://BUCKET/FOLDER, /backup, or `none` to end the backup. Empty: the chart leaves it as it is.
   to: ""
   keep: 7d
+  # How often new writes are shipped. Empty: as before, or 4s.
+  interval: ""
   # Public keys from `drey backup key`. Empty: as before. [none] ends the encryption.
   encryptTo: []
   # A claim that all nodes can write to (ReadWriteMany). They have it at /backup.
   existingClaim: ""
   # A Secret with the variables for S3, such as AWS_ACCESS_KEY_ID.
   existingSecret: ""
+  verify:
+    # When a CronJob runs `drey backup verify`, such as "0 3 * * *". Empty: never.
+    schedule: ""
+    # For an encrypted backup: a Secret whose entry `key` has the private keys.
+    existingKeySecret: ""
+    # The pod also needs the space of the largest group, as ephemeral storage.
+    resources:
+      requests: {cpu: 100m, memory: 1Gi}
+      limits: {memory: 1Gi}
 
 metrics:
   # Serves /metrics without TLS and without a token. 0: no such port.

@@ -2,6 +2,9 @@
 {{- $args := list "backup" "to" . }}
 {{- if ne . "none" }}
 {{- $args = concat $args (list "--keep" $.Values.backup.keep) }}
+{{- with $.Values.backup.interval }}
+{{- $args = concat $args (list "--interval" .) }}
+{{- end }}
 {{- range $.Values.backup.encryptTo }}
 {{- $args = concat $args (list "--encrypt-to" .) }}
 {{- end }}
