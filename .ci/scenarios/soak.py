@@ -18,6 +18,7 @@ from cluster import PROGRAM
 from ext4 import require_programs
 from harness import FAILED, Failed, check, note, run_scenario
 from service import generate_stubs
+from soak_backup import Backup
 from soak_claims import verify_health
 from soak_clients import Clients
 from soak_cluster import SoakCluster
@@ -70,9 +71,7 @@ def soak(options, cleanup, directory, timeline):
     cluster = SoakCluster(cleanup, directory, timeline, options)
     cleanup.callback(timeline.ending.set)
     cluster.found(program_of_founders(options.earlier))
-    backup = directory / "backup"
-    backup.mkdir()
-    cluster.insist("backup", "to", str(backup))
+    backup = Backup(cluster, options.seed)
     data = Data(cluster, options.seed, options.mib)
     data.load()
     wait_until_settled(cluster)
@@ -92,16 +91,16 @@ def soak(options, cleanup, directory, timeline):
           f"{schedule.overlapping} of {schedule.begun.total()} steps began during others: {dict(schedule.begun)}")
 
     wait_until_settled(cluster)
+    backup.run_staging(cleanup, procedures)
     clients.stop_and_check()
     for machine in cluster.members():
         data.check(machine)
-    cluster.insist("backup", "status")
-    verified = cluster.drey("backup", "verify", str(backup), "--scratch", str(directory))
-    check(verified.returncode == 0, "the continuous backup has caught up, and passes `drey backup verify`")
     for claim in CLAIMS:
         check(timeline.verified[claim] > 0, f"the claim `{claim}` was true {timeline.verified[claim]} times")
     for reason, seconds in quorums.longest_s.items():
         note(f"the longest outage of a group while {reason}: {seconds:.0f} s")
+    timeline.end_repetitions()
+    backup.check_restores(data, quorums.writers.writers)
 
 
 def wait_until_settled(cluster):
@@ -112,7 +111,7 @@ def wait_until_settled(cluster):
 
 
 def script(options, cleanup, directory):
-    require_programs("fsfreeze", "fstrim")
+    require_programs("fsfreeze", "fstrim", "unshare", "nsenter", "ip")
     stubs = directory / "stubs"
     stubs.mkdir()
     generate_stubs(stubs)

@@ -108,10 +108,10 @@ class SoakCluster:
         applied = {group.id: group.applied for group in status.groups} if status else {}
         return all(applied.get(group, -1) >= index for group, index in indexes.items())
 
-    def drey(self, *words, through=None):
+    def drey(self, *words, through=None, within=()):
         """Runs a command as the administrator. By default, it gets the addresses of all members."""
         servers = ",".join(machine.address for machine in through or self.members())
-        command = [PROGRAM, "--server", servers, "--tls-ca", "ca.crt", "--token-file", "admin.token", *words]
+        command = [*within, PROGRAM, "--server", servers, "--tls-ca", "ca.crt", "--token-file", "admin.token", *words]
         begun = time.monotonic() - self.timeline.begun
         with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
             process = subprocess.Popen(command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=stdout,

@@ -13,6 +13,7 @@ import random
 import time
 
 from service import grpc, until_answered
+from soak_backup import JournalingWriter
 from soak_cluster import GROUPS
 from soak_data import bucket_in
 from writers import PUT_TIMEOUT_S, Writers
@@ -42,7 +43,7 @@ class Quorums:
         service = cluster.machines[0].service
         for bucket in self.buckets.values():
             until_answered(functools.partial(service.create, bucket), 60, f"{bucket} is created")
-        self.writers = Writers({"n1": service}, list(self.buckets.values()), len(self.buckets))
+        self.writers = Writers({"n1": service}, list(self.buckets.values()), len(self.buckets), JournalingWriter)
         self.writer_of = dict(zip(self.buckets, self.writers.writers, strict=True))
         # When each acknowledged write of a group began.
         self.served = {group: [time.monotonic()] for group in GROUPS}

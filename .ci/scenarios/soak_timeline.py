@@ -20,6 +20,7 @@ class Timeline:
         self.lines = []
         self.verified = collections.Counter()
         self.ending = threading.Event()
+        self.is_repeating = True
         self.lock = threading.Lock()
 
     def record(self, text, is_violation=False):
@@ -75,10 +76,13 @@ class Timeline:
         return thread
 
     def repeat(self, name, work, pause_s):
-        """Starts a thread that repeats some work until the test ends."""
+        """Starts a thread that repeats some work for as long as the cluster exists."""
         def loop():
-            while True:
+            while self.is_repeating:
                 work()
                 self.sleep(pause_s)
 
         return self.spawn(name, loop)
+
+    def end_repetitions(self):
+        self.is_repeating = False
