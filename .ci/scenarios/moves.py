@@ -50,13 +50,13 @@ class Store:
 
 
 class Drey(Store):
-    def __init__(self, cleanup, directory):
+    def __init__(self, cleanup, directory, *options, name="n1"):
         (port,) = free_ports(1)
         self.address = f"127.0.0.1:{port}"
-        self.node = Node("n1", self.address, directory / f"drey-{port}", directory / f"drey-{port}.log")
+        self.node = Node(name, self.address, directory / f"drey-{port}", directory / f"drey-{port}.log")
         cleanup.callback(self.node.wait)
         cleanup.callback(self.node.kill)
-        self.node.start("")
+        self.node.start("", *options)
         until("drey serves", lambda: self.ask("EXISTS", "any") == b"0")
 
     def command(self, *words):
