@@ -33,7 +33,8 @@
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ include "drey.name" . }}-verify
+  # The name of a CronJob has 52 characters at most.
+  name: {{ include "drey.name" . | trunc 45 }}-verify
   {{- include "drey.metadata" (dict "root" .) | nindent 2 }}
 spec:
   schedule: {{ quote $verify.schedule }}
