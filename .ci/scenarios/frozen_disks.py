@@ -8,10 +8,11 @@ and do not fail.
 import subprocess
 import time
 
-from cluster import PROGRAM, Cluster
+from cluster import PROGRAM, Cluster, Node, free_ports
 from counters import Counters
 from ext4 import Disk, require_programs
 from fresh_reads import read_through
+from resp import Connection
 from service import Service, generate_stubs, until_answered
 from harness import check, note, run_scenario
 from writers import Writers
@@ -71,6 +72,22 @@ def script(cleanup, directory):
     note(f"{writers.unknown()} writes have an unknown outcome; errors of the writers: {dict(writers.errors())}")
     cluster.must_run()
     check(True, "no node ended")
+    replace_while_frozen(cleanup, directory, cluster, disks["n1"])
+
+
+def replace_while_frozen(cleanup, directory, cluster, disk):
+    """A node saves the list of members, and its own removal. Neither may block the threads that serve its clients."""
+    connections = [Connection(cluster.nodes[0].address, timeout=10) for _ in range(8)]
+    seed = cluster.nodes[2].address
+    new = Node("n4", f"127.0.0.1:{free_ports(1)[0]}", directory / "n4", directory / "n4.log", [])
+    cleanup.callback(new.kill)
+    disk.freeze()
+    new.start(None, "--join", seed)
+    time.sleep(FROZEN_S)
+    check(all(one.call("PING") == ("+", b"PONG") for one in connections), "n1 answers after it has met a new member")
+    subprocess.run([PROGRAM, "--server", seed, "remove", "n1"], capture_output=True, check=True, timeout=120)
+    check(all(one.input.read() == b"" for one in connections), "n1 closes its connections when it is removed")
+    disk.thaw()
 
 
 def freeze_while_idle(cluster, disk):

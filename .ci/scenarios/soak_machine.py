@@ -66,6 +66,7 @@ class Machine(Node):
         self.is_member = False
         self.is_leaving = False
         self.must_run = False
+        self.killed = None
         self.absences = []
         # One procedure and one fault can have the machine at the same time.
         self.procedure = threading.Lock()
@@ -76,6 +77,14 @@ class Machine(Node):
 
     def runs(self):
         return self.process is not None and self.process.poll() is None
+
+    def kill(self):
+        self.killed = self.process
+        super().kill()
+
+    def is_killed(self):
+        """A killed process runs no code, but the kernel keeps its sockets open while its disk hangs."""
+        return self.killed is self.process
 
     def wait(self):
         """Waits for the end of the process, and deletes the shared memory that libfaketime leaves."""

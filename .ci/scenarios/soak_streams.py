@@ -48,7 +48,7 @@ class Stream:
         if (self.connections, missed) != self.awaited:
             self.awaited = (self.connections, missed)
             self.silent_s = 0
-        is_exempt = self.machine.is_frozen() or self.machine.is_earlier()
+        is_exempt = self.machine.is_frozen() or self.machine.is_killed() or self.machine.is_earlier()
         if missed and not is_exempt and self.quorums.is_serving(self.group):
             self.silent_s += PAUSE_S
             self.longest_silence_s = max(self.longest_silence_s, self.silent_s)

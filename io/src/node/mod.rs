@@ -156,6 +156,7 @@ impl Running {
         if let Some(listener) = listener {
             listener.stop();
         }
+        handle.shared.save_departure();
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
             // After a panic, leaked tasks keep the storage threads alive, and these keep their
             // files open. So the lock is never released: no other node of this process may use the

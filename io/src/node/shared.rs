@@ -274,12 +274,16 @@ impl Shared {
         }
         if self.ending.set(StopReason::Left).is_ok() {
             tracing::info!("this node has left its cluster");
-            // If this fails, the node gets the same refusal at its next start.
-            if let Some(directories) = &self.directories
-                && let Err(error) = Identity::leave(&directories.data)
-            {
-                tracing::warn!(%error, "cannot save that this node has left");
-            }
+        }
+    }
+
+    /// Saves that the node has left, if it has. The disk may hang, so the shards close their connections first.
+    pub(crate) fn save_departure(&self) {
+        // If this fails, the node gets the same refusal at its next start.
+        if let (Some(StopReason::Left), Some(directories)) = (self.ending.get(), &self.directories)
+            && let Err(error) = Identity::leave(&directories.data)
+        {
+            tracing::warn!(%error, "cannot save that this node has left");
         }
     }
 
