@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::names::{BaseName, Content, SegmentName};
+use super::names::{BaseName, Content, ObjectName, SegmentName};
 use super::{Inventory, ObjectError, Objects, Plan, Unreachable, Until, if_readable, segment, wall_time_ms};
 use crate::machine::entry::{Stamp, stamp_of};
 use crate::mutation::ExtraMutation;
@@ -75,7 +75,6 @@ impl Sample {
 impl Inventory {
     /// Plans a restore to a time. The outer error is one of the store.
     pub fn locate(&self, objects: &dyn Objects, time_ms: u64) -> Result<Result<Located, Unreachable>, ObjectError> {
-        let by_names = || self.plan_at(time_ms).map(|plan| Located { plan, until: Until::TimeMs(time_ms), step: None });
         let begun = self.timelines.iter().rev().find_map(|(&id, timeline)| {
             let base = timeline.complete_bases().next()?;
             let is_before = |it: &SegmentName| {
@@ -83,36 +82,49 @@ impl Inventory {
                     && it.last.time_ms != base.position.time_ms
                     && it.last.time_ms <= time_ms
             };
-            (base.first_ms(id) <= time_ms || timeline.segments.iter().any(is_before)).then_some((id, base))
+            (base.first_ms(id) <= time_ms || timeline.segments.iter().any(is_before)).then_some(id)
         });
-        let Some((id, first)) = begun else { return Ok(by_names()) };
-        let mut samples = self.sample(objects, id, first, time_ms)?;
+        let by_names = self.plan_at(time_ms);
+        // An earlier timeline seems to reach the time if its last stamp is ahead.
+        let planned = by_names.as_ref().ok().and_then(|plan| ObjectName::parse(plan.objects.first()?));
+        for id in begun.into_iter().chain(planned.map(|name| name.timeline).filter(|id| Some(*id) != begun)) {
+            let Some(first) = self.timelines[&id].complete_bases().next() else { continue };
+            if let Some(located) = self.locate_among(self.sample(objects, id, first, time_ms)?, id, time_ms) {
+                return Ok(located);
+            }
+        }
+        Ok(by_names.map(|plan| Located { plan, until: Until::TimeMs(time_ms), step: None }))
+    }
+
+    /// Returns None if the samples of a timeline have no step, or are all later.
+    fn locate_among(&self, mut samples: Vec<Sample>, id: u64, time_ms: u64) -> Option<Result<Located, Unreachable>> {
         if samples.iter().all(|sample| sample.step_ms == 0) || ExtraMutation::ClockStepsIgnored.is_on() {
-            return Ok(by_names());
+            return None;
         }
         undo_excursions(&mut samples);
         undo_steps_in_downtimes(&mut samples);
-        let Some(at) = samples.iter().rposition(|sample| sample.time_ms() <= time_ms) else { return Ok(by_names()) };
+        let at = samples.iter().rposition(|sample| sample.time_ms() <= time_ms)?;
         let before = samples[at];
         let next = samples.get(at + 1);
         let base = self.timelines[&id].complete_bases().rfind(|base| base.position.index <= before.index);
-        let plan = self.plan_from(id, base.unwrap_or(first), |_| false);
-        if next.is_none() && plan.until_ms < time_ms {
-            return Ok(Err(plan.missing.map_or(Unreachable::NotCovered, Unreachable::Missing)));
-        }
+        let plan = self.plan_from(id, base?, |_| false);
         // Stamps take the later of two clocks, so a time that a step has skipped counts by the clock before it.
         // That does not hold across a downtime, in which the group's clock can have lost any amount of time.
         let last_ms = next
             .filter(|next| next.is_paired || next.step_ms <= 0 || next.downtime_ms.is_some())
             .map_or(u64::MAX, |next| next.stamp.clock_ms - 1);
         let clock_ms = before.stamp.clock_ms.saturating_add(time_ms - before.time_ms()).min(last_ms);
+        let has_later_entry = samples.last()?.stamp.clock_ms > clock_ms;
+        if !has_later_entry && self.reach(id).is_none_or(|reach| reach.until_ms.min(plan.until_ms) < time_ms) {
+            return Some(Err(plan.missing.map_or(Unreachable::NotCovered, Unreachable::Missing)));
+        }
         // One wrong clock of several can only make stamps later. Any other correction is a guess.
         let is_guess = before.correction_ms != 0 || samples.iter().any(|sample| sample.correction_ms > STEP_MS_MIN);
         let matters = |sample: &Sample| sample.has_open_step() || (sample.step_ms != 0 && is_guess);
         let steps = samples.windows(2).filter(|pair| matters(&pair[1]));
         let steps = steps.map(|pair| ClockStep { after_ms: pair[0].time_ms(), by_ms: pair[1].step_ms });
         let step = steps.min_by_key(|step| step.after_ms.abs_diff(time_ms));
-        Ok(Ok(Located { plan, until: Until::ClockMs(clock_ms.max(before.stamp.clock_ms)), step }))
+        Some(Ok(Located { plan, until: Until::ClockMs(clock_ms.max(before.stamp.clock_ms)), step }))
     }
 
     /// Reads the stamps at both ends of a timeline, around a time, and around each likely step.
