@@ -105,7 +105,7 @@ mutations! {
     SecondWriterIgnored = 153, "a writer continues the manifests of another cluster";
     UnsavedProgressPromised = 154, "the status of a backup counts what no manifest has";
     ClockStepsIgnored = 155, "a restore to a time stops at the first stamp of a clock that was ahead";
-    PredecessorTakenForRival = 156, "the late manifest of a former leader makes the backup fork";
+    PredecessorTakenForRival = 156, "the manifest of a former leader makes the backup fork";
 }
 
 impl ExtraMutation {

@@ -154,6 +154,7 @@ impl Publisher {
         // The groups are checked only once, because that can wait for their elections.
         let is_outdated = matches!(tail, Tail::Diverged(_))
             || found.term > writer.term
+            || (found.term < writer.term && ExtraMutation::PredecessorTakenForRival.is_on())
             || (is_cold && self.watched.is_none() && found.groups.iter().any(|saved| writer.lacks(saved)));
         let is_recovered = found.epoch != writer.leader.epoch();
         let may_run = is_cold && !found.is_last;
@@ -203,9 +204,9 @@ impl Publisher {
     /// Fails unless a new manifest can be the late put of a former leader.
     fn tolerate(&mut self, writer: &Writer<'_>, found: &Manifest) -> Result<(), ObjectError> {
         let is_late = found.term <= writer.term && self.late_terms.insert(found.term);
-        match is_late && !ExtraMutation::PredecessorTakenForRival.is_on() {
-            false if !ExtraMutation::SecondWriterIgnored.is_on() => Err(ObjectError::MustFork(ForkCause::SecondWriter)),
-            _ => Ok(()),
+        match is_late || ExtraMutation::SecondWriterIgnored.is_on() {
+            true => Ok(()),
+            false => Err(ObjectError::MustFork(ForkCause::SecondWriter)),
         }
     }
 

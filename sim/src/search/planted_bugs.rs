@@ -83,14 +83,14 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
 const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 40),
     (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 8),
-    (ExtraMutation::SegmentLosesCommands, "a restore to an index has the group's state at that index", 0),
-    (ExtraMutation::MissingSegmentIgnored, "a restore skips no object in silence", 0),
-    (ExtraMutation::RetentionIgnoresKeep, "retention removes nothing that is needed or foreign", 0),
-    (ExtraMutation::TruncatedLogNeverShipped, "the backup of a calm cluster becomes complete", 0),
-    (ExtraMutation::SecondWriterIgnored, "a fork of the backup has one writer at a time", 0),
-    (ExtraMutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 0),
-    (ExtraMutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 0),
-    (ExtraMutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 0),
+    (ExtraMutation::SegmentLosesCommands, "a restore to an index has the group's state at that index", 10),
+    (ExtraMutation::MissingSegmentIgnored, "a restore skips no object in silence", 55),
+    (ExtraMutation::RetentionIgnoresKeep, "retention removes nothing that is needed or foreign", 6),
+    (ExtraMutation::TruncatedLogNeverShipped, "the backup of a calm cluster becomes complete", 78),
+    (ExtraMutation::SecondWriterIgnored, "a fork of the backup has one writer at a time", 5),
+    (ExtraMutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 6),
+    (ExtraMutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 8),
+    (ExtraMutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 6),
 ];
 
 /// A planted bug with a mutation of either type.
