@@ -5,6 +5,7 @@ The data of n1 and n2 are on separate file systems. While `fsfreeze` holds one, 
 and do not fail.
 """
 
+import json
 import subprocess
 import time
 
@@ -50,6 +51,7 @@ def script(cleanup, directory):
     for bucket in BUCKETS + COUNTED:
         until_answered(lambda: services["n1"].create(bucket), 30, "a bucket is created", cluster.must_run)
     freeze_while_idle(cluster, disks["n1"])
+    end_backup_while_frozen(directory / "backup", cluster, disks["n1"])
     writers, counters = Writers(services, BUCKETS, WRITERS), Counters(services, COUNTED, COUNTERS)
     cleanup.callback(writers.stop)
     begun_at = time.monotonic()
@@ -99,6 +101,24 @@ def freeze_while_idle(cluster, disk):
     disk.thaw()
     check(answer.returncode == 4 and "the disk of n1 does not respond" in answer.stdout,
           "n2 cannot stop while the disk of n1 hangs in an idle cluster")
+
+
+def end_backup_while_frozen(place, cluster, disk):
+    """The replica of n1 lacks the last write, so its own state does not show what remains to be shipped."""
+    def drey(node, *words):
+        command = [PROGRAM, "--server", cluster.nodes[node].address, "--output", "json", *words]
+        return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
+
+    drey(2, "backup", "to", place, "--interval", "1h")
+    while not drey(2, "backup", "status").get("latest_ms"):
+        time.sleep(0.2)
+    drey(2, "transfer", "n3")
+    disk.freeze()
+    drey(2, "set", "last", "1")
+    ended = drey(0, "backup", "to", "none")
+    disk.thaw()
+    check(not ended["is_former_incomplete"] and drey(2, "backup", "restore", place, "default=restored")["keys"] == 1,
+          "a backup that ends through n1 while its disk hangs has the last write")
 
 
 def freeze_one(cluster, disks, services, writers):
@@ -156,4 +176,4 @@ def served_again(writers, moment, when):
 
 
 if __name__ == "__main__":
-    run_scenario(script, seconds_max=110)
+    run_scenario(script, seconds_max=140)

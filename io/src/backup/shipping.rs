@@ -43,6 +43,8 @@ pub struct LedGroup {
 pub struct Shipped {
     /// By group.
     progress: Vec<Mutex<Progress>>,
+    /// The highest read index that the leader of each group has confirmed to this node.
+    read_indexes: Vec<AtomicU64>,
     /// By shard. They must not keep the store open.
     pub(crate) workers: Vec<OnceLock<Weak<dyn InlineWorker>>>,
     /// The last manifest that this node has heard of.
@@ -64,7 +66,21 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shipped {
     pub(crate) fn new(groups: u32, shards: u32) -> Shipped {
         let progress = all_groups(groups).map(|group| Mutex::new(Progress::new(group, 0))).collect();
-        Shipped { progress, workers: (0..shards).map(|_| OnceLock::new()).collect(), ..Shipped::default() }
+        let read_indexes = all_groups(groups).map(|_| AtomicU64::new(0)).collect();
+        Shipped {
+            progress,
+            read_indexes,
+            workers: (0..shards).map(|_| OnceLock::new()).collect(),
+            ..Shipped::default()
+        }
+    }
+
+    /// Only the shard of the group may call this.
+    pub(crate) fn record_read_index(&self, group: GroupId, index: LogIndex) {
+        let highest = &self.read_indexes[group.0 as usize];
+        if highest.load(Ordering::Relaxed) < index.0 {
+            highest.store(index.0, Ordering::Relaxed);
+        }
     }
 
     /// Takes the message of another member, and returns the answer if it needs one.
@@ -161,6 +177,14 @@ impl NodeHandle {
         // No bucket has this prefix, so the read costs nothing.
         let read = Operation::Read(group, ReadMode::Linearizable, ReadOp::ListBuckets { prefix: " ".to_owned() });
         block_on(self.call_shard(shard_of(group, self.shared.shards), read, CONFIRM_TIMEOUT_MS)).ok().map(drop)
+    }
+
+    /// Returns an index that covers all acknowledged writes of a group, even if this node's replica is stalled.
+    pub fn acknowledged_index(&self, group: GroupId) -> Option<LogIndex> {
+        self.read_barrier(group)?;
+        // The visit also waits for the end of the turn that has recorded the read index.
+        let Tail::Truncated(applied) = self.applied_tail(group, None, 0)? else { return None };
+        Some(applied.index.max(LogIndex(self.shipped().read_indexes[group.0 as usize].load(Ordering::Relaxed))))
     }
 
     pub fn applied_tail(&self, group: GroupId, after: Option<Position>, bytes_max: usize) -> Option<Tail> {

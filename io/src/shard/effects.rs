@@ -136,6 +136,7 @@ impl Effects for ShardEffects {
         self.read_rounds.observe(round, &self.handle.metrics);
         if let ReadRound::Confirmed(group, committed) = round {
             self.catch_up.heard(group, committed);
+            self.handle.node.shipped().record_read_index(group, committed);
         }
     }
 }

@@ -138,8 +138,10 @@ impl<'a> Replayer<'a> {
         bucket: &BucketName,
         version: Version,
     ) -> Result<u64, ObjectError> {
-        let (machine, time_ms) = (replay.machine(), replay.position().time_ms);
-        let (found, time) = (machine.version_of(bucket), format_time(time_ms));
+        let machine = replay.machine();
+        let time_ms = replay.position().time_ms;
+        let found = machine.version_of(bucket);
+        let time = format_time(time_ms);
         let why = match (&plan.missing, machine.buckets().contains_key(bucket)) {
             (_, true) if found == version => return Ok(time_ms),
             (Some(missing), _) if found < version => format!("{missing} is missing"),

@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::{Message, ObjectError, Segment, Tail};
+use drey_core::internal::shipping::{Message, ObjectError, Segment};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::NodeHandle;
@@ -29,12 +29,11 @@ pub fn flush(node: &NodeHandle) -> bool {
     if members(node).backup().is_none() {
         return true;
     }
-    let applied = |group| {
-        node.read_barrier(group)?;
-        let Tail::Truncated(applied) = node.applied_tail(group, None, 0)? else { return None };
-        (Instant::now() < deadline).then_some((group, applied.index))
+    let acknowledged = |group| {
+        let index = node.acknowledged_index(group)?;
+        (Instant::now() < deadline).then_some((group, index))
     };
-    let Some(wanted) = all_groups(node.groups()).map(applied).collect::<Option<Vec<_>>>() else {
+    let Some(wanted) = all_groups(node.groups()).map(acknowledged).collect::<Option<Vec<_>>>() else {
         // The groups that have a quorum can still ship.
         ask(node);
         return false;
@@ -54,8 +53,7 @@ pub fn flush(node: &NodeHandle) -> bool {
     // The manifest lets a restore reach the present time, and know that nothing is missing.
     let sequence = || Some(published(node, &destination()?)?.sequence);
     let before = sequence();
-    ask_until(node, deadline, || sequence() != before || members(node).format() < FORMAT_WITH_FORKS);
-    true
+    ask_until(node, deadline, || sequence() != before || members(node).format() < FORMAT_WITH_FORKS)
 }
 
 /// Flushes at the beginning of a graceful shutdown. The quorum may end with this node.
