@@ -3,9 +3,10 @@
 
 use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_lite::future;
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
 use crate::settings::Directories;
 use crate::threads::mailbox::reply;
@@ -28,8 +29,10 @@ pub async fn does_disk_hang(node: &NodeHandle) -> bool {
     // If the thread cannot start, the sender is dropped, and the disk remains unproven.
     drop(threads::spawn("drey-disk-probe", move || {
         for directory in [data, log].iter().flat_map(File::open) {
-            // A new timestamp needs no free space. It needs ownership, so an error proves no fault of the disk.
-            drop(directory.set_modified(SystemTime::now()));
+            // A new timestamp needs no free space. Unlike a given time, the current one needs no ownership either,
+            // which a node lacks on a Kubernetes volume with `fsGroup`.
+            let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+            let _ = futimens(&directory, &Timestamps { last_access: now, last_modification: now });
             drop(directory.sync_all());
         }
         drop(probe);
