@@ -56,11 +56,12 @@ impl Status {
         let saved_ms = if members.format() < FORMAT_WITH_FORKS { Some(u64::MAX) } else { published.complete_ms };
         let Coverage { earliest_ms, latest_ms, gaps, complete_ms } = Coverage::of(&groups, saved_ms);
         let age_ms = now_ms().saturating_sub(complete_ms.unwrap_or(destination.setting.since_ms));
-        // After a restart of all members, it takes a few seconds until they know how far the backup is.
-        let is_starting = complete_ms.is_none() && node.uptime().as_millis() < LATE_MARGIN_MS.into();
-        let is_late = !is_starting && age_ms > 2 * destination.interval_ms + LATE_MARGIN_MS;
         let failure = groups.iter().find_map(|group| group.log_problem.clone());
         let failure = failure.or_else(|| groups.iter().find_map(|group| group.base_problem.clone()));
+        // After a restart of all members, it takes a few seconds until they know how far the backup is.
+        let is_starting =
+            complete_ms.is_none() && failure.is_none() && node.uptime().as_millis() < LATE_MARGIN_MS.into();
+        let is_late = !is_starting && age_ms > 2 * destination.interval_ms + LATE_MARGIN_MS;
         let slowest = groups.iter().min_by_key(|group| group.complete_ms()).filter(|_| is_late);
         let delay = slowest.map(|slowest| match slowest.group {
             group if slowest.shipped().is_some() && !slowest.has_base() => {
