@@ -115,7 +115,8 @@ fn each_invalid_certificate_has_its_own_error() {
         let error = refusal(&cluster, None).await;
         assert!(error.code == Code::Unreachable && error.message.contains("only under TLS"), "{error}");
 
-        // Invalid certificates of nodes
+        // Invalid certificates of nodes. One for 0 days is valid until the end of the second in which it was issued.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         for (name, why) in [("elsewhere", "is for n9.example.com, not for 127.0.0.1"), ("expired", "has expired")] {
             let cluster = Cluster::start_single_with(&words(&ours.options(name)));
             let error = refusal(&cluster, Some(ours.files(Some("app")))).await;
