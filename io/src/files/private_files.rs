@@ -29,9 +29,19 @@ pub fn create_anew(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Creates a directory and its missing parents, each with the mode 700.
+/// Creates a directory and its missing parents, each with the mode 700. They survive a power cut.
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
+    let is_missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
+    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)?;
+    for created in missing {
+        match File::open(created.join("..")) {
+            // A user may have the right to create something in a directory, but not to read it.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+            parent => parent?.sync_all()?,
+        }
+    }
+    Ok(())
 }
 
 /// Creates a directory for the files of a storage engine, which chooses no modes for them.

@@ -100,9 +100,8 @@ impl Directory {
 
 impl Store for Directory {
     fn create(&self) -> Result<(), ObjectError> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
-        let synced = created.and_then(|()| File::open(self.root.join(".."))?.sync_all());
-        synced.map_err(|error| ObjectError::Failed(format!("cannot create {}: {error}", self.root.display())))
+        drey_io::private_files::create_dir_all(&self.root)
+            .map_err(|error| ObjectError::Failed(format!("cannot create {}: {error}", self.root.display())))
     }
 
     fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
