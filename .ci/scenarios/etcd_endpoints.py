@@ -4,11 +4,11 @@ import contextlib
 import json
 import select
 import subprocess
-import time
 
 from cluster import PROGRAM, Cluster
 from etcd_peer import programs
 from harness import Failed
+from polling import poll
 
 # Longer than the lease of `etcdctl elect`, which a failed candidate can leave behind.
 WITHIN_S = 90
@@ -16,12 +16,7 @@ WITHIN_S = 90
 
 def until(what, condition):
     """Returns the first true result of `condition`."""
-    deadline = time.monotonic() + WITHIN_S
-    while not (found := condition()):
-        if time.monotonic() > deadline:
-            raise Failed(f"timed out: {what}")
-        time.sleep(0.1)
-    return found
+    return poll(what, condition, WITHIN_S)
 
 
 def read_lines(process, count):

@@ -8,7 +8,6 @@ import re
 import signal
 import subprocess
 import threading
-import time
 
 from cluster import PROGRAM, Cluster
 from etcd_calls import Calls
@@ -16,6 +15,7 @@ from etcd_differences import brief, differences, plain
 from etcd_peer import start_etcd
 from etcd_transcript import Transcript
 from harness import Failed, check, run_scenario
+from polling import poll
 from service import grpc, until_answered
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -28,11 +28,7 @@ WRITE_INTERVAL_S = 0.01
 
 
 def until(what, condition):
-    deadline = time.monotonic() + WITHIN_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Failed(f"timed out after {WITHIN_S} s: {what}")
-        time.sleep(0.05)
+    poll(what, condition, WITHIN_S, 0.05)
 
 
 def check_equal(expected, actual, what):

@@ -14,6 +14,7 @@ from collections.abc import Callable
 import ext4
 from cluster import Cluster, Node
 from harness import Failed, check, note, run_scenario, skip
+from polling import poll
 from network import Network, apart
 from power_cut import Disk, fail, mount
 from resp import Connection
@@ -68,14 +69,11 @@ def written(node: Node) -> set[int]:
 
 
 def until_served(cluster: Cluster, call: Callable[[], object]) -> None:
-    deadline = time.monotonic() + SERVED_WITHIN_S
-    while time.monotonic() < deadline:
+    def serves() -> object:
         cluster.must_run()
-        with contextlib.suppress(OSError):
-            if call():
-                return
-        time.sleep(0.2)
-    raise Failed("the cluster does not serve")
+        return call()
+
+    poll("the cluster serves", serves, SERVED_WITHIN_S, 0.2, (OSError,))
 
 
 def verify(name: str, cluster: Cluster, writer: Writer) -> bool:

@@ -8,21 +8,14 @@ import time
 
 from cluster import PROGRAM, Node, free_ports
 from harness import Failed
+from polling import poll
 from resp import Connection
 
 WITHIN_S = 120
 
 
 def until(what, condition):
-    deadline = time.monotonic() + WITHIN_S
-    while time.monotonic() < deadline:
-        try:
-            if found := condition():
-                return found
-        except OSError:
-            pass
-        time.sleep(0.02)
-    raise Failed(f"timed out: {what}")
+    return poll(what, condition, WITHIN_S, 0.02, (OSError,))
 
 
 def plain(reply):

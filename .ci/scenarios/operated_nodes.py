@@ -4,24 +4,19 @@ import contextlib
 import json
 import pathlib
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from cluster import PROGRAM, Cluster, Node
 from harness import Failed
+from polling import poll
 
 Found = TypeVar("Found")
 
 
 def until(what: str, condition: Callable[[], Found], within_s: float = 90) -> Found:
     """Waits until a condition holds, and returns its result."""
-    deadline = time.monotonic() + within_s
-    while not (found := condition()):
-        if time.monotonic() > deadline:
-            raise Failed(f"not within {within_s} s: {what}")
-        time.sleep(0.3)
-    return found
+    return poll(what, condition, within_s, 0.3)
 
 
 class Operated:

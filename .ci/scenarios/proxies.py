@@ -20,7 +20,8 @@ from typing import Any
 import browser
 from browser import User, expect
 from cluster import PROGRAM, Cluster, free_ports
-from harness import Failed, check, run_scenario
+from harness import check, run_scenario
+from polling import poll
 from service import CHANNEL_OPTIONS, Service, generate_stubs, grpc
 
 PAGE = pathlib.Path("docs/proxies.md")
@@ -54,14 +55,7 @@ Later = Callable[[], None]
 
 
 def wait_until(holds: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + WITHIN_S
-    while True:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if holds():
-                return
-        if time.monotonic() > deadline:
-            raise Failed(f"timed out after {WITHIN_S} s: {what}")
-        time.sleep(0.1)
+    poll(what, holds, WITHIN_S, errors=(OSError, http.client.HTTPException))
 
 
 def start_proxy(name: str, nodes: list[str], directory: pathlib.Path, cleanup: contextlib.ExitStack) -> dict[str, str]:

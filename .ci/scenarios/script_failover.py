@@ -3,9 +3,9 @@ and cut off. The sum must be exact, no client may starve, and each learns the ou
 unless its own node is killed.
 """
 
-import time
 
-from harness import Failed, check, note, run_scenario
+from harness import check, note, run_scenario
+from polling import poll
 from network import apart, linked
 from partitions import SERVED_WITHIN_S, start_in_network
 from resp import Connection
@@ -19,11 +19,7 @@ NEEDS_EXECUTOR = "redis.call('KEYS', '*') return redis.call('SET', 'sum', 0)"
 
 
 def wait_until(holds, what):
-    deadline = time.monotonic() + SERVED_WITHIN_S
-    while not holds():
-        if time.monotonic() > deadline:
-            raise Failed(f"timed out: {what}")
-        time.sleep(0.02)
+    poll(what, holds, SERVED_WITHIN_S, 0.02)
 
 
 def must_continue(counter, names, what):
