@@ -162,6 +162,13 @@ def restart_all(cluster: Cluster, clients: Clients) -> None:
     if bullmq:
         has_drained = drains(lambda: len(set(bullmq.acknowledged()) - set(bullmq.runs())))
         check(has_drained, f"BullMQ has run all {len(bullmq.acknowledged())} acknowledged jobs")
+        if not has_drained:
+            note(f"not run: {sorted(set(bullmq.acknowledged()) - set(bullmq.runs()))[:20]}")
+            connection = Connection(cluster.nodes[0].address)
+            connection.call("AUTH", os.environ["PASSWORD"])
+            for command, state in (("LLEN", "wait"), ("LLEN", "active"), ("ZCARD", "failed"), ("ZCARD", "completed")):
+                note(f"{state}: {connection.call(command, f'bull:jobs:{state}')}")
+            show_logs(clients.progress["bullmq"].parent)
 
 
 def stall_under_jobs(cluster: Cluster, sidekiq: Application, producer: subprocess.Popen[bytes], number: int) -> None:
