@@ -62,7 +62,6 @@ pub use shell::shell;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::config::stray_variables::stray_variables;
-    pub use crate::options::etcd_limits::etcd_limits;
     pub use crate::options::failover::FailoverArgs;
-    pub use crate::options::start::{leader_priority, max_script_time, metrics_port};
+    pub use crate::options::settings::Settings;
 }

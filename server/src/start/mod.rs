@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use drey_cli::internal::Settings;
 use drey_cli::{CommonArgs, Engine, Exit, Failure, Runtime, StartArgs, read_token};
 use drey_core::printable::printable;
 use drey_io::runtime::{RuntimeChoice, RuntimeKind};
@@ -52,23 +53,23 @@ pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
     for warning in drey_cli::internal::stray_variables() {
         tracing::warn!("{warning}");
     }
-    let exit = run_until_stopped(args, common);
+    let exit = run_until_stopped(&args.clone().into(), common);
     logging::flush();
     exit
 }
 
-fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
+fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     if let Some(parent) = args.parent
         && let Err(why) = stop_with_parent(parent)
     {
         return report_refusal(&why, (Exit::Refused, "drey start, without --parent".to_owned()));
     }
-    if let Some(bytes) = args.memory() {
+    if let Some(bytes) = args.memory {
         drey_io::set_memory_budget(bytes);
     }
     let budgets = Budgets::new(&args.budgets);
-    drey_service::internal::set_script_time_limit(&budgets, drey_cli::internal::max_script_time(args));
-    drey_cli::internal::etcd_limits(args).apply_to(&budgets);
+    drey_service::internal::set_script_time_limit(&budgets, args.max_script_time);
+    args.etcd_limits.apply_to(&budgets);
     let mut config = match config(args, common, &budgets) {
         Ok(config) => config,
         Err(why) => return report_refusal(&why, (Exit::Usage, "drey start --help".to_owned())),
@@ -159,7 +160,7 @@ impl NodeFailure {
 /// Runs a node until it stops. Completes a pending repair first.
 fn run_node(
     config: Config,
-    args: &StartArgs,
+    args: &Settings,
     admin_token: Option<&str>,
     stopper: &Stopper,
     reloader: &Reloader,
@@ -312,7 +313,7 @@ fn report_refusal(why: &str, (exit, next): (Exit, String)) -> Exit {
     exit
 }
 
-fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Result<Config, String> {
+fn config(args: &Settings, common: &CommonArgs, budgets: &Arc<Budgets>) -> Result<Config, String> {
     if args.name.is_none() && !args.initial_members.is_empty() {
         return Err("--initial-members needs --name, the name of this node in the list".to_owned());
     }
@@ -322,10 +323,10 @@ fn config(args: &StartArgs, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resu
         .map(|member| FoundingMember { name: member.name.clone(), address: member.address.clone() })
         .collect();
     let budgets = Arc::clone(budgets);
-    let failover = drey_cli::internal::FailoverArgs::of(args);
+    let failover = &args.failover;
     let extras = listen::Extras {
         reload: Some(|| Box::pin(reload())),
-        metrics_port: drey_cli::internal::metrics_port(args),
+        metrics_port: args.metrics_port,
         redis_ports: [failover.sentinel_port, failover.cluster_port],
     };
     // The settings that can change while the node runs are set before each start: see `set_live`.

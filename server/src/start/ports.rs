@@ -2,19 +2,18 @@
 
 use std::net::SocketAddr;
 
-use drey_cli::StartArgs;
-use drey_cli::internal::{FailoverArgs, metrics_port};
+use drey_cli::internal::Settings;
 use drey_io::Node;
 use drey_io::listener::{BindError, BoundListener, Listener};
 
 /// Returns their listeners. They have the host of `--listen`, because that decides whether the node serves
 /// clients without a token.
-pub(super) fn open(node: &Node, args: &StartArgs) -> Result<Vec<Listener>, String> {
-    let failover = FailoverArgs::of(args);
+pub(super) fn open(node: &Node, args: &Settings) -> Result<Vec<Listener>, String> {
+    let failover = args.failover.clone();
     let ports = [
         ("--sentinel-port", failover.sentinel_port),
         ("--redis-cluster-port", failover.cluster_port),
-        ("--metrics-port", metrics_port(args)),
+        ("--metrics-port", args.metrics_port),
     ];
     let mut listeners = Vec::new();
     for (option, port) in ports {

@@ -1,12 +1,11 @@
 //! Starts what a node has for Redis clients.
 
-use drey_cli::StartArgs;
-use drey_cli::internal::FailoverArgs;
+use drey_cli::internal::Settings;
 use drey_io::Node;
 use drey_redis::internal::{ExtraPort, FailoverSettings, attend};
 
-pub(super) fn start(node: &Node, args: &StartArgs) -> Result<(), String> {
-    let args = FailoverArgs::of(args);
+pub(super) fn start(node: &Node, args: &Settings) -> Result<(), String> {
+    let args = args.failover.clone();
     let settings = FailoverSettings {
         advertise: args.advertise,
         sentinel: args.sentinel_port.map(|port| ExtraPort { port, advertise: args.sentinel_advertise }),

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
+use drey_cli::LiveArgs;
 use drey_cli::config::Origins;
-use drey_cli::{LiveArgs, StartArgs};
+use drey_cli::internal::Settings;
 use drey_core::Error;
 use drey_io::mailbox::reply;
 use drey_io::{LiveSettings, NodeHandle};
@@ -32,13 +33,13 @@ pub(super) struct Reloader {
 }
 
 struct State {
-    args: StartArgs,
+    args: Settings,
     node: Option<NodeHandle>,
 }
 
 impl Reloader {
     /// Creates the reloader of this process, for a node with these settings.
-    pub(super) fn install(args: &StartArgs, budgets: Arc<Budgets>) -> &'static Reloader {
+    pub(super) fn install(args: &Settings, budgets: Arc<Budgets>) -> &'static Reloader {
         let state = Mutex::new(State { args: args.clone(), node: None });
         RELOADER.get_or_init(|| Reloader { state, budgets, pending: AtomicU32::new(0), reload_lock: Mutex::default() })
     }
@@ -66,7 +67,7 @@ impl Reloader {
         if file.is_none() {
             return Err("the node has no configuration file: start it with --config FILE".to_owned());
         }
-        let args = drey_cli::parse_start_args(&words)?;
+        let args = Settings::from(drey_cli::parse_start_args(&words)?);
         let mut state = self.state();
         let changes = state.args.origins.changes(&args.origins);
         logging::change(args.live.log_level.clone(), args.live.log_lines_per_minute);
@@ -74,9 +75,11 @@ impl Reloader {
         if let Some(node) = &state.node {
             apply(&args, node);
         }
-        state.args.live = args.live;
-        state.args.budgets = args.budgets;
-        state.args.origins.adopt(args.origins);
+        state.args.leader_priority = args.leader_priority;
+        let kept = &mut state.args.args;
+        kept.live = args.args.live;
+        kept.budgets = args.args.budgets;
+        kept.origins.adopt(args.args.origins);
         Ok(changes)
     }
 
@@ -86,9 +89,9 @@ impl Reloader {
 }
 
 /// Gives a node the settings that can change while it runs.
-fn apply(args: &StartArgs, node: &NodeHandle) {
+fn apply(args: &Settings, node: &NodeHandle) {
     node.change(live_settings(&args.live));
-    drey_io::internal::set_leader_priority(node, drey_cli::internal::leader_priority(args));
+    drey_io::internal::set_leader_priority(node, args.leader_priority);
 }
 
 /// Converts the settings that can change to those of the node itself.

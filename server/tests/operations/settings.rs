@@ -27,12 +27,13 @@ fn origins(cli: Cli) -> Origins {
 fn outcome(options: &[String]) -> String {
     let Cli { common, command } = start(options);
     let Command::Start(args) = command else { panic!("it is drey start") };
-    let memory = args.memory();
-    let script_time = drey_cli::internal::max_script_time(&args);
-    let metrics_port = drey_cli::internal::metrics_port(&args);
-    let priority = drey_cli::internal::leader_priority(&args);
-    let failover = drey_cli::internal::FailoverArgs::of(&args);
-    let etcd = drey_cli::internal::etcd_limits(&args);
+    let settings = drey_cli::internal::Settings::from(*args.clone());
+    let memory = settings.memory;
+    let script_time = settings.max_script_time;
+    let metrics_port = settings.metrics_port;
+    let priority = settings.leader_priority;
+    let failover = settings.failover;
+    let etcd = settings.etcd_limits;
     format!(
         "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {etcd:?} {:?}",
         StartArgs { config: None, origins: Origins::default(), ..*args }

@@ -1,14 +1,10 @@
-//! The flags of etcd that raise the limits of its API. They have no fields in [`StartArgs`], because
-//! programs may build that from all its fields.
+//! The flags of etcd that raise the limits of its API.
 
 use clap::Arg;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
-use drey_service::internal::EtcdLimits;
 
-use super::start::StartArgs;
-
-const TXN_OPS: &str = "max-txn-ops";
-const REQUEST_BYTES: &str = "max-request-bytes";
+pub(super) const TXN_OPS: &str = "max-txn-ops";
+pub(super) const REQUEST_BYTES: &str = "max-request-bytes";
 
 pub(super) fn options() -> [Arg; 2] {
     let option = |name, variable| Arg::new(name).long(name).env(variable).hide_env_values(true);
@@ -31,20 +27,10 @@ fn within(number: u64, max: usize) -> Result<usize, String> {
     if number == 0 { Err("write at least 1".to_owned()) } else { Ok(number.min(max as u64) as usize) }
 }
 
-fn parse_ops(text: &str) -> Result<usize, String> {
+pub(super) fn parse_ops(text: &str) -> Result<usize, String> {
     within(text.parse().map_err(|_| "write a number, such as 1024".to_owned())?, BATCH_OPS_MAX)
 }
 
-fn parse_bytes(text: &str) -> Result<usize, String> {
+pub(super) fn parse_bytes(text: &str) -> Result<usize, String> {
     within(drey_service::text::size::parse(text)?, BATCH_BYTES_MAX)
-}
-
-/// Returns the values of these flags.
-pub fn etcd_limits(args: &StartArgs) -> EtcdLimits {
-    let text = |name| args.origins.values.iter().find(|value| value.key == name).map(|value| value.text.as_str());
-    let EtcdLimits { txn_ops, request_bytes } = EtcdLimits::DEFAULT;
-    EtcdLimits {
-        txn_ops: text(TXN_OPS).and_then(|text| parse_ops(text).ok()).unwrap_or(txn_ops),
-        request_bytes: text(REQUEST_BYTES).and_then(|text| parse_bytes(text).ok()).unwrap_or(request_bytes),
-    }
 }

@@ -1,11 +1,8 @@
-//! The options of `drey start` for the failover of Redis clients. They have no fields in
-//! [`StartArgs`], because programs may build that from all its fields.
+//! The options of `drey start` for the failover of Redis clients.
 
 use clap::{Arg, value_parser};
 
 use super::address;
-use super::start::StartArgs;
-use crate::config::Origin;
 
 /// The most services that `SENTINEL MASTERS` lists.
 const NAMES_MAX: usize = 64;
@@ -63,26 +60,5 @@ fn parse_names(text: &str) -> Result<String, String> {
     match text.split(',').all(is_word) && text.split(',').count() <= NAMES_MAX {
         true => Ok(text.to_owned()),
         false => Err(format!("write up to {NAMES_MAX} names without spaces, with commas between them")),
-    }
-}
-
-impl FailoverArgs {
-    /// Returns the values that a node has.
-    pub fn of(args: &StartArgs) -> FailoverArgs {
-        let text = |name: &str| {
-            let is_set = |origin: &Origin| *origin != Origin::Default;
-            let value = args.origins.values.iter().find(|value| value.key == name && is_set(&value.origin))?;
-            Some(value.text.as_str())
-        };
-        let address = |name: &str| address::parse(text(name)?).ok();
-        let port = |name: &str| text(name)?.parse().ok();
-        FailoverArgs {
-            advertise: address("redis-advertise"),
-            cluster_port: port("redis-cluster-port"),
-            cluster_advertise: address("redis-cluster-advertise"),
-            sentinel_port: port("sentinel-port"),
-            sentinel_advertise: address("sentinel-advertise"),
-            names: text("sentinel-names").unwrap_or("mymaster").split(',').map(str::to_owned).collect(),
-        }
     }
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use clap::{Arg, Args, ValueEnum};
 use drey_core::internal::LEADER_PRIORITY_DEFAULT;
 use drey_io::MEMORY_BUDGET_MIN;
-use drey_service::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
+use drey_service::internal::SCRIPT_TIME_MAX;
 use drey_service::logging::{Levels, LogFormat};
 use drey_service::text::duration::Interval;
 
 use super::address;
-use crate::config::{Origin, Origins};
+use crate::config::Origins;
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
@@ -156,14 +156,13 @@ pub struct StartArgs {
 impl StartArgs {
     /// Returns the value of `--memory` in bytes, if it is set.
     pub fn memory(&self) -> Option<u64> {
-        let value = self.origins.values.iter().find(|value| value.key == MEMORY && value.origin != Origin::Default)?;
-        parse_memory(&value.text).ok()
+        self.value(MEMORY, parse_memory)
     }
 }
 
 const MEMORY: &str = "memory";
 
-/// Defines `--memory`. It has no field, because programs may build [`StartArgs`] from all its fields.
+/// Defines `--memory`.
 fn memory_option() -> Arg {
     Arg::new(MEMORY)
         .long(MEMORY)
@@ -181,12 +180,12 @@ fn parse_memory(text: &str) -> Result<u64, String> {
     }
 }
 
-const MAX_SCRIPT_TIME: &str = "max-script-time";
+pub(super) const MAX_SCRIPT_TIME: &str = "max-script-time";
 
 /// The lowest time limit of scripts. Their compilation counts, too.
 const SCRIPT_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// Defines `--max-script-time`. It has no field, for the same reason as `--memory`.
+/// Defines `--max-script-time`.
 fn max_script_time_option() -> Arg {
     Arg::new(MAX_SCRIPT_TIME)
         .long(MAX_SCRIPT_TIME)
@@ -198,22 +197,16 @@ fn max_script_time_option() -> Arg {
         .help("Time limit of a Redis script that a client sends to this node; from 100ms to 1m")
 }
 
-fn parse_script_time(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_script_time(text: &str) -> Result<Duration, String> {
     match drey_service::text::duration::parse(text)? {
         time if (SCRIPT_TIME_MIN..=SCRIPT_TIME_MAX).contains(&time) => Ok(time),
         _ => Err("write a time from 100ms to 1m".to_owned()),
     }
 }
 
-/// Returns the value of `--max-script-time`.
-pub fn max_script_time(args: &StartArgs) -> Duration {
-    let value = args.origins.values.iter().find(|value| value.key == MAX_SCRIPT_TIME);
-    value.and_then(|value| parse_script_time(&value.text).ok()).unwrap_or(SCRIPT_TIME_DEFAULT)
-}
+pub(super) const METRICS_PORT: &str = "metrics-port";
 
-const METRICS_PORT: &str = "metrics-port";
-
-/// Defines `--metrics-port`. It has no field, for the same reason as `--memory`.
+/// Defines `--metrics-port`.
 fn metrics_port_option() -> Arg {
     Arg::new(METRICS_PORT)
         .long(METRICS_PORT)
@@ -224,16 +217,9 @@ fn metrics_port_option() -> Arg {
         .help("Further port, which serves only the metrics and the probes, without TLS or a token")
 }
 
-/// Returns the value of `--metrics-port`.
-pub fn metrics_port(args: &StartArgs) -> Option<u16> {
-    let value =
-        args.origins.values.iter().find(|value| value.key == METRICS_PORT && value.origin != Origin::Default)?;
-    value.text.parse().ok()
-}
-
 pub(crate) const LEADER_PRIORITY: &str = "leader-priority";
 
-/// Defines `--leader-priority`. It has no field, for the same reason as `--memory`.
+/// Defines `--leader-priority`.
 fn leader_priority_option() -> Arg {
     Arg::new(LEADER_PRIORITY)
         .long(LEADER_PRIORITY)
@@ -243,12 +229,6 @@ fn leader_priority_option() -> Arg {
         .default_value(LEADER_PRIORITY_DEFAULT.to_string())
         .value_parser(clap::value_parser!(u8))
         .help("The healthy voters with the highest priority lead the groups; from 0 to 255")
-}
-
-/// Returns the value of `--leader-priority`.
-pub fn leader_priority(args: &StartArgs) -> u8 {
-    let value = args.origins.values.iter().find(|value| value.key == LEADER_PRIORITY);
-    value.and_then(|value| value.text.parse().ok()).unwrap_or(LEADER_PRIORITY_DEFAULT)
 }
 
 /// The options that a running node takes over when it reads its configuration file again, besides

@@ -1,0 +1,78 @@
+//! All settings of a node, each with a field.
+//!
+//! Programs may build [`StartArgs`] from all its fields, so it gets no new ones. Newer options reach a node as text
+//! in its origins, and are converted here, once.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use drey_core::internal::LEADER_PRIORITY_DEFAULT;
+use drey_service::internal::{EtcdLimits, SCRIPT_TIME_DEFAULT};
+
+use super::address;
+use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
+use super::failover::FailoverArgs;
+use super::start::{LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
+use crate::config::Origin;
+
+/// The options of `drey start`.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Those of the first release.
+    pub args: StartArgs,
+    /// `--memory`.
+    pub memory: Option<u64>,
+    /// `--max-script-time`.
+    pub max_script_time: Duration,
+    /// `--metrics-port`.
+    pub metrics_port: Option<u16>,
+    /// `--leader-priority`.
+    pub leader_priority: u8,
+    /// Those for Sentinel and Redis Cluster.
+    pub failover: FailoverArgs,
+    /// Those that raise the limits of etcd's API.
+    pub etcd_limits: EtcdLimits,
+}
+
+impl From<StartArgs> for Settings {
+    fn from(args: StartArgs) -> Settings {
+        let address = |key| args.value(key, address::parse);
+        let port = |key| args.value(key, str::parse);
+        let names = args.value("sentinel-names", str::parse).unwrap_or("mymaster".to_owned());
+        Settings {
+            memory: args.memory(),
+            max_script_time: args.value(MAX_SCRIPT_TIME, parse_script_time).unwrap_or(SCRIPT_TIME_DEFAULT),
+            metrics_port: port(METRICS_PORT),
+            leader_priority: args.value(LEADER_PRIORITY, str::parse).unwrap_or(LEADER_PRIORITY_DEFAULT),
+            failover: FailoverArgs {
+                advertise: address("redis-advertise"),
+                cluster_port: port("redis-cluster-port"),
+                cluster_advertise: address("redis-cluster-advertise"),
+                sentinel_port: port("sentinel-port"),
+                sentinel_advertise: address("sentinel-advertise"),
+                names: names.split(',').map(str::to_owned).collect(),
+            },
+            etcd_limits: EtcdLimits {
+                txn_ops: args.value(TXN_OPS, parse_ops).unwrap_or(EtcdLimits::DEFAULT.txn_ops),
+                request_bytes: args.value(REQUEST_BYTES, parse_bytes).unwrap_or(EtcdLimits::DEFAULT.request_bytes),
+            },
+            args,
+        }
+    }
+}
+
+impl Deref for Settings {
+    type Target = StartArgs;
+
+    fn deref(&self) -> &StartArgs {
+        &self.args
+    }
+}
+
+impl StartArgs {
+    /// Returns the value of an option without a field, if it is set. The command line has checked it.
+    pub(super) fn value<T, E>(&self, key: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
+        let value = self.origins.values.iter().find(|value| value.key == key && value.origin != Origin::Default)?;
+        parse(&value.text).ok()
+    }
+}
