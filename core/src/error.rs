@@ -99,6 +99,7 @@ impl Error {
             },
             Error::DeadlineExceeded => "deadline_exceeded",
             Error::Compacted(_) => "compacted",
+            Error::DataLoss(_) if Reason::of(self) == Some(Reason::ReplyLost) => "reply_lost",
             Error::DataLoss(_) => "data_loss",
             Error::NotFound(_) => "not_found",
             Error::Unauthenticated(_) => "unauthenticated",

@@ -58,6 +58,8 @@ knobs! {
     OverlappingTasks: "The tasks that must wait for a round to begin during a commit.";
     SlowCommitMs: "The time of a commit from which on rounds overlap.";
     IndexedPuts: "One in so many puts of a key files the value that it replaces under that key.";
+    ExpensiveBytes: "The size above which a write waits for its turn at the leader.";
+    WindowWork: "The work of the slow writes that a leader has in flight.";
 }
 
 #[cfg(feature = "knobs")]

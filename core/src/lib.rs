@@ -36,8 +36,9 @@
 //! - **Completions.** Complete every `WriteLog`, `PrepareSegment` and `Storage` with exactly one
 //!   input. Report a log write as `LogSynced` only when its bytes would survive a power cut. Report
 //!   a failed write or sync as `LogFailed`, and never repeat it.
-//! - **Storage.** Run the jobs of a shard strictly in order, except for the reads that a
-//!   [`storage_jobs::Reader`] answers, and for [`storage_jobs::BackgroundRead`]s. A power cut may
+//! - **Storage.** Run the jobs of a shard in order, except for the reads that a
+//!   [`storage_jobs::Reader`] answers, and for [`storage_jobs::BackgroundRead`]s. (drey's own nodes
+//!   also let the jobs of different groups overtake each other.) A power cut may
 //!   erase the last batches of a store, but none that a completed `Persist` covers, and no part of
 //!   a batch.
 //! - **Time.** Call [`turn()`] for every input, and at least once per tick. `mono_ms` never falls.
@@ -75,6 +76,7 @@ pub mod raft;
 pub mod recovery;
 mod released;
 mod replica;
+mod scheduler;
 mod shard;
 mod shipping;
 mod small_limits;
@@ -120,12 +122,19 @@ pub mod internal {
     pub use crate::released::Reason;
     pub use crate::replica::lag::Lag;
     pub use crate::replica::report::ReplicaReport;
+    pub use crate::scheduler::cost::Cost;
+    pub use crate::scheduler::storage::{Scheduled, StorageRequest, StorageSchedule};
     pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
     pub use crate::storage_jobs::long_jobs::Pause;
     pub use crate::storage_jobs::reader::Started;
     pub use crate::wire::envelope::{Body, Envelope};
+
+    /// The fields of protobuf messages.
+    pub mod protobuf {
+        pub use crate::codec::protobuf::*;
+    }
 
     /// Continuous backups.
     pub mod shipping {

@@ -106,6 +106,10 @@ mutations! {
     UnsavedProgressPromised = 154, "the status of a backup counts what no manifest has";
     ClockStepsIgnored = 155, "a restore to a time stops at the first stamp of a clock that was ahead";
     PredecessorTakenForRival = 156, "the manifest of a former leader makes the backup fork";
+    JobsOfGroupReordered = 157, "after a slow storage job, those of one group change their order";
+    ViewShowsLongJob = 158, "a view has the batches of a long job that has not ended";
+    PersistWaitsForLongJob = 159, "a persist does not overtake a long job";
+    ProtectionStays = 160, "a write that lifts the protection of a bucket changes nothing";
 }
 
 impl ExtraMutation {

@@ -1,6 +1,8 @@
 //! Walks the fields of a protobuf message without decoding them, so that its lists can be counted
 //! first. An element of a list can have two bytes on the wire, and more than a hundred in memory.
 
+use crate::codec::protobuf::{Content, take_field};
+
 /// A field at the top of a message. Each element of a list of messages is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,26 +22,9 @@ pub fn fields(message: &[u8]) -> impl Iterator<Item = Field> {
 /// Returns the same fields as their numbers with their contents.
 pub fn contents(mut message: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
-        let key = take_varint(&mut message)?;
-        // The lowest bits of a key are the wire type.
-        let bytes = match key & 7 {
-            0 => take_varint(&mut message).map(|_| 0)?,
-            1 => 8,
-            2 => usize::try_from(take_varint(&mut message)?).ok()?,
-            3 | 4 => 0,
-            5 => 4,
-            _ => return None,
-        };
-        let content = message.split_off(..bytes)?;
-        Some((usize::try_from(key >> 3).ok()?, content))
+        let (number, content) = take_field(&mut message)?;
+        Some((usize::try_from(number).ok()?, if let Some(Content::Bytes(bytes)) = content { bytes } else { &[][..] }))
     })
-}
-
-fn take_varint(message: &mut &[u8]) -> Option<u64> {
-    let last = message.iter().take(10).position(|byte| *byte < 0x80)?;
-    let (varint, rest) = message.split_at(last + 1);
-    *message = rest;
-    Some(varint.iter().rev().fold(0, |number, byte| (number << 7) | u64::from(byte & 0x7f)))
 }
 
 #[cfg(test)]

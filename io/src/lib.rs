@@ -117,11 +117,13 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backup::{LedGroup, RestoredIdentities, Shipped, WithIdentities};
+    pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::memory::MemoryPlan;
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;
     pub use crate::node::key_counts::{KeyCount, recent_count};
+    pub use crate::node::program_state::state_of;
     pub use crate::node::readiness::{Obstacle, ReplicaReadiness};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;

@@ -120,3 +120,10 @@ fn system_error_in(text: &str) -> Option<std::io::Error> {
     let number = rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok()?;
     Some(std::io::Error::from_raw_os_error(number))
 }
+
+/// Returns whether the reason of a repair is a data format that was too new. Versions that read formats up to 5
+/// report that as damage.
+#[cfg(feature = "join")]
+pub(crate) fn is_of_later_format(reason: &str) -> bool {
+    reason.contains("unknown format of the members")
+}

@@ -12,6 +12,7 @@
 
 mod cursor;
 mod macros;
+pub(crate) mod protobuf;
 
 use std::ops::RangeInclusive;
 

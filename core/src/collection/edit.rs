@@ -132,6 +132,7 @@ impl Head {
         unused: &mut Vec<Subtree>,
     ) -> super::Result<Option<Bytes>> {
         self.provide(table);
+        self.make_room(pages, Some(table));
         let root = self.tables.get_mut(table).filter(|root| edit.count_min() <= root.totals.count);
         let root = Arc::make_mut(root.ok_or_else(|| Error::invalid("an edit is outside of its collection"))?);
         let editor = &mut Editor::new(pages, unused);

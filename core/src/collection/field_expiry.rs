@@ -209,8 +209,9 @@ impl<P: Pages> Collection<P> {
         self.cells(ranks)?.iter().try_for_each(|cell| self.forget_deadline(&cell.key).map(drop))
     }
 
-    /// Removes expired fields, the earliest first. All at once cost as much as one.
-    pub(crate) fn sweep(&mut self, allowance: &mut Allowance) -> Result<()> {
+    /// Removes expired fields, the earliest first. All at once cost as much as one. After each field,
+    /// `page_cost` returns the further bytes that count against the allowance.
+    pub(crate) fn sweep(&mut self, allowance: &mut Allowance, page_cost: impl Fn(&P) -> usize) -> Result<()> {
         let mut expired = self.count_expired()?;
         if expired > 0 && expired >= self.len() {
             allowance.fields = allowance.fields.saturating_sub(1);
@@ -223,7 +224,7 @@ impl<P: Pages> Collection<P> {
             self.remove_from(DEADLINES, &field)?;
             let value = self.remove_from(ELEMENTS, &field)?.unwrap_or_default();
             allowance.fields -= 1;
-            allowance.bytes = allowance.bytes.saturating_sub(3 * field.len() + value.len());
+            allowance.bytes = allowance.bytes.saturating_sub(3 * field.len() + value.len() + page_cost(&self.pages));
             expired -= 1;
         }
         Ok(())

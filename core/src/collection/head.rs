@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::field_expiry::{DEADLINES, SCHEDULE};
 use super::page::{Page, Subtree};
 use super::summary::FIELDS_BYTES;
-use super::{ELEMENTS, Kind, Summary};
+use super::{ELEMENTS, Kind, Pages, Summary};
 use crate::codec::{DecodeError, TRUNCATED};
 
 #[derive(Clone, Debug)]
@@ -72,20 +72,25 @@ impl Head {
     }
 
     /// Passes on the changed pages, and returns the bytes of the head.
-    pub(crate) fn store(mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) -> Bytes {
+    pub(crate) fn store(
+        mut self,
+        pages: &dyn Pages,
+        last_id: &mut u64,
+        store: &mut dyn FnMut(u64, Bytes),
+    ) -> super::Result<Bytes> {
         let mut out = Vec::with_capacity(64 + self.tables.iter().map(|root| root.record.len()).sum::<usize>());
         self.summary().put_fields(&mut out);
         if self.has_deadlines() && self.tables[DEADLINES..].iter().all(|root| root.totals.count == 0) {
             self.tables.truncate(DEADLINES);
         }
         for root in &mut self.tables {
-            Arc::make_mut(root).store_below(last_id, store);
+            Arc::make_mut(root).store_below(pages, last_id, store)?;
             out.extend_from_slice(&root.record);
         }
         if self.has_deadlines() {
             out.put_u64_le(self.sweep_ms.unwrap_or_default());
         }
-        out.into()
+        Ok(out.into())
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Head, DecodeError> {

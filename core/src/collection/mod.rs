@@ -9,7 +9,7 @@
 //! condition that the head still has its version. Each replica repeats them with the same code.
 //!
 //! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms.
-//!   A `change` is an edit that can wait in an inner page;
+//!   A `change` is an edit that can wait in an inner page, and `spill` bounds the memory of edited pages;
 //! - `sorted_set`, [`stream`] and `bitmap` give the tables their meaning. The other types have one
 //!   table: fields and values, members without values, or the values of a list without keys.
 //!   A hash gets two more for its `field_expiry`;
@@ -27,6 +27,7 @@ pub(crate) mod page;
 mod part;
 pub(crate) mod parts;
 mod sorted_set;
+mod spill;
 pub mod stream;
 mod summary;
 #[cfg(test)]
@@ -85,6 +86,11 @@ pub trait Pages {
     /// Counts the copy of an edited page before it is made. Fails if the command must stop instead.
     fn count_copy(&self, _bytes: usize) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns the space for the edited pages that do not fit into memory. Only the state machine has one.
+    fn spill_space(&self) -> Option<&dyn internal::SpillSpace> {
+        None
     }
 }
 

@@ -55,6 +55,10 @@ pub(crate) struct Page {
     pub(super) len: usize,
     pub(super) totals: Totals,
     pub(super) record: Bytes,
+    /// The number of its record in the [spill space](super::spill). `record` is empty until it is read back.
+    pub(super) spilled: Option<u64>,
+    /// The size with which that space counts it.
+    pub(super) held_bytes: usize,
     /// Where its first item begins.
     start: usize,
     /// The pages that edits have reached, by the positions of their links, in order.
@@ -160,8 +164,24 @@ impl Item<'_> {
 
 impl Page {
     pub(super) fn new(height: u8) -> Page {
-        let (record, (totals, edited, growth, finger)) = (vec![height, 0].into(), Default::default());
-        Page { id: 0, height, len: 0, totals, record, start: 2, edited, is_changed: true, growth, finger }
+        Page { is_changed: true, ..Page::of_record(vec![height, 0].into(), height, 2) }
+    }
+
+    fn of_record(record: Bytes, height: u8, start: usize) -> Page {
+        Page {
+            id: 0,
+            height,
+            len: 0,
+            totals: Totals::default(),
+            record,
+            spilled: None,
+            held_bytes: 0,
+            start,
+            edited: Vec::new(),
+            is_changed: false,
+            growth: None,
+            finger: Finger::FIRST,
+        }
     }
 
     /// Reads only the header of a record.
@@ -175,8 +195,7 @@ impl Page {
         if !is_possible {
             return Err(IMPOSSIBLE);
         }
-        let (edited, growth, finger) = Default::default();
-        Ok(Page { id, height, len: len as usize, totals, record, start, edited, is_changed: false, growth, finger })
+        Ok(Page { id, len: len as usize, totals, ..Page::of_record(record, height, start) })
     }
 
     /// Checks the page at the beginning of these bytes, and takes it from them.
@@ -380,32 +399,44 @@ impl Page {
         self.record = record.into_boxed_slice().into();
     }
 
-    /// Lists the stored pages of one of its links, without a read.
-    pub(super) fn list(&self, link: &Item, out: &mut Vec<Subtree>) {
+    /// Lists the stored pages of one of its links, without reading any of them.
+    pub(super) fn list(&self, pages: &dyn Pages, link: &Item, out: &mut Vec<Subtree>) -> Result<()> {
         let edited = self.find_edited(link.place.position).ok().map(|at| &self.edited[at].1);
         out.extend((link.id != 0).then_some(Subtree { id: link.id, has_links: self.height > 1 && edited.is_none() }));
-        edited.into_iter().for_each(|page| page.list_below(out));
+        let Some(inner) = edited.filter(|page| page.height > 0) else { return Ok(()) };
+        let inner = inner.loaded(pages)?;
+        inner.items(&(0..u64::MAX)).iter().flatten().try_for_each(|link| inner.list(pages, link, out))
     }
 
+    /// Lists the pages below one that is not edited.
     pub(crate) fn list_below(&self, out: &mut Vec<Subtree>) {
+        assert!(self.edited.is_empty(), "the page is as it is stored");
         if self.height > 0 {
-            self.items(&(0..u64::MAX)).iter().flatten().for_each(|link| self.list(link, out));
+            let links = self.items(&(0..u64::MAX)).into_iter().flatten();
+            out.extend(links.map(|link| Subtree { id: link.id, has_links: self.height > 1 }));
         }
     }
 
     /// Passes on the changed pages below this one. New ones get the ids after `last_id`.
-    pub(super) fn store_below(&mut self, last_id: &mut u64, store: &mut dyn FnMut(u64, Bytes)) {
+    pub(super) fn store_below(
+        &mut self,
+        pages: &dyn Pages,
+        last_id: &mut u64,
+        store: &mut dyn FnMut(u64, Bytes),
+    ) -> Result<()> {
         for at in 0..self.edited.len() {
             assert!(at == 0 || self.edited[at - 1].0 < self.edited[at].0, "a link has one edited page");
             let (position, page) = (self.edited[at].0, Arc::make_mut(&mut self.edited[at].1));
-            page.store_below(last_id, store);
+            page.reload(pages)?;
+            page.store_below(pages, last_id, store)?;
+            let record = mem::take(&mut page.record);
             let is_new = page.id == 0;
             if is_new {
                 *last_id += 1;
                 page.id = *last_id;
             }
             if page.is_changed || is_new {
-                store(page.id, mem::take(&mut page.record));
+                store(page.id, record);
             }
             if is_new {
                 let link = self.item(Finger::FIRST, |link| link.place.position == position);
@@ -415,6 +446,7 @@ impl Page {
             }
         }
         self.edited.clear();
+        Ok(())
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Part {
 
 codec! { struct Part { key, summary, version, ttl_ms, position, elements, more } }
 
-struct NoPages;
+pub(super) struct NoPages;
 
 impl Pages for NoPages {
     fn read(&self, _: u64) -> Result<Bytes> {

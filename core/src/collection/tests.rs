@@ -41,7 +41,9 @@ impl Stored {
     }
 
     fn store(&mut self, head: Head, unused: Vec<Subtree>) -> Head {
-        let bytes = head.store(&mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)));
+        let bytes = head
+            .store(&super::part::NoPages, &mut self.last_id, &mut |id, page| drop(self.pages.insert(id, page)))
+            .unwrap();
         assert!(bytes.len() < 16_000, "a head is small");
         self.remove(unused);
         Head::decode(bytes).unwrap()
@@ -143,7 +145,7 @@ proptest! {
                     assert_eq!(hash.get(&field).unwrap().is_some(), former.is_some());
                     match (choice, former) {
                         (0, _) => assert_eq!(hash.remove(&field).unwrap(), model.remove(&field).is_some()),
-                        (1, _) => hash.sweep(&mut Allowance { fields: number % 4, bytes: 2_000 }).unwrap(),
+                        (1, _) => hash.sweep(&mut Allowance { fields: number % 4, bytes: 2_000 }, |_| 0).unwrap(),
                         (2, _) => {
                             hash.replace_field(field.clone(), "kept".into()).unwrap();
                             model.insert(field, former.flatten());
@@ -175,7 +177,7 @@ proptest! {
                 prop_assert_eq!(&elements[0][0], field);
             }
             prop_assert!(next.is_none() || expected.is_empty());
-            hash.sweep(&mut Allowance { fields: usize::MAX, bytes: usize::MAX }).unwrap();
+            hash.sweep(&mut Allowance { fields: usize::MAX, bytes: usize::MAX }, |_| 0).unwrap();
             hash.head.plan_sweep(&&stored).unwrap();
             prop_assert_eq!(hash.head.sweep_ms, model.values().flatten().min().copied());
         }

@@ -27,8 +27,7 @@ use crate::mutation::{Mutation, is_on};
 
 /// A change rewrites one page of each level, so pages are small. A larger cell gets its own.
 const PAGE_BYTES_MAX: usize = 1_024;
-/// A task has the same limit as the applier. So it reads each page that the applier will hold, and
-/// the limit of its reads bounds the memory of both.
+/// A task has the same limit as the applier, so the limit of its reads also bounds the work of the applier.
 const BUFFER_BYTES_MAX: usize = 192;
 /// Visiting so many items counts as a step of work.
 const ITEMS_PER_STEP: u64 = 8;
@@ -142,7 +141,7 @@ impl Page {
             return mismatch();
         }
         if totals.count == 0 {
-            return self.remove_items(&[detached(&link)], editor.unused);
+            return self.remove_items(&[detached(&link)], editor);
         }
         let mut buffer = Vec::with_capacity(link.value.len() + BUFFER_BYTES_MAX);
         buffer.extend_from_slice(link.value);
@@ -167,7 +166,7 @@ impl Page {
                 [link] if !is_within(link) => self.edit_below(editor, link.place, |below, editor| {
                     below.remove(editor, below.own_ranks(&ranks, link.place.rank))
                 })?,
-                _ => self.remove_items(run, editor.unused)?,
+                _ => self.remove_items(run, editor)?,
             }
             ranks.end = run[0].place.rank;
         }
@@ -216,6 +215,7 @@ impl Page {
         edit: impl FnOnce(&mut Page, &mut Editor) -> Result<T>,
     ) -> Result<T> {
         assert!(self.height > 0, "a leaf has no links");
+        self.make_room(editor.pages, Some(place.position));
         let (finger, found) = (self.point_at(place), self.find_edited(place.position));
         let (link, Ok(at) | Err(at)) = (self.item(finger, |_| true)?, found);
         let (former, buffer) = (link.totals, link.value.to_vec());
@@ -227,6 +227,12 @@ impl Page {
             editor.pages.count_copy(self.edited[at].1.record.len())?;
         }
         let (mut changes, below) = (self.changes(&buffer), Arc::make_mut(&mut self.edited[at].1));
+        if (found.is_err() || below.reload(editor.pages)?)
+            && let Some(space) = editor.pages.spill_space()
+        {
+            below.held_bytes = below.record.len();
+            space.hold(below.held_bytes);
+        }
         editor.pages.spend(steps_for(below.record.len()))?;
         changes.try_for_each(|change| below.change(editor, change?))?;
         let result = edit(below, editor)?;
@@ -295,9 +301,9 @@ impl Page {
     }
 
     /// Removes consecutive items, with all that is below them.
-    fn remove_items(&mut self, items: &[Item], unused: &mut Vec<Subtree>) -> Result<()> {
+    fn remove_items(&mut self, items: &[Item], editor: &mut Editor) -> Result<()> {
         let Some((first, last)) = items.first().zip(items.last()) else { return Ok(()) };
-        items.iter().for_each(|item| self.list(item, unused));
+        items.iter().try_for_each(|item| self.list(editor.pages, item, editor.unused))?;
         self.totals = self.totals - sum(items);
         self.replace(first.place.position..last.place.position + 1, first.place.start..last.place.end, 0, &[]);
         if first.place.position == 0 { self.clear_first_separator() } else { Ok(()) }
@@ -336,7 +342,7 @@ impl Page {
     /// Returns the page of a link, without the changes in its buffer.
     fn below(&self, pages: &dyn Pages, link: &Item) -> Result<Cow<'_, Page>> {
         match self.find_edited(link.place.position) {
-            Ok(at) => Ok(Cow::Borrowed(&self.edited[at].1)),
+            Ok(at) => self.edited[at].1.loaded(pages),
             Err(_) => self.load_below(pages, link).map(Cow::Owned),
         }
     }

@@ -68,6 +68,8 @@ pub(super) struct Applier<'a> {
     pub(super) machine: &'a mut Machine,
     pub(super) store: Access<'a>,
     pub(super) writes: PendingWrites,
+    /// The size of the stored pages that the open collections have in memory.
+    pub(super) page_bytes: usize,
     pub(super) bounds: &'a MemoryBounds,
     /// The store has failed during a spill or a rollback. Each later read fails, too.
     pub(super) spill_failure: Option<StoreError>,
@@ -153,6 +155,7 @@ impl<'a> Applier<'a> {
             machine,
             store,
             writes: PendingWrites::default(),
+            page_bytes: 0,
             bounds,
             spill_failure: None,
             footprint: Footprint::new(&bounds.large_entries),

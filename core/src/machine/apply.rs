@@ -15,7 +15,7 @@ use crate::machine::entry::{EntryCommands, format_of, is_long};
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::Recorder;
 use crate::machine::keys;
-use crate::machine::pending::{Access, MemoryBounds, UndoLog, WORK_PER_KEY, Writable};
+use crate::machine::pending::{Access, MemoryBounds, UndoLog, Writable};
 use crate::machine::record::damaged;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
@@ -24,6 +24,7 @@ use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::WriteId;
 use crate::operation::typed::{Command, Reply, Write};
+use crate::scheduler::cost::Cost;
 use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::LogIndex;
@@ -33,8 +34,6 @@ use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 const COMMAND_BYTES_PER_PAGE: usize = 128;
 /// And for so many, one more expired field. The edits that give a field its deadline are longer.
 const COMMAND_BYTES_PER_FIELD: usize = 20;
-
-const REPLY_NOT_KEPT: &str = "the write was applied, but its reply was too large to be kept for a second attempt";
 
 /// The replies to each entry that wanted them: one for each of its commands.
 pub(crate) type Replies = Vec<(LogIndex, Vec<Result<Reply, Error>>)>;
@@ -219,7 +218,7 @@ impl Applier<'_> {
                 && !matches!(command.write, Write::CreateBucket { .. })
         };
         // The leader wants the work of those writes that need room in its window.
-        let is_long = is_long(&entry.commands) && !is_last_piece;
+        let is_long = is_long(&entry.commands);
         while !self.machine.has_halted()
             && let Some(command) = commands.next_command()
         {
@@ -232,14 +231,14 @@ impl Applier<'_> {
                     if is_last_piece && is_on(Mutation::LargeWriteHalved) {
                         halve(&mut command.write);
                     }
-                    let is_measured = is_long && commands.receipts.is_empty() && command.may_take_long();
-                    let work = is_measured.then(|| (command.items(), self.footprint.work()));
+                    let cost = (is_long && commands.receipts.is_empty()).then(|| Cost::of(&command));
+                    let before = self.footprint.work();
                     let answer = match commands.receipts.is_empty() {
                         true => self.apply_command(&command)?,
                         false => self.apply_round(&mut command, &commands.receipts)?,
                     };
-                    if let Some((items, before)) = work {
-                        self.machine.long_work += (self.footprint.work() - before).max(items * WORK_PER_KEY);
+                    if let Some(Cost { items, .. }) = cost.filter(|cost| cost.is_expensive()) {
+                        self.machine.long_work += (self.footprint.work() - before).max(items * Cost::ITEM_BYTES);
                     }
                     self.replies.add(&command.bucket, &answer);
                     answer
@@ -350,7 +349,7 @@ impl Applier<'_> {
         reply::encode(&answer, &mut bytes);
         if bytes.len() > bytes_max && self.has_bounds() {
             bytes = Vec::new();
-            reply::encode(&Err(Error::DataLoss(REPLY_NOT_KEPT.into())), &mut bytes);
+            reply::encode(&Err(Error::reply_lost()), &mut bytes);
         }
         Ok((answer, bytes.into()))
     }

@@ -92,5 +92,6 @@ pub(crate) use protection::check_protection_record;
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;
+pub(crate) use writes::Extent;
 pub(crate) use writes::Portions;
 pub(crate) use writes::op_bytes;

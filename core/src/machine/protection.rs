@@ -14,6 +14,7 @@ use crate::machine::applier::{Applier, Failure, Outcome};
 use crate::machine::keys::{DataPrefix, KIND_PROTECTED};
 use crate::machine::record::{damaged, read_kind};
 use crate::machine::{Catalog, Machine};
+use crate::mutation::ExtraMutation;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::typed::{Command, Reply, Write};
 use crate::store::{Read, StoreError};
@@ -197,7 +198,7 @@ impl Applier<'_> {
         let present = self.machine.protected.get(name).copied();
         // A new leader may not know the cluster's format yet, and must not weaken a protection.
         let wanted = is_protected.then(|| present.filter(|it| *it == Protection::NearlyAllKeys).unwrap_or(newest));
-        let applied = present != wanted;
+        let applied = present != wanted && (is_protected || !ExtraMutation::ProtectionStays.is_on());
         if applied {
             let protected = Arc::make_mut(&mut self.machine.protected);
             match wanted {

@@ -62,15 +62,23 @@ impl ReplySizes {
 
 /// Returns the size of the keys and values in a reply, if it is large. It is a part of the format.
 fn large_bytes(answer: &Result<Reply, Error>) -> Option<usize> {
-    let of_keys = |keys: &[Bytes]| keys.iter().map(Bytes::len).sum::<usize>();
-    let of_result = |result: &OpResult| {
-        result.entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len()) + of_keys(&result.keys)
-    };
-    let bytes = match answer.as_ref().ok()? {
-        Reply::Put { previous, .. } | Reply::Delete { previous, .. } => previous.as_ref().map_or(0, Entry::size),
-        Reply::Batch { results, .. } | Reply::Txn { results, .. } => results.iter().map(of_result).sum(),
-        Reply::DeleteRange { keys, .. } => of_keys(keys),
-        reply => reply.single_bytes(),
-    };
+    let bytes = answer.as_ref().ok()?.returned_bytes();
     (bytes >= LARGE_BYTES_MIN).then_some(bytes)
+}
+
+impl Reply {
+    /// Returns the size of the keys and values that a write or the page of a scan returns.
+    pub fn returned_bytes(&self) -> usize {
+        let of_keys = |keys: &[Bytes]| keys.iter().map(Bytes::len).sum::<usize>();
+        let of_result = |result: &OpResult| {
+            result.entry.as_ref().map_or(0, |entry| entry.key.len() + entry.value.len()) + of_keys(&result.keys)
+        };
+        match self {
+            Reply::Put { previous, .. } | Reply::Delete { previous, .. } => previous.as_ref().map_or(0, Entry::size),
+            Reply::Batch { results, .. } | Reply::Txn { results, .. } => results.iter().map(of_result).sum(),
+            Reply::DeleteRange { keys, .. } => of_keys(keys),
+            Reply::Page(page) => page.entries.iter().map(Entry::size).sum(),
+            reply => reply.single_bytes(),
+        }
+    }
 }

@@ -61,6 +61,9 @@ pub enum ChangeKind {
 }
 
 impl Change {
+    /// About the memory that a change takes in a reply, besides its [size](Change::size).
+    pub const OVERHEAD_BYTES: usize = 256;
+
     /// Returns the approximate size of the change, for the limits of a reply.
     pub fn size(&self) -> usize {
         let new = match &self.kind {

@@ -214,7 +214,7 @@ impl ReadOp {
             | ReadOp::Growing { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
-            ReadOp::Changes(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
+            ReadOp::Changes(read) | ReadOp::ChangesUpTo(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
             // The permission was checked when the view was opened, and a list has only the buckets
             // that its reader may see.
             ReadOp::ScanNext { .. }
@@ -243,7 +243,7 @@ impl ReadOp {
             | ReadOp::Export { .. }
             | ReadOp::Elements { .. }
             | ReadOp::Keyspace { .. } => SCAN_PAGE_BYTES_MAX,
-            ReadOp::Changes(read) | ReadOp::StoredChanges(read) => read.bytes_max,
+            ReadOp::Changes(read) | ReadOp::ChangesUpTo(read) | ReadOp::StoredChanges(read) => read.bytes_max,
             ReadOp::Functions { .. } => ENTRY_BYTES_MAX,
             // These count keys, which is slow.
             ReadOp::ListBuckets { .. } | ReadOp::DescribeBucket { .. } => REPLY_BYTES_MAX,

@@ -91,6 +91,8 @@ pub enum ReadOp {
     /// The mode must be [`ReadMode::Local`], except to find out where a watch begins: without
     /// [`ChangesRead::from`], a linearizable read returns a version after all acknowledged writes.
     Changes(Box<ChangesRead>),
+    /// Like [`ReadOp::Changes`], but gets [`Reply::TooLarge`] if the next version takes much more memory than its limit.
+    ChangesUpTo(Box<ChangesRead>),
     /// Ends the wait of the [`ReadOp::Changes`] with the same ticket. Only for the shard itself.
     ChangesEnd,
     /// Reads changes of a history from the store. Only for the shard itself.
@@ -237,7 +239,7 @@ impl ReadOp {
     pub fn needs_worker(&self) -> bool {
         match self {
             ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_) | KeyspaceRead::Wake(_)),
-            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesEnd),
+            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd),
         }
     }
 
@@ -257,7 +259,7 @@ impl ReadOp {
     pub(crate) fn is_watch(&self) -> bool {
         match self {
             ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_)),
-            read => matches!(read, ReadOp::Changes(_)),
+            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesUpTo(_)),
         }
     }
 }

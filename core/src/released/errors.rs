@@ -13,6 +13,8 @@ const FUTURE_VERSION: &str = "the bucket has not reached ";
 const NO_HISTORY: &str = "there is no history of ";
 const KEY_NOT_FOUND: &str = "the key does not exist";
 const LEASE_NOT_FOUND: &str = "the lease does not exist";
+const REPLY_NOT_KEPT: &str = "the write was applied, but its reply was too large to be kept for a second attempt";
+const REPLY_LOST: &str = "the commands were applied, but their reply was too large to survive a change of the leader";
 const LEASE_EXISTS: &str = "the lease exists already";
 const TOO_MANY_KEYS: &str = "the ranges of the transaction have too many keys: use smaller ones";
 
@@ -23,6 +25,8 @@ pub enum Reason {
     FutureVersion,
     /// The bucket has no history.
     NoHistory,
+    /// The write was applied, but a repeated attempt cannot get its reply.
+    ReplyLost,
     /// Only keyspaces have this error.
     Keyspace(Refusal),
 }
@@ -37,12 +41,24 @@ impl Reason {
             Error::NotFound(why) if why == KEY_NOT_FOUND => Reason::Keyspace(Refusal::KeyNotFound),
             Error::NotFound(why) if why == LEASE_NOT_FOUND => Reason::Keyspace(Refusal::LeaseNotFound),
             Error::InvalidArgument(why) if why == TOO_MANY_KEYS => Reason::Keyspace(Refusal::TooManyKeys),
+            Error::DataLoss(why) if why == REPLY_NOT_KEPT || why == REPLY_LOST => Reason::ReplyLost,
             _ => return None,
         })
     }
 }
 
 impl Error {
+    /// Returns the [`Error::DataLoss`] with the code `reply_lost`. The other variants would let a program repeat
+    /// the write, or take it for one that was not applied.
+    pub fn reply_lost() -> Error {
+        Error::DataLoss(REPLY_NOT_KEPT.to_owned())
+    }
+
+    /// Returns the same for a task.
+    pub(crate) fn receipt_lost() -> Error {
+        Error::DataLoss(REPLY_LOST.to_owned())
+    }
+
     /// Returns the [`Error::Refused`] with the code `future_version`.
     pub fn future_version(moment: impl Display, current: Version) -> Error {
         Error::Refused(format!("{FUTURE_VERSION}{moment}, which is in the future: its version is {current}"))
@@ -69,7 +85,7 @@ impl Refusal {
     pub fn of(error: &Error) -> Option<Refusal> {
         match Reason::of(error)? {
             Reason::Keyspace(refusal) => Some(refusal),
-            Reason::FutureVersion | Reason::NoHistory => None,
+            Reason::FutureVersion | Reason::NoHistory | Reason::ReplyLost => None,
         }
     }
 

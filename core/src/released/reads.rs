@@ -109,6 +109,7 @@ mirror! {
         Some(read.ok()?.typed(bucket.clone()).up_to(bytes_max))
     };
     release {
+        typed::ReadOp::ChangesUpTo(read) => ReadOp::Changes(read),
         read @ (typed::ReadOp::StoredChanges(_)
         | typed::ReadOp::GetAt { .. }
         | typed::ReadOp::ScanAt { .. }

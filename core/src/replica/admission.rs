@@ -1,16 +1,17 @@
 //! Which writes a leader accepts.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::disk_space::{Verdict, check_bound};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::machine::rounds::receipts::{NO_RECEIPTS, Receipts};
+use crate::machine::rounds::receipts::NO_RECEIPTS;
 use crate::machine::{BucketBounds, steps_with_walls_ahead};
 use crate::operation::typed::{Command, Write};
-use crate::replica::large_writes::Accepted;
-use crate::replica::proposals::{Waiter, can_be_split};
+use crate::replica::proposals::{Accepted, Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
+use crate::scheduler::cost::Cost;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// The conditions for accepting a write, and the numbers of refusals.
@@ -37,21 +38,30 @@ impl Replica {
     }
 
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
-    pub(crate) fn write(&mut self, mut command: Command, waiter: Waiter, turn: &mut Turn) {
-        match self.date_replay(&mut command.write, turn).and_then(|()| self.admit(&command, NO_RECEIPTS, turn)) {
-            Ok(()) if command.may_take_long() && !self.needs_pieces(&command, turn.cluster_format) => {
-                self.long_writes.accept(waiter, turn.now.mono_ms);
-                self.proposals.push((command, NO_RECEIPTS, waiter), None, turn.cluster_format);
+    pub(crate) fn write(&mut self, command: Command, cost: Cost, waiter: Waiter, turn: &mut Turn) {
+        let mut write = Accepted { command, cost, receipts: Cow::Borrowed(NO_RECEIPTS), waiter };
+        match self.date_replay(&mut write, turn).and_then(|()| self.admit(&write, turn)) {
+            Ok(()) if cost.is_expensive() => {
+                self.window.accept(waiter, turn.now.mono_ms);
+                self.proposals.push(write, None, turn.cluster_format);
             }
-            Ok(()) => self.write_admitted((command, NO_RECEIPTS, waiter), None, turn),
+            Ok(()) => self.write_admitted(write, None, turn),
             Err(error) => turn.answers.push((waiter, Err(error))),
         }
     }
 
+    /// Notes how far the expensive writes have come.
+    pub(crate) fn advance_window(&mut self, turn: &Turn) {
+        let is_proposed = |waiter| !self.proposals.may_lack(waiter);
+        self.window.advance(is_proposed, self.raft.last_index(), self.raft.committed(), turn.now.mono_ms);
+        self.window.applied(self.applied_index(), !self.reads.is_empty(), turn.now.mono_ms);
+    }
+
     /// Tells the restore of a history how to convert its wall times.
-    fn date_replay(&self, write: &mut Write, turn: &Turn) -> Result<(), Error> {
-        if let (Write::Replay { steps, .. }, FORMAT_WITH_BOUNDS..) = (write, turn.cluster_format) {
+    fn date_replay(&self, write: &mut Accepted, turn: &Turn) -> Result<(), Error> {
+        if let (Write::Replay { steps, .. }, FORMAT_WITH_BOUNDS..) = (&mut write.command.write, turn.cluster_format) {
             *steps = steps_with_walls_ahead(steps, self.clock.least_walls_ahead_ms().ok_or(Error::NoLeader)?);
+            write.cost = Cost::of(&write.command);
         }
         Ok(())
     }
@@ -59,20 +69,20 @@ impl Replica {
     /// Accepts a write that [`Replica::admit`] has just allowed. With `stamp_ms`, it takes effect at that time
     /// since the last turn.
     pub(crate) fn write_admitted(&mut self, write: Accepted, stamp_ms: Option<u64>, turn: &Turn) {
-        self.long_writes.note_other_write(turn.now.mono_ms);
+        self.window.note_other_write(turn.now.mono_ms);
         self.proposals.push(write, stamp_ms, turn.cluster_format);
     }
 
     /// Fails if the leader must refuse a write.
-    pub(crate) fn admit(&mut self, command: &Command, receipts: &Receipts, turn: &mut Turn) -> Result<(), Error> {
+    pub(crate) fn admit(&mut self, write: &Accepted, turn: &mut Turn) -> Result<(), Error> {
+        let Accepted { command, cost: Cost { bytes, .. }, .. } = write;
         if !self.raft.is_leader() || self.reachability.leads_alone() || self.health.is_wrong() {
             return Err(Error::NoLeader);
         }
-        if !can_be_split(command, turn.cluster_format) && !self.proposals.fits(command, receipts) {
-            let bytes = command.encoded_len();
+        if !can_be_split(command, turn.cluster_format) && !self.proposals.fits(write) {
             return Err(Error::invalid(format!("the write has {bytes} bytes, more than fit into a log segment")));
         }
-        if self.proposals.has_no_room_for(command, receipts) {
+        if self.proposals.has_no_room_for(write) {
             return Err(Error::Overloaded(format!("too many large writes are waiting in group {}", self.group)));
         }
         let unapplied_bytes = self.store.unapplied_bytes();
@@ -83,7 +93,7 @@ impl Replica {
                 self.group
             )));
         }
-        if turn.backlog.refuses_write(self.backlog_bytes(), || command.encoded_len()) {
+        if turn.backlog.refuses_write(self.backlog_bytes(), *bytes) {
             return Err(Error::Overloaded("the leader's memory is full of writes that are not applied yet".into()));
         }
         check_bound(command, &self.admission.bounds)?;

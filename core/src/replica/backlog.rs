@@ -50,10 +50,10 @@ impl Backlog {
         self.led.bytes += if is_led { group_bytes } else { 0 };
     }
 
-    /// Returns whether a leader with this backlog must refuse a write. The size of the write is rarely needed.
-    pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: impl FnOnce() -> usize) -> bool {
-        let is_spared = || self.led.bytes <= 2 * self.led.bytes_max && write_bytes() <= SMALL_WRITE_BYTES_MAX;
-        self.count(self.is_exceeded_by(self.led, group_bytes) && !is_spared())
+    /// Returns whether a leader with this backlog must refuse a write.
+    pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: usize) -> bool {
+        let is_spared = self.led.bytes <= 2 * self.led.bytes_max && write_bytes <= SMALL_WRITE_BYTES_MAX;
+        self.count(self.is_exceeded_by(self.led, group_bytes) && !is_spared)
     }
 
     /// Returns whether a leader must refuse to queue a write, beside those of all groups and of its own.

@@ -3,16 +3,16 @@
 //! Only a few pieces are under way at a time, so heartbeats and the writes of other buckets go between
 //! them. The writes of one bucket keep the order in which they were accepted: a round relies on that.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::knobs::Knob;
 use crate::machine::Portions;
 use crate::machine::entry::put_command_head;
 use crate::machine::pieces::Piece;
-use crate::machine::rounds::receipts::Receipts;
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Write};
-use crate::replica::proposals::Waiter;
+use crate::replica::proposals::{Accepted, Waiter};
 use crate::types::LogIndex;
 
 /// The most pieces that are proposed and not applied.
@@ -24,7 +24,7 @@ const UNCOMMITTED_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct LargeWrites {
     current: Option<LargeWrite>,
-    held: Vec<Held>,
+    held: Vec<Accepted<'static>>,
     /// The size of the current write and of those that are held.
     bytes: usize,
     /// Their buckets.
@@ -36,13 +36,6 @@ struct LargeWrite {
     bytes: Portions,
     waiter: Waiter,
     stamp_ms: Option<u64>,
-}
-
-/// An accepted write that waits for the current one.
-pub(super) struct Held {
-    pub command: Command,
-    pub receipts: Receipts,
-    pub waiter: Waiter,
 }
 
 fn buckets_of(command: &Command) -> impl Iterator<Item = &BucketName> {
@@ -64,9 +57,10 @@ impl LargeWrites {
         self.buckets.contains(bucket)
     }
 
-    /// Returns whether the write of this requester waits for the current one.
+    /// Returns whether the write of this requester is not proposed yet.
     pub(super) fn holds(&self, waiter: Waiter) -> bool {
-        self.held.iter().any(|held| held.waiter == waiter)
+        self.current.as_ref().is_some_and(|write| write.waiter == waiter)
+            || self.held.iter().any(|held| held.waiter == waiter)
     }
 
     /// Returns whether even a small write must wait here.
@@ -80,16 +74,18 @@ impl LargeWrites {
         self.current.as_ref()?.stamp_ms
     }
 
-    /// Takes a write of this size that is large, or that [must wait](LargeWrites::holds_up). One that waits
+    /// Takes a write that is large, or that [must wait](LargeWrites::holds_up). One that waits
     /// loses its own time.
-    pub(super) fn push(&mut self, (command, receipts, waiter): Accepted, bytes: usize, stamp_ms: Option<u64>) {
+    pub(super) fn push(&mut self, write: Accepted, stamp_ms: Option<u64>) {
+        let bytes = write.bytes_in_entry();
+        let Accepted { command, cost, receipts, waiter } = write;
         self.bytes += bytes;
         self.buckets.extend(buckets_of(&command).cloned());
         if self.current.is_some() {
-            return self.held.push(Held { command, receipts: receipts.clone(), waiter });
+            return self.held.push(Accepted { command, cost, receipts: Cow::Owned(receipts.into_owned()), waiter });
         }
         let mut head = Vec::new();
-        put_command_head(bytes, receipts, &mut head);
+        put_command_head(bytes, &receipts, &mut head);
         self.current = Some(LargeWrite { bytes: Portions::of_command(head, command.into(), bytes), waiter, stamp_ms });
     }
 
@@ -109,7 +105,8 @@ impl LargeWrites {
 
     /// Notes that Raft has taken that piece. After the last one, returns the write's requester, and the
     /// writes that were held.
-    pub(super) fn proposed(&mut self, piece: &Piece, index: LogIndex) -> Option<(Waiter, Vec<Held>)> {
+    pub(super) fn proposed(&mut self, piece: &Piece, index: LogIndex) -> Option<(Waiter, Vec<Accepted<'static>>)> {
+        assert!(self.under_way.back() < Some(&index), "pieces are proposed in order");
         self.under_way.push_back(index);
         self.current.as_mut()?.bytes.advance(piece.bytes.len());
         let waiter = self.current.take_if(|_| piece.is_last)?.waiter;
@@ -123,6 +120,3 @@ impl LargeWrites {
         current.map(|write| write.waiter).into_iter().chain(held.into_iter().map(|held| held.waiter))
     }
 }
-
-/// A write with its receipts and its requester.
-pub(crate) type Accepted<'a> = (Command, &'a Receipts, Waiter);

@@ -7,7 +7,6 @@
 //!
 //! The way of a write:
 //! - [`admission`] accepts or refuses it, as leader. [`backlog`] has the limit for all groups of the shard.
-//! - [`long_writes`] keeps few slow writes in the log, so that others need not wait for many.
 //! - [`proposals`] gathers the writes of a turn into an entry, and answers them.
 //! - [`ready`] writes entries to the log, and sends and receives Raft's messages with [`messages`].
 //! - [`apply`] passes committed entries on to the store. [`purge`] cleans up after them.
@@ -37,7 +36,6 @@ pub(crate) mod lag;
 mod large_writes;
 mod leader_loss;
 mod leadership_transfer;
-mod long_writes;
 mod membership;
 mod messages;
 pub(crate) mod proposals;
@@ -64,7 +62,6 @@ use crate::replica::group_clock::GroupClock;
 use crate::replica::lag::LagDetector;
 use crate::replica::leader_loss::LeaderLoss;
 use crate::replica::leadership_transfer::Succession;
-use crate::replica::long_writes::LongWrites;
 use crate::replica::membership::Membership;
 use crate::replica::proposals::Proposals;
 use crate::replica::purge::Purge;
@@ -76,6 +73,7 @@ use crate::replica::scrub::Scrub;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::replacement::StateHealth;
 pub(crate) use crate::replica::turn::Turn;
+use crate::scheduler::window::Window;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The log position of a newly founded group, as if an entry there had set up its members.
@@ -100,7 +98,7 @@ pub(crate) struct Replica {
     membership: Membership,
     admission: Admission,
     proposals: Proposals,
-    long_writes: LongWrites,
+    pub(crate) window: Window,
     log: LogProgress,
     store: StoreProgress,
     pub purge: Purge,
@@ -141,7 +139,7 @@ impl Replica {
         self.continue_catching_up(turn);
         self.process_readies(turn);
         self.apply(turn);
-        self.follow_long_writes(turn);
+        self.advance_window(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
         self.check_pace_of_copies(turn);
@@ -181,7 +179,7 @@ impl Replica {
         // The pattern names every field, so that a new table cannot escape this check.
         let Replica {
             proposals,
-            long_writes,
+            window,
             reads,
             store,
             log,
@@ -207,7 +205,7 @@ impl Replica {
             health: _,
         } = self;
         let parts =
-            [("writes", proposals.is_idle()), ("long writes", long_writes.is_idle()), ("reads", reads.is_idle())];
+            [("writes", proposals.is_idle()), ("expensive writes", window.is_idle()), ("reads", reads.is_idle())];
         let progress = [("unapplied entries", store.is_idle()), ("unsynced records", log.is_synced())];
         let parts = parts.into_iter().chain(snapshots.idle_parts()).chain(progress);
         parts.filter(|(_, is_idle)| !is_idle).map(|(what, _)| what).collect()

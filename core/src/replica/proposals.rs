@@ -1,6 +1,7 @@
 //! The writes that a leader has accepted. Those of a turn become one entry of the log. Each write
 //! is followed until it is applied, or its outcome is unknown.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use crate::error::Error;
@@ -8,14 +9,15 @@ use crate::knobs::Knob;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
 use crate::machine::pieces::PIECE_HEADER_BYTES;
-use crate::machine::rounds::receipts::{NO_RECEIPTS, Receipts};
+use crate::machine::rounds::receipts::Receipts;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply};
 use crate::raft::ProposeError;
 use crate::replica::clock_sync::EntryHeader;
-use crate::replica::large_writes::{Accepted, Held, LargeWrites};
+use crate::replica::large_writes::LargeWrites;
 use crate::replica::{Replica, Turn};
+use crate::scheduler::cost::Cost;
 use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term};
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -71,8 +73,18 @@ struct ProposedEntry {
     waiters: Vec<Waiter>,
 }
 
-fn bytes_in_entry(command: &Command, receipts: &Receipts) -> usize {
-    COMMAND_HEADER_BYTES + command.encoded_len() + receipts.encoded_len()
+/// A write on its way into the log.
+pub(crate) struct Accepted<'a> {
+    pub command: Command,
+    pub cost: Cost,
+    pub receipts: Cow<'a, Receipts>,
+    pub waiter: Waiter,
+}
+
+impl Accepted<'_> {
+    pub(super) fn bytes_in_entry(&self) -> usize {
+        COMMAND_HEADER_BYTES + self.cost.bytes + self.receipts.encoded_len()
+    }
 }
 
 /// Returns whether a write may be proposed in pieces.
@@ -96,42 +108,36 @@ impl Proposals {
     }
 
     /// Returns whether an entry can hold the write.
-    pub(super) fn fits(&self, command: &Command, receipts: &Receipts) -> bool {
-        ENTRY_HEADER_BYTES + bytes_in_entry(command, receipts) <= self.entry_bytes_max
+    pub(super) fn fits(&self, write: &Accepted) -> bool {
+        ENTRY_HEADER_BYTES + write.bytes_in_entry() <= self.entry_bytes_max
     }
 
-    /// Returns whether a write of this size is proposed in pieces.
-    fn is_large(&self, command: &Command, bytes: usize, cluster_format: u16) -> bool {
-        bytes > Knob::PieceBytes.or(self.entry_bytes_max - ENTRY_HEADER_BYTES) && can_be_split(command, cluster_format)
-    }
-
-    /// Returns whether the log may still lack the accepted write of this requester, if that needs no pieces.
+    /// Returns whether the log may still lack the accepted write of this requester.
     pub(super) fn may_lack(&self, waiter: Waiter) -> bool {
         !self.gathered.is_empty() || self.large.holds(waiter)
     }
 
     /// Returns whether a write would wait behind too many large ones.
-    pub(super) fn has_no_room_for(&self, command: &Command, receipts: &Receipts) -> bool {
-        self.large.bytes() > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(command) || !self.fits(command, receipts))
+    pub(super) fn has_no_room_for(&self, write: &Accepted) -> bool {
+        self.large.bytes() > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(&write.command) || !self.fits(write))
     }
 
     /// Adds a write. With `stamp_ms`, its time has come since the last turn.
     pub(super) fn push(&mut self, write: Accepted, stamp_ms: Option<u64>, cluster_format: u16) {
-        let (command, receipts, _) = &write;
-        let bytes = bytes_in_entry(command, receipts);
+        let bytes = write.bytes_in_entry();
+        let is_large = bytes > Knob::PieceBytes.or(self.entry_bytes_max - ENTRY_HEADER_BYTES);
+        let needs_pieces = is_large && can_be_split(&write.command, cluster_format);
         match stamp_ms {
-            _ if self.large.holds_up(command) || self.is_large(command, bytes, cluster_format) => {
-                self.large.push(write, bytes, stamp_ms);
-            }
+            _ if needs_pieces || self.large.holds_up(&write.command) => self.large.push(write, stamp_ms),
             Some(stamp_ms) => self.gather_at(stamp_ms, write),
             None => self.gather(write, bytes),
         }
     }
 
     /// Adds a write to the next entry, or to another one if that is full.
-    fn gather(&mut self, (command, receipts, waiter): Accepted, bytes: usize) {
+    fn gather(&mut self, Accepted { command, cost, receipts, waiter }: Accepted, bytes: usize) {
         // Deleting a range takes long. One range per entry lets other groups' entries go first.
-        let deletes_ranges = command.deletes_ranges();
+        let deletes_ranges = cost.depends_on_data && command.deletes_ranges();
         let is_full = |gathered: &GatheredEntry| {
             gathered.entry.len() + bytes > self.entry_bytes_max
                 || (deletes_ranges && gathered.deletes_ranges)
@@ -141,16 +147,16 @@ impl Proposals {
             self.gathered.push_back(GatheredEntry::default());
         }
         let last = self.gathered.back_mut().expect("just made");
-        last.entry.push_with_receipts(&command, receipts);
+        last.entry.push_with_receipts(&command, &receipts);
         last.deletes_ranges |= deletes_ranges;
-        last.is_long |= command.may_take_long();
+        last.is_long |= cost.is_expensive();
         last.waiters.push(waiter);
     }
 
     /// Gives a write an entry that precedes those with later stamps.
-    fn gather_at(&mut self, stamp_ms: u64, (command, receipts, waiter): Accepted) {
+    fn gather_at(&mut self, stamp_ms: u64, Accepted { command, receipts, waiter, .. }: Accepted) {
         let mut entry = EntryBuilder::new();
-        entry.push_with_receipts(&command, receipts);
+        entry.push_with_receipts(&command, &receipts);
         let place = self.gathered.partition_point(|other| other.stamp_ms.is_some_and(|other_ms| other_ms <= stamp_ms));
         let gathered = GatheredEntry { entry, waiters: vec![waiter], stamp_ms: Some(stamp_ms), ..Default::default() };
         self.gathered.insert(place, gathered);
@@ -226,11 +232,6 @@ impl Proposals {
 }
 
 impl Replica {
-    /// Returns whether a write that is no round would be proposed in pieces.
-    pub(crate) fn needs_pieces(&self, command: &Command, cluster_format: u16) -> bool {
-        self.proposals.is_large(command, bytes_in_entry(command, NO_RECEIPTS), cluster_format)
-    }
-
     /// Returns the index up to which the log has all accepted writes of a bucket, once they are proposed.
     pub(crate) fn index_of_accepted_writes(&self, bucket: &BucketName) -> Option<LogIndex> {
         (self.proposals.gathered.is_empty() && !self.proposals.large.has(bucket)).then(|| self.raft.last_index())
@@ -271,9 +272,7 @@ impl Replica {
             self.stamps.proposed(index);
             if let Some((waiter, held)) = proposals.large.proposed(&piece, index) {
                 proposals.proposed.push_back(ProposedEntry { index, term, waiters: vec![waiter] });
-                for Held { command, receipts, waiter } in held {
-                    proposals.push((command, &receipts, waiter), None, turn.cluster_format);
-                }
+                held.into_iter().for_each(|write| proposals.push(write, None, turn.cluster_format));
                 return true;
             }
         }

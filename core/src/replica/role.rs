@@ -58,7 +58,7 @@ impl Replica {
         if last_led_term == led_term {
             return;
         }
-        self.long_writes = Default::default();
+        self.window = Default::default();
         self.succession.ranks.clear();
         if last_led_term.is_some() {
             // With a stalled log, it would not learn the outcome in time.

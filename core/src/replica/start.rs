@@ -80,7 +80,7 @@ impl Replica {
             membership,
             admission: Admission::default(),
             proposals,
-            long_writes: Default::default(),
+            window: Default::default(),
             log: LogProgress::recovered(state.hard_state, log.mark()),
             store: StoreProgress::recovered(stored.index, applied_clock),
             purge: Purge::default(),

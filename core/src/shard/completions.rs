@@ -6,7 +6,7 @@ use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::storage_jobs::job::StorageDone;
 use crate::store::StoreError;
-use crate::types::{GroupId, LogIndex, RequestId, Tick};
+use crate::types::{RequestId, Tick};
 
 impl Shard {
     /// Passes the result of a storage job on to the replica or the part of the shard that it is
@@ -20,7 +20,8 @@ impl Shard {
                 self.answers.extend(watched);
                 self.with_replica(now, group, out, |replica, turn| {
                     replica.applied(index, clock, replies, turn);
-                    replica.long_writes_applied(long_work, turn);
+                    replica.window.add_work(long_work);
+                    replica.advance_window(turn);
                     if purge {
                         replica.purge.request();
                     }
@@ -45,12 +46,7 @@ impl Shard {
                     }
                 }
             }
-            StorageDone::Persisted { applied } => {
-                // The result of a persist can arrive before that of a long job that it includes.
-                let known =
-                    |(group, index): (GroupId, LogIndex)| (group, index.min(self.replicas[&group].applied_index()));
-                self.retention.persisted(applied.into_iter().map(known).collect());
-            }
+            StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
             StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
             StorageDone::Purged { group, more, bounds } => {
                 self.with_replica(now, group, out, |replica, _| {

@@ -11,6 +11,7 @@ use crate::operation::WriteId;
 use crate::operation::typed::{Command, Operation, ReadOp, Reply, Request};
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
+use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
 use crate::shard::execution::Work;
 use crate::shard::requests::{Forwarder, Pending, Stage};
@@ -88,14 +89,15 @@ impl Shard {
         }
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
-        let waits = self.is_fenced(group, &command) || self.must_queue(now, group, &command);
+        let cost = Cost::of(&command);
+        let waits = self.is_fenced(group, &command) || self.must_queue(now, group, &command, cost);
         if leader.is_none_or(|leader| leader == forwarder.peer) && !waits {
-            return self.with_replica(now, group, out, |replica, turn| replica.write(command, waiter, turn));
+            return self.with_replica(now, group, out, |replica, turn| replica.write(command, cost, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
             return self.answers.push((waiter, Err(error)));
         }
-        // The write waits for a fence or for long writes, or is forwarded in this turn. If the leader
+        // The write waits for a fence or for its turn, or is forwarded in this turn. If the leader
         // refuses it, the peer gets the answer.
         let until_ms = now.mono_ms + self.config.timing.tick_ms;
         let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
@@ -107,7 +109,7 @@ impl Shard {
         let mut waiting = self.requests.take_leaderless();
         waiting.retain(|&id| !self.send_to_leader(now, id, out));
         self.requests.keep_leaderless(waiting);
-        self.release_long_writes(now, out);
+        self.release_queued_writes(now, out);
     }
 
     /// Returns whether the write no longer waits for a leader.
@@ -148,12 +150,13 @@ impl Shard {
             return true;
         };
         if leads {
+            let cost = Cost::of(&command);
             match self.preflight(now, &command) {
                 Err(error) => self.answers.push((Waiter::Local(id), Err(error))),
-                Ok(()) if self.must_queue(now, group, &command) => self.queue_write(group, id, &command),
-                Ok(()) => {
-                    self.with_replica(now, group, out, |replica, turn| replica.write(command, Waiter::Local(id), turn))
-                }
+                Ok(()) if self.must_queue(now, group, &command, cost) => self.queue_write(group, id, command, cost),
+                Ok(()) => self.with_replica(now, group, out, |replica, turn| {
+                    replica.write(command, cost, Waiter::Local(id), turn)
+                }),
             }
         } else if let Some(peer) = peer {
             let (forward, command) = (self.requests.forward(id), Arc::new(command));

@@ -11,7 +11,7 @@
 //!   results of the log and the store, and [`ticks`] lets time pass.
 //! - [`replicas`] knows which of them a turn must visit.
 //! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change, and
-//!   [`long_writes`] those that wait for other long writes.
+//!   [`queued_writes`] the expensive ones that wait for their turn.
 //! - [`execution`] runs tasks, and repeats them after the loss of a leader.
 //! - The cluster's members: [`members`] learns them, [`known_members`] decides which source is
 //!   right, [`system_leader`] has the tasks of the system group's leader.
@@ -32,9 +32,9 @@ mod known_members;
 mod leader_balance;
 mod leadership;
 mod log_retention;
-mod long_writes;
 mod members;
 mod peers;
+mod queued_writes;
 mod reads;
 mod replicas;
 mod requests;
@@ -63,6 +63,7 @@ use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
 use crate::replica::{Replica, Turn};
+use crate::scheduler::queue::Queue;
 use crate::shard::disk_stall::LogDisk;
 use crate::shard::known_members::KnownMembers;
 use crate::shard::leadership::LeaderBalance;
@@ -90,7 +91,7 @@ pub struct Shard {
 
     requests: Requests,
     requests_refused: u64,
-    long_writes: long_writes::Queues,
+    queues: BTreeMap<GroupId, Queue>,
     execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
     writes_paused: bool,

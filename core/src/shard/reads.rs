@@ -264,6 +264,7 @@ fn format_of(read: &ReadOp) -> u16 {
         | ReadOp::DescribeBucket { .. }
         | ReadOp::Members
         | ReadOp::Changes(_)
+        | ReadOp::ChangesUpTo(_)
         | ReadOp::ChangesEnd => FORMAT_OLDEST,
     }
 }

@@ -155,7 +155,7 @@ impl Shard {
             low_space_transfer_ms: 0,
             requests: Requests::new(seed),
             requests_refused: 0,
-            long_writes: BTreeMap::new(),
+            queues: BTreeMap::new(),
             writes_paused: false,
             views: (0, 0),
             peers_up: BTreeSet::new(),

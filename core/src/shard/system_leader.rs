@@ -9,6 +9,7 @@ use crate::output::{Event, Output};
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;
 use crate::replica::proposals::Waiter;
+use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
 use crate::system::pending_members::{self, PendingMembers};
 use crate::system::{SystemWrite, format_upgrade, preflight, votes};
@@ -98,7 +99,8 @@ impl Shard {
 
     /// Proposes a write that has no requester.
     fn write_as_system_leader(&mut self, now: Tick, command: Command, out: &mut Vec<Output>) {
-        self.with_replica(now, SYSTEM_GROUP, out, |replica, turn| replica.write(command, Waiter::Nobody, turn));
+        let cost = Cost::of(&command);
+        self.with_replica(now, SYSTEM_GROUP, out, |replica, turn| replica.write(command, cost, Waiter::Nobody, turn));
     }
 
     /// Checks a write, as leader of its group, before it is proposed.

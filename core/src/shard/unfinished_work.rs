@@ -12,7 +12,7 @@ impl Shard {
         let Shard {
             replicas,
             requests,
-            long_writes,
+            queues,
             execution,
             writes_paused,
             transfers,
@@ -49,7 +49,7 @@ impl Shard {
         } = self;
         let own = [
             ("requests", requests.is_idle()),
-            ("queued long writes", long_writes.is_empty()),
+            ("queued writes", queues.is_empty()),
             ("paused writes", !writes_paused),
             ("places for snapshots", transfers.is_idle()),
             ("news of members", members_to_tell.is_none()),

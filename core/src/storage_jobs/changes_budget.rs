@@ -6,16 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::machine::Machine;
+use crate::operation::typed::ReadOp;
 use crate::types::GroupId;
 
 const BYTES_DEFAULT: usize = 16 << 20;
 /// Any budget has room for a smaller write, unless a test has made it tiny.
 const LARGE_BYTES_MIN: usize = 2 << 20;
+/// About how long a watcher waits for the memory of its reply.
+const TURN_PERIODS: u32 = 12;
 
 pub(super) struct ChangesBudget {
     bytes_max: usize,
     /// The present period of maintenance, and the one before.
     periods: [Period; 2],
+    /// For how many further periods the last large write stays.
+    kept_periods: u32,
 }
 
 #[derive(Default)]
@@ -34,11 +39,15 @@ impl Default for ChangesBudget {
 
 impl ChangesBudget {
     pub(super) fn of(bytes_max: usize) -> ChangesBudget {
-        ChangesBudget { bytes_max, periods: Default::default() }
+        ChangesBudget { bytes_max, periods: Default::default(), kept_periods: 0 }
     }
 
-    pub(super) fn note_read(&mut self, group: GroupId) {
+    pub(super) fn note_read(&mut self, group: GroupId, read: &ReadOp) {
         self.periods[0].read.insert(group);
+        // The watchers of a large write take turns for the memory of their replies.
+        if matches!(read, ReadOp::ChangesUpTo(read) if read.bytes_max > LARGE_BYTES_MIN) {
+            self.kept_periods = TURN_PERIODS;
+        }
     }
 
     pub(super) fn was_read_lately(&self, group: GroupId) -> bool {
@@ -53,6 +62,10 @@ impl ChangesBudget {
     }
 
     pub(super) fn grow_older(&mut self) {
+        if self.kept_periods > 0 {
+            self.kept_periods -= 1;
+            self.make_room_for(self.periods[1].extra_bytes);
+        }
         self.periods[1] = std::mem::take(&mut self.periods[0]);
     }
 

@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::machine::entry::{is_long, is_piece};
+use crate::machine::entry::is_long;
 use crate::machine::keys::{StoreRange, group_range};
 use crate::machine::{Catalog, Writable};
+use crate::mutation::ExtraMutation;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::progress::Progress;
 use crate::storage_jobs::watches::Before;
@@ -26,6 +27,8 @@ pub enum Pause {
     Step,
     /// The store is busy with earlier batches. So the caller should take its time.
     Wait,
+    /// It is about to end. Other jobs must be reported by then, or wait for its result, because theirs could include it.
+    Last,
 }
 
 /// A group as it was before its long job.
@@ -37,19 +40,7 @@ pub(super) struct PausedGroup {
 }
 
 impl StorageJob {
-    /// Returns whether it is a job for [`StorageWorker::perform_long`].
-    /// Pieces take little work, but may have to wait for the store.
-    #[doc(hidden)]
-    pub fn is_long(&self) -> bool {
-        self.has_entry(|payload| is_long(payload) || is_piece(payload))
-    }
-
-    fn has_entry(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
-        matches!(self, StorageJob::Apply { entries, .. } if entries.iter().any(|entry| is_wanted(&entry.commands)))
-    }
-
     /// Returns its group, if it must keep its order with that group's other jobs.
-    #[doc(hidden)]
     pub fn group(&self) -> Option<GroupId> {
         match self {
             StorageJob::Apply { group, .. }
@@ -65,18 +56,15 @@ impl StorageJob {
         }
     }
 
-    /// Returns whether it can be done during the long job of another group. If a persist had to wait, the log
-    /// would keep all entries of the groups that continue, without a limit.
-    #[doc(hidden)]
-    pub fn may_overtake(&self) -> bool {
+    /// Returns whether the worker can do it during the long job of another group.
+    pub(crate) fn can_run_in_pause(&self) -> bool {
         matches!(self, StorageJob::Apply { .. } | StorageJob::Read { .. } | StorageJob::Persist)
-            && !self.has_entry(is_long)
     }
 }
 
 impl<S: Store<View: Sync>> StorageWorker<S> {
     /// Like [`StorageWorker::perform`]. Meanwhile, others can take views, and do the jobs of other groups
-    /// that [may overtake](StorageJob::may_overtake) it.
+    /// that the schedule lets overtake it.
     #[doc(hidden)]
     pub fn perform_long(worker: &Mutex<Self>, job: StorageJob, pause: &mut dyn FnMut(Pause)) -> StorageDone {
         let StorageJob::Apply { group, entries } = job else { return locked(worker).perform(job) };
@@ -106,6 +94,7 @@ impl<S: Store<View: Sync>> StorageWorker<S> {
         let before = Before::of(&machine);
         let replies = machine.apply_to(&mut SharedStore { worker, view: Some(view), pause }, &entries, &bounds);
         drop(entries);
+        pause(Pause::Last);
         locked(worker).guarded(|worker| {
             worker.machines.insert(group, machine);
             (worker.paused, worker.memory.large_entries) = (None, Arc::clone(&lock));
@@ -185,13 +174,18 @@ struct SplitView {
 
 impl SplitView {
     fn of(&self, key: &[u8]) -> &dyn Read {
-        if (&self.range.0[..]..&self.range.1[..]).contains(&key) { &*self.paused } else { &*self.others }
+        let is_paused = (&self.range.0[..]..&self.range.1[..]).contains(&key);
+        if is_paused && !ExtraMutation::ViewShowsLongJob.is_on() { &*self.paused } else { &*self.others }
     }
 }
 
 impl Read for SplitView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.of(key).get(key)
+    }
+
+    fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
+        self.of(key).get_up_to(key, bytes_max)
     }
 
     fn scan(

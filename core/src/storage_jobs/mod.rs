@@ -1,9 +1,8 @@
 //! The jobs that a shard gives to its storage thread, and their results.
 //!
-//! [`StorageWorker::run`] does one job after the other, strictly in order. `drey-io` calls it on a
-//! thread, `drey-sim` from a queue with delays. Both take reads out of that order, so that reads
-//! and writes do not wait for each other. `drey-io` also reorders the jobs of different groups, so
-//! that the slow jobs of one do not hold up the others. The jobs of one group keep their order.
+//! [`StorageWorker::run`] does one job after the other. `drey-io` calls the worker on threads, and `drey-sim` with
+//! delays, both in the order that `scheduler::storage` decides. Both take reads out of that order, so that reads
+//! and writes do not wait for each other.
 //!
 //! - `job` has the jobs and their results.
 //! - `worker` does the jobs: applying entries, purges, receiving snapshots.

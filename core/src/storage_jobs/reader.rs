@@ -6,6 +6,7 @@
 //!
 //! A read may use any view that has the applied index at which it was admitted.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -19,11 +20,16 @@ use crate::operation::typed::{ReadOp, Reply};
 use crate::storage_jobs::StateView;
 use crate::storage_jobs::job::{StorageDone, TicketedRead};
 use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
-use crate::store::{Read, StoreError};
+use crate::store::{Read, StoreError, Visit};
 use crate::types::{GroupId, Ticket, ViewId};
 
 /// The most keys of a read that [`Reader::begin`] looks up. More would hold up the shard.
 const KEYS_AT_START_MAX: usize = 256;
+
+/// The largest record that a read loads without a reservation. Each thread that reads has the memory for one.
+pub(super) const UNRESERVED_BYTES_MAX: usize = 7 << 19;
+/// More than a record adds to its value.
+const RECORD_HEADER_BYTES_MAX: usize = 64;
 
 /// The reply to a read. The outer error means that the shard must stop.
 type Answer = Result<Result<Reply, Error>, StoreError>;
@@ -206,7 +212,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
             range.check()?;
             Position::Elements(Arc::clone(view), ElementScan::new(catalog, bucket, range, *position)?.into())
         }
-        _ => return Ok(Outcome::Answer(answer(catalog, &*view.store, read, clock_ms)?)),
+        _ => return Ok(Outcome::Answer(answer_within_limit(catalog, &*view.store, read, clock_ms)?)),
     };
     Cursor { group, position }.page(view, clock_ms).map(Outcome::FirstPage)
 }
@@ -219,6 +225,14 @@ fn is_small(read: &ReadOp) -> bool {
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
     }
+}
+
+/// Like [`answer`]. A large value is loaded only for a caller that has reserved its memory.
+fn answer_within_limit(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> Answer {
+    let bytes_max = read.bytes_max().unwrap_or(usize::MAX).saturating_add(RECORD_HEADER_BYTES_MAX);
+    let store = WithinLimit { store, bytes_max: bytes_max.max(UNRESERVED_BYTES_MAX), refused_bytes: Cell::new(None) };
+    let answer = answer(catalog, &store, read, clock_ms);
+    store.refused_bytes.get().map_or(answer, |bytes| Ok(Ok(Reply::TooLarge { bytes, read: Box::new(read.clone()) })))
 }
 
 /// Answers a read that has a single reply.
@@ -252,9 +266,40 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         | ReadOp::ScanNext { .. }
         | ReadOp::ScanEnd { .. }
         | ReadOp::Changes(_)
+        | ReadOp::ChangesUpTo(_)
         | ReadOp::ChangesEnd => unreachable!("scans have cursors, and the worker reads changes"),
     };
     Ok(answer.map(|reply| read.bound(reply)))
+}
+
+/// Ends a read at the first key whose record is too large, with an error that nobody sees.
+struct WithinLimit<'a> {
+    store: &'a dyn Read,
+    bytes_max: usize,
+    refused_bytes: Cell<Option<usize>>,
+}
+
+impl Read for WithinLimit<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.store.get_up_to(key, self.bytes_max)?.map_err(|bytes| {
+            self.refused_bytes.set(Some(bytes));
+            NOT_IN_MEMORY
+        })
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.store.scan(start, end, reverse, visit)
+    }
+
+    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.store.scan_borrowed(start, end, reverse, visit)
+    }
 }
 
 /// Reads what a store has in memory. Everything else is an error, which nobody sees.

@@ -44,7 +44,9 @@ impl StateView {
 
     /// Like [`Self::fetch`], and returns the size of the record.
     pub fn fetch_and_measure(&self, key: &[u8]) -> Result<usize, StoreError> {
-        Ok(self.store.get(key)?.map_or(0, |record| record.len()))
+        // No cache would keep a larger one.
+        let found = self.store.get_up_to(key, super::reader::UNRESERVED_BYTES_MAX)?;
+        Ok(found.map_or_else(|bytes| bytes, |record| record.map_or(0, |record| record.len())))
     }
 
     pub(crate) fn catalog(&self, group: GroupId) -> Result<&Catalog, StoreError> {

@@ -120,7 +120,12 @@ impl Watches {
             match change.key() {
                 Some(key) => {
                     let key = Position::At(key.clone(), false)..Position::At(key.clone(), true);
-                    found.extend(ranges.iter_overlaps(&key).flat_map(|(_, tickets)| tickets));
+                    for (_, tickets) in ranges.iter_overlaps(&key) {
+                        // The reads of a range are found together, so a large write adds them only once.
+                        if tickets.first().is_some_and(|first| !found.contains(first)) {
+                            found.extend(tickets);
+                        }
+                    }
                 }
                 None => found.extend(ranges.iter().flat_map(|(_, tickets)| tickets)),
             }

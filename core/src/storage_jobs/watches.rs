@@ -78,6 +78,7 @@ impl Watches {
     ) {
         let watch = match op {
             ReadOp::Changes(read) => Watch::Changes(*read),
+            ReadOp::ChangesUpTo(read) => Watch::ChangesUpTo(*read),
             ReadOp::ChangesEnd => return answers.extend(self.end(machine, ticket).map(|reply| (ticket, Ok(reply)))),
             ReadOp::Keyspace { bucket, read, .. } => match *read {
                 KeyspaceRead::Events(read) => Watch::Events(bucket, read),

@@ -105,7 +105,7 @@ impl<S: Store> StorageWorker<S> {
     #[doc(hidden)]
     pub fn perform(&mut self, job: StorageJob) -> StorageDone {
         // Such a job meets a long one only if that has panicked.
-        self.is_broken |= self.paused.is_some() && !job.may_overtake();
+        self.is_broken |= self.paused.is_some() && !job.can_run_in_pause();
         self.guarded(|worker| worker.dispatch(job)).unwrap_or_else(StorageDone::Failed)
     }
 
@@ -308,7 +308,7 @@ impl<S: Store> StorageWorker<S> {
             match read {
                 read if read.needs_worker() => match self.machines.get_mut(&group) {
                     Some(machine) => {
-                        self.changes_budget.note_read(group);
+                        self.changes_budget.note_read(group, &read);
                         self.watches.read(machine, ticket, read, clock_ms, &mut results);
                     }
                     None => return Err(StoreError::Failed(format!("group {group} is not on this shard"))),

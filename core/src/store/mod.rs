@@ -55,6 +55,14 @@ pub trait Read {
     /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
+    /// Like [`Read::get`], but returns only the length of a value above `bytes_max`. An engine need not load that.
+    fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
+        Ok(match self.get(key)? {
+            Some(value) if value.len() > bytes_max => Err(value.len()),
+            found => Ok(found),
+        })
+    }
+
     /// Visits the keys in `[start, end)` with their values, in ascending or descending order, until
     /// `visit` breaks.
     fn scan(

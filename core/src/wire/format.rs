@@ -66,7 +66,7 @@ pub const FORMAT_WITH_BUFFERS: u16 = 16;
 /// The format that introduced further bounds on what applying an entry does. From it on, the leader
 /// gives each entry the cluster's format, so that all replicas apply it by the same rules.
 pub const FORMAT_WITH_BOUNDS: u16 = 17;
-/// The format that introduced forks of continuous backups, and stricter protections.
+/// The format that introduced forks of continuous backups, stricter protections, and a bound on the pages of a sweep.
 pub const FORMAT_WITH_FORKS: u16 = 18;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;

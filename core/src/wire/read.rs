@@ -59,7 +59,7 @@ pub(crate) fn can_carry(op: &ReadOp) -> bool {
         }
         ReadOp::ListBuckets { prefix } => prefix.len() < READ_BYTES_MAX,
         // Every node has the changes itself.
-        ReadOp::Changes(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
+        ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
         // Only a decoder knows all its limits, such as the depth of a transaction.
         op => ExtendedRead::split(op).is_none_or(|(_, read)| {
             read.encoded_len() < READ_BYTES_MAX - 260 && ExtendedRead::from_bytes(read.to_bytes()).is_ok()
@@ -134,7 +134,9 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
             bucket.put(out);
             read.put(out);
         }
-        ReadOp::Changes(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => unreachable!("`can_carry` excludes them"),
+        ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => {
+            unreachable!("`can_carry` excludes them")
+        }
     }
 }
 

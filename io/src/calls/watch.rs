@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use drey_core::internal::{ChangeKind, Changes, Operation, ReadOp, Reply};
+use drey_core::internal::{Change, ChangeKind, Changes, Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, ReadMode};
 use drey_core::placement::group_of;
@@ -116,7 +116,7 @@ impl Watcher {
     }
 }
 
-/// Returns the size of the keys and values in these changes.
+/// Returns the memory that these changes take.
 fn size(changes: &Changes) -> usize {
-    changes.changes.iter().map(|change| change.size()).sum()
+    changes.changes.iter().map(|change| change.size() + Change::OVERHEAD_BYTES).sum()
 }

@@ -6,6 +6,7 @@
 pub(crate) mod pool;
 pub(crate) mod questions;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -44,10 +45,28 @@ pub trait Extension: Sync {
     fn answer(&self, question: Bytes) -> Bytes;
 }
 
+/// An extension that lives as long as the process, or as its node.
+pub(crate) type SharedExtension = Arc<dyn Deref<Target = dyn Extension> + Send + Sync>;
+
+struct OfNode<T>(Arc<T>);
+
+impl<T: Extension + 'static> Deref for OfNode<T> {
+    type Target = dyn Extension;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}
+
+/// Like [`NodeHandle::extend`], for an extension with a state of its own.
+pub fn extend_with(node: &NodeHandle, extension: Arc<impl Extension + Send + 'static>) {
+    node.shared.extension.get_or_init(|| Arc::new(OfNode(extension)));
+}
+
 impl NodeHandle {
     /// Gives the node an extension, unless it has one.
     pub fn extend(&self, extension: &'static dyn Extension) {
-        self.shared.extension.get_or_init(|| extension);
+        self.shared.extension.get_or_init(|| Arc::new(extension));
     }
 
     /// Runs a task at the leader of its bucket, once, and returns its reply.
@@ -121,14 +140,14 @@ impl ShardHandle {
     pub(crate) fn start_round(&self, round: Round, latest: Arc<Latest>) {
         let (shared, owner) = (&self.node.shared, round.owner());
         let (extension, mailbox) =
-            (shared.extension.get().copied(), self.node.mailboxes[self.shard.0 as usize].clone());
+            (shared.extension.get().cloned(), self.node.mailboxes[self.shard.0 as usize].clone());
         let questions = self.node.mailboxes[0].clone();
         let task_memory_bytes = shared.task_pool.task_memory_bytes;
         let job = move || {
             let mut interpreter = TimedInterpreter { extension, began: Instant::now(), task_memory_bytes };
             let finished = round.run(latest.view(), &mut interpreter);
             if !finished.woken().is_empty()
-                && let Some(question) = extension.and_then(|extension| extension.wake(finished.woken()))
+                && let Some(question) = interpreter.extension.and_then(|extension| extension.wake(finished.woken()))
             {
                 // Clients that miss this ask again by themselves.
                 let _ = questions.send(Mail::Ask(Request::Ask(question, reply().0)));
@@ -141,14 +160,14 @@ impl ShardHandle {
 }
 
 struct TimedInterpreter {
-    extension: Option<&'static dyn Extension>,
+    extension: Option<SharedExtension>,
     began: Instant,
     task_memory_bytes: usize,
 }
 
 impl Interpreter for TimedInterpreter {
     fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
-        self.extension.map_or(Outcome::Unsupported, |extension| extension.run(task, view))
+        self.extension.as_ref().map_or(Outcome::Unsupported, |extension| extension.run(task, view))
     }
 
     fn has_time(&mut self) -> bool {

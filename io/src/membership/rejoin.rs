@@ -36,9 +36,6 @@ const PAUSE: Duration = Duration::from_millis(300);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the node tries to join before it returns an error.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
-/// Part of an error message. Versions that read data formats up to 5 report newer formats as
-/// damage. Later versions only report the format.
-const TOO_OLD: &str = "unknown format of the members";
 
 /// Why a node cannot be repaired, or cannot follow an invitation. Each message says what to do.
 #[derive(Debug, ThisError)]
@@ -130,7 +127,7 @@ impl Repair {
     /// Returns whether the repair was begun by an older version that could not read the cluster's
     /// data format. If that version ran on all nodes, each would wait for the others forever.
     fn is_mistaken(&self) -> bool {
-        !self.cleared && self.reason.contains(TOO_OLD)
+        !self.cleared && crate::released::is_of_later_format(&self.reason)
     }
 
     /// Begins a repair: from now on, the node of this directory gives up its membership.

@@ -4,6 +4,7 @@ mod system;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::store::Engine;
 use crate::store::{BtreeOptions, LsmOptions};
 
 /// The smallest budget, in bytes. A node needs about half of it without any data or client.
@@ -49,6 +50,13 @@ pub fn memory_budget() -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryPlan {
     budget: u64,
+}
+
+/// How many reads of the disk have the memory to run at once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunningReads {
+    pub keys: usize,
+    pub ranges: usize,
 }
 
 impl MemoryPlan {
@@ -103,6 +111,11 @@ impl MemoryPlan {
         self.budget / 24
     }
 
+    /// Returns each shard's part for the keyspace events that wait for their clients.
+    pub fn event_bytes(self) -> usize {
+        to_usize((self.budget / 48).min(64 << 20))
+    }
+
     /// Returns the part for data in transit that could not wait for a reservation.
     pub fn buffer_bytes(self) -> u64 {
         self.budget / 16
@@ -152,6 +165,16 @@ impl MemoryPlan {
     /// Returns the memory of each of them, which is less than usual in a small budget.
     pub(crate) fn running_task_bytes(self) -> usize {
         to_usize(RUNNING_TASK_BYTES.min(self.budget / 3 / self.running_tasks() as u64))
+    }
+
+    /// Divides the part for reads in progress by the most that one takes besides its reply. An engine loads a
+    /// whole block before it knows the size of a value in it, and a scan loads each value that it passes.
+    pub(crate) fn running_reads(self, engine: Engine) -> RunningReads {
+        let fitting = |mib: u64| to_usize(self.budget / 8 / (mib << 20)).max(2);
+        match engine {
+            Engine::Lsm | Engine::Memory => RunningReads { keys: fitting(12), ranges: fitting(40) },
+            Engine::Btree => RunningReads { keys: fitting(48), ranges: fitting(64) },
+        }
     }
 
     /// Returns the most shards that a node runs unless it is told to.

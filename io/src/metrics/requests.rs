@@ -21,7 +21,7 @@ const KEY_WRITES: usize = 6;
 const OPERATIONS: usize = Write::NAMES.len() + READS.len();
 
 /// The outcomes of an operation: `ok`, or the code of an error.
-const CODES: [&str; 21] = [
+const CODES: [&str; 22] = [
     "ok",
     "bucket_not_found",
     "bucket_exists",
@@ -42,6 +42,7 @@ const CODES: [&str; 21] = [
     "unauthenticated",
     "future_version",
     "no_history",
+    "reply_lost",
     // Errors that are newer than this list.
     "other",
 ];

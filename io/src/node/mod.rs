@@ -6,6 +6,7 @@ pub(crate) mod handle;
 pub(crate) mod key_counts;
 pub(crate) mod maintenance;
 pub(crate) mod program;
+pub(crate) mod program_state;
 pub(crate) mod quorum_error;
 pub(crate) mod readiness;
 pub(crate) mod roster;

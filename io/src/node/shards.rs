@@ -65,7 +65,8 @@ pub(super) fn prepare(
 ) -> Result<(Vec<ReadyShard>, Vec<JoinHandle<()>>), StartError> {
     let shared = &node.shared;
     let mut shards = Vec::new();
-    let (pool, thread) = ReadPool::start(std::thread::available_parallelism().map_or(1, usize::from))
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let (pool, thread) = ReadPool::start(cores, MemoryPlan::current().running_reads(shared.identity.engine))
         .map_err(|source| StartError::Io { operation: "start the threads that read".to_owned(), source })?;
     let (task_pool, task_thread) = shared
         .task_pool

@@ -16,7 +16,7 @@ use super::roster::Roster;
 use super::sessions::Sessions;
 use crate::auth::trust::Trust;
 use crate::backup::{Archives, Shipped};
-use crate::extension::Extension;
+use crate::extension::SharedExtension;
 use crate::extension::pool::TaskPool;
 use crate::files::identity::{self, Identity};
 use crate::metrics::activity::Activity;
@@ -101,7 +101,8 @@ pub(crate) struct Shared {
     pub archives: Archives,
     pub shipped: Shipped,
     pub key_counts: KeyCounts,
-    pub extension: OnceLock<&'static dyn Extension>,
+    pub extension: OnceLock<SharedExtension>,
+    pub program_state: super::program_state::ProgramState,
     pub task_pool: Arc<TaskPool>,
 }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use drey_core::operation::Owner;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::memory::RunningReads;
 use crate::threads;
 pub(crate) use schedule::Lane;
 use schedule::{Next, Schedule};
@@ -79,10 +80,10 @@ struct State {
 
 impl ReadPool {
     /// Returns a pool, and a thread that ends after all its other threads.
-    pub(crate) fn start(cores: usize) -> io::Result<(ReadPool, JoinHandle<()>)> {
+    pub(crate) fn start(cores: usize, affordable: RunningReads) -> io::Result<(ReadPool, JoinHandle<()>)> {
         let started = Instant::now();
         let state = State {
-            schedule: Schedule::new(cores, started),
+            schedule: Schedule::new(cores, affordable, started),
             idle: Vec::new(),
             waking: 1,
             is_timed: false,
@@ -212,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_job_that_hangs_holds_up_no_other() {
-        let (pool, thread) = ReadPool::start(1).unwrap();
+        let (pool, thread) = ReadPool::start(1, RunningReads { keys: 2, ranges: 2 }).unwrap();
         let (release, held) = mpsc::channel::<()>();
         let (sender, done) = mpsc::channel();
         pool.submit([(Lane::Ranges, ClientId::new(1), Box::new(move || held.recv().unwrap_or(())) as Job)]);

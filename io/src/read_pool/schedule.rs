@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use drey_core::executor::Turns;
 
 use super::ClientId;
+use crate::memory::RunningReads;
 
 /// The number of reads of keys that may wait for the disk at once.
 const DISK_READS_MAX: usize = 32;
@@ -42,6 +43,7 @@ const LANES: [Lane; 4] = [Lane::Prefetch, Lane::Keys, Lane::Ranges, Lane::Backgr
 pub(super) struct Schedule<J> {
     queues: [Queue<J>; LANES.len()],
     cores: usize,
+    affordable: RunningReads,
     /// No paced job starts earlier.
     paced_at: Instant,
     /// The lane of the last job of a client.
@@ -79,7 +81,7 @@ impl Ticket {
 }
 
 impl<J> Schedule<J> {
-    pub(super) fn new(cores: usize, now: Instant) -> Schedule<J> {
+    pub(super) fn new(cores: usize, affordable: RunningReads, now: Instant) -> Schedule<J> {
         let queue = |_| Queue {
             jobs: BTreeMap::new(),
             turns: Turns::default(),
@@ -87,7 +89,7 @@ impl<J> Schedule<J> {
             took: CACHED_READ_MAX,
             cpu: CACHED_READ_MAX,
         };
-        Schedule { queues: LANES.map(queue), cores, paced_at: now, last_lane: Lane::Ranges }
+        Schedule { queues: LANES.map(queue), cores, affordable, paced_at: now, last_lane: Lane::Ranges }
     }
 
     pub(super) fn push(&mut self, lane: Lane, client: ClientId, job: J) {
@@ -158,11 +160,12 @@ impl<J> Schedule<J> {
     }
 
     fn running_max(&self, lane: Lane) -> usize {
+        let RunningReads { keys, ranges } = self.affordable;
         match lane {
-            Lane::Keys if self.queues[lane as usize].took < CACHED_READ_MAX => self.cores.max(2),
-            Lane::Keys => DISK_READS_MAX.max(self.cores),
-            Lane::Prefetch => DISK_READS_MAX / 2,
-            Lane::Ranges => (2 * self.cores).clamp(4, DISK_READS_MAX),
+            Lane::Keys if self.queues[lane as usize].took < CACHED_READ_MAX => self.cores.max(2).min(keys),
+            Lane::Keys => DISK_READS_MAX.max(self.cores).min(keys),
+            Lane::Prefetch => DISK_READS_MAX.min(keys) / 2,
+            Lane::Ranges => (2 * self.cores).clamp(4, DISK_READS_MAX).min(ranges),
             Lane::Background => 1,
         }
     }
@@ -193,10 +196,22 @@ mod tests {
         }
     }
 
+    const AMPLE: RunningReads = RunningReads { keys: 100, ranges: 100 };
+
+    #[test]
+    fn no_more_reads_run_than_the_memory_allows() {
+        let now = Instant::now();
+        for (lane, count) in [(Lane::Keys, 8), (Lane::Prefetch, 4), (Lane::Ranges, 2)] {
+            let mut schedule = Schedule::new(16, RunningReads { keys: 8, ranges: 2 }, now);
+            (0..100).for_each(|job| schedule.push(lane, ClientId::new(1), job));
+            assert_eq!(std::iter::from_fn(|| start(&mut schedule, now, false)).count(), count);
+        }
+    }
+
     #[test]
     fn clients_take_turns() {
         let now = Instant::now();
-        let mut schedule = Schedule::new(2, now);
+        let mut schedule = Schedule::new(2, AMPLE, now);
         for (client, job) in [(1, 10), (1, 11), (1, 12), (2, 20), (3, 30), (2, 21)] {
             schedule.push(Lane::Keys, ClientId::new(client), job);
         }
@@ -211,7 +226,7 @@ mod tests {
             Owner::of(&Identity { name, token: None, is_admin: false, grants: vec![], created_ms: 0, expires_ms: None })
         };
         let now = Instant::now();
-        let mut schedule = Schedule::new(2, now);
+        let mut schedule = Schedule::new(2, AMPLE, now);
         (1..=4).for_each(|client| schedule.push(Lane::Keys, client_of(owner("many"), client.into()), client));
         (50..52).for_each(|job| schedule.push(Lane::Keys, client_of(owner("one"), 5), job));
         let jobs: Vec<u32> = std::iter::from_fn(|| start(&mut schedule, now, false)).map(|(job, _)| job).collect();
@@ -221,7 +236,7 @@ mod tests {
     #[test]
     fn a_full_lane_holds_up_no_other() {
         let now = Instant::now();
-        let mut schedule = Schedule::new(2, now);
+        let mut schedule = Schedule::new(2, AMPLE, now);
         (0..100).for_each(|job| schedule.push(Lane::Keys, ClientId::new(1), job));
         (100..102).for_each(|job| schedule.push(Lane::Background, ClientId::new(0), job));
         let running: Vec<_> = std::iter::from_fn(|| start(&mut schedule, now, false)).collect();
@@ -235,7 +250,7 @@ mod tests {
     #[test]
     fn reads_that_give_way_get_their_share_of_the_cores_and_scans_get_turns() {
         let began = Instant::now();
-        let mut schedule = Schedule::new(2, began);
+        let mut schedule = Schedule::new(2, AMPLE, began);
         (0..2_000).for_each(|job| schedule.push(Lane::Keys, ClientId::new(1), job));
         schedule.push(Lane::Ranges, ClientId::new(2), 9_999);
         let mut jobs = Vec::new();

@@ -14,6 +14,5 @@ pub(crate) mod published;
 pub(crate) mod reads;
 mod spool_file;
 pub(crate) mod storage_jobs;
-mod storage_requests;
 pub(crate) mod storage_thread;
 mod waiting;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak, mpsc};
 use bytes::Bytes;
 use drey_core::executor::Round;
 use drey_core::internal::shipping::Base;
-use drey_core::internal::{Input, StorageDone, StorageJob};
+use drey_core::internal::{Input, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, Preparation};
 use drey_core::store::StoreError;
@@ -21,9 +21,6 @@ use super::copies::Copies;
 use super::handle::ShardHandle;
 use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
-
-/// The estimated time of all jobs in a turn up to which the shard does them.
-const INLINE_US_MAX: usize = 300;
 
 /// A storage worker of any engine, which its thread may be using.
 pub(crate) trait InlineWorker: Send + Sync {
@@ -38,18 +35,6 @@ pub(crate) trait InlineWorker: Send + Sync {
 
     /// Opens a view of a group for a continuous backup. This waits for the thread, so no shard calls it.
     fn base(&self, group: GroupId) -> Option<Base>;
-}
-
-/// A request to the storage thread.
-#[derive(Debug, PartialEq)]
-pub(crate) enum ToThread {
-    Job(StorageJob),
-    /// Answered by [`Stored::View`].
-    Publish,
-    /// It gets no answer.
-    Prepare(Preparation),
-    /// An open snapshot continues at this chunk. It gets no answer.
-    Rewind(Ticket, u64),
 }
 
 /// A result from another thread.
@@ -81,7 +66,7 @@ pub(crate) struct StorageJobs {
 struct OrderedJobs {
     /// This is dropped before `thread`, so that the thread closes the store.
     worker: Arc<dyn InlineWorker>,
-    thread: mpsc::Sender<ToThread>,
+    thread: mpsc::Sender<StorageRequest>,
     of_turn: Vec<StorageJob>,
     /// The number of requests that the thread got, and whose results are not in the inbox yet.
     in_thread: usize,
@@ -90,7 +75,7 @@ struct OrderedJobs {
 impl StorageJobs {
     pub(crate) fn new(
         worker: Arc<dyn InlineWorker>,
-        thread: mpsc::Sender<ToThread>,
+        thread: mpsc::Sender<StorageRequest>,
         reads: Reads,
         copies: Copies,
     ) -> StorageJobs {
@@ -133,7 +118,7 @@ impl StorageJobs {
 
     /// Lets an open snapshot continue at an earlier chunk, before the jobs of this turn.
     pub(crate) fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
-        self.ordered.send(ToThread::Rewind(ticket, chunk));
+        self.ordered.send(StorageRequest::Rewind(ticket, chunk));
     }
 
     /// Prepares an entry, or fetches the keys that it will read, if that is likely to help.
@@ -160,7 +145,7 @@ impl StorageJobs {
         }
         self.reads.flush(now_ms, handle);
         self.ordered.flush(|done| handle.push(Input::Storage(done)));
-        self.preparations.drain(..).for_each(|entry| self.ordered.send(ToThread::Prepare(entry)));
+        self.preparations.drain(..).for_each(|entry| self.ordered.send(StorageRequest::Prepare(entry)));
     }
 
     /// Passes a result from another thread on to the shard.
@@ -212,7 +197,7 @@ impl StorageJobs {
         let latest = self.ordered.worker.published().use_latest(user);
         if latest.is_none() && self.view_asked_by.is_none() {
             self.view_asked_by = Some(user);
-            self.ordered.send(ToThread::Publish);
+            self.ordered.send(StorageRequest::Publish);
         }
         latest
     }
@@ -221,19 +206,18 @@ impl StorageJobs {
 impl OrderedJobs {
     /// Starts the jobs of the turn that has ended. Reports those that are done inline.
     fn flush(&mut self, mut report: impl FnMut(StorageDone)) {
-        let cost_us = || self.of_turn.iter().map(StorageJob::cost_us).sum::<Option<usize>>();
-        let are_small = self.in_thread == 0 && cost_us().is_some_and(|cost_us| cost_us <= INLINE_US_MAX);
+        let are_small = self.in_thread == 0 && StorageSchedule::fit_inline(&self.of_turn);
         for job in mem::take(&mut self.of_turn) {
             let done = if are_small && self.in_thread == 0 { self.worker.run_inline(job) } else { Err(job) };
             match done {
                 Ok(done) => report(done),
-                Err(job) => self.send(ToThread::Job(job)),
+                Err(job) => self.send(StorageRequest::Job(job)),
             }
         }
     }
 
-    fn send(&mut self, request: ToThread) {
-        self.in_thread += usize::from(!matches!(request, ToThread::Prepare(_) | ToThread::Rewind(..)));
+    fn send(&mut self, request: StorageRequest) {
+        self.in_thread += usize::from(!matches!(request, StorageRequest::Prepare(_) | StorageRequest::Rewind(..)));
         // The storage thread ends before the executor only when the node stops.
         let _ = self.thread.send(request);
     }
@@ -283,7 +267,7 @@ mod tests {
         let mut jobs = OrderedJobs { worker, thread: sender, of_turn: turn.to_vec(), in_thread: earlier };
         let mut done = 0;
         jobs.flush(|_| done += 1);
-        assert!(thread.try_iter().eq(turn[done..].iter().cloned().map(ToThread::Job)));
+        assert!(thread.try_iter().eq(turn[done..].iter().cloned().map(StorageRequest::Job)));
         assert_eq!(jobs.in_thread, earlier + turn.len() - done);
         done
     }
@@ -296,7 +280,7 @@ mod tests {
 
     #[test]
     fn the_thread_gets_all_jobs_of_a_large_turn() {
-        let fitting = INLINE_US_MAX / apply(1, 1).cost_us().unwrap();
+        let fitting = 300 / apply(1, 1).cost_us().unwrap();
         assert_eq!(done_inline(0, &[apply(1, fitting - 1), apply(1, 1)]), 2);
         assert_eq!(done_inline(0, &[apply(1, fitting), apply(1, 1)]), 0);
         assert_eq!(done_inline(0, &[apply(1, 1), StorageJob::Persist]), 0);

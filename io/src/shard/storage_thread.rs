@@ -1,18 +1,18 @@
 //! The thread of a shard's store, so that the executor never waits for a disk.
 //!
-//! The jobs of a group run in order. All jobs that are completed while the executor is busy are reported in
+//! Core decides the order of the jobs. All jobs that are completed while the executor is busy are reported in
 //! one message, because waking the executor costs more than a small job. The thread publishes a
 //! view after each job that changes the state, and leaves all long reads to the [`ReadPool`].
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::GroupId;
 use drey_core::internal::shipping::Base;
-use drey_core::internal::{Pause, StorageDone, StorageJob};
+use drey_core::internal::{Pause, Scheduled, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{Store, StoreError};
@@ -21,8 +21,7 @@ use super::copies::Copies;
 use super::mail::Mail;
 use super::published::Published;
 use super::reads::Reads;
-use super::storage_jobs::{InlineWorker, StorageJobs, Stored, ToThread};
-use super::storage_requests::Requests;
+use super::storage_jobs::{InlineWorker, StorageJobs, Stored};
 use crate::files::positions::PositionsFile;
 use crate::metrics::ExecutorMetrics;
 use crate::read_pool::{ClientId, Job, Lane, ReadPool};
@@ -68,10 +67,33 @@ pub(crate) fn start<S: Store<View: Sync>>(
     let copies = Copies::new(Arc::clone(&node.pool));
     let (published, prefetch_until_ms) = Default::default();
     let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
-    let (sender, requests) = mpsc::channel();
+    let (sender, channel) = mpsc::channel();
     let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads, copies);
-    let thread = threads::spawn(name, move || storage.serve(Requests::new(requests)))?;
+    let thread =
+        threads::spawn(name, move || storage.serve(Requests { channel, schedule: StorageSchedule::default() }))?;
     Ok((of_shard, thread))
+}
+
+struct Requests {
+    channel: Receiver<StorageRequest>,
+    schedule: StorageSchedule,
+}
+
+impl Requests {
+    /// Returns the next request that may run. Waits for at most one new request.
+    fn wait(&mut self, time: Duration) -> Result<Scheduled, RecvTimeoutError> {
+        if let Some(next) = self.schedule.begin_next() {
+            return Ok(next);
+        }
+        self.schedule.extend([self.channel.recv_timeout(time)?]);
+        self.schedule.begin_next().ok_or(RecvTimeoutError::Timeout)
+    }
+
+    /// Returns whether the job was slow.
+    fn end(&mut self, group: Option<GroupId>, began_ms: u64) -> bool {
+        self.schedule.extend(self.channel.try_iter());
+        self.schedule.end(group, began_ms..runtime::now().mono_ms)
+    }
 }
 
 /// The state that the thread shares with its shard.
@@ -93,7 +115,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             let left_ms =
                 left_ms.map(|left_ms| if self.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
             let is_heard = match left_ms.map(|left_ms| requests.wait(Duration::from_millis(left_ms))) {
-                Some(Ok(first)) => self.answer(first, &mut requests),
+                Some(Ok(first)) => self.answer(first, &mut requests, DONE_PER_MESSAGE_MAX),
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
                 Some(Err(RecvTimeoutError::Timeout)) => {
                     // With the lock, the shard cannot publish a newer view meanwhile.
@@ -121,74 +143,82 @@ impl<S: Store<View: Sync>> Storage<S> {
         }
     }
 
-    /// Does the requests that wait. Returns whether the shard still listens.
-    fn answer(&self, first: ToThread, requests: &mut Requests) -> bool {
-        let (mut finished, mut count, mut other) = (Vec::new(), 0, None);
+    /// Does at most so many of the requests that wait. Returns whether the shard still listens.
+    fn answer(&self, first: Scheduled, requests: &mut Requests, count_max: usize) -> bool {
+        let mut finished = Vec::new();
+        let mut count = 0;
         let mut next = Some(first);
-        while let Some(request) = next.take() {
-            match request {
-                ToThread::Job(job) if !job.is_long() => {
-                    let (group, began) = (job.group(), Instant::now());
-                    finished.extend(self.run(job));
-                    count += 1;
-                    // After a slow job, the next one may be slow, too. So no result waits for it.
-                    if !requests.note_job(group, began..Instant::now()) && count < DONE_PER_MESSAGE_MAX {
-                        next = requests.next();
-                    }
-                }
-                request => other = Some(request),
-            }
+        while let Some(Scheduled::Short(StorageRequest::Job(job))) = next {
+            let group = job.group();
+            let began_ms = runtime::now().mono_ms;
+            finished.extend(self.run(job));
+            count += 1;
+            // After a slow job, the next one may be slow, too. So no result waits for it.
+            let is_last = requests.end(group, began_ms) || count == count_max;
+            next = if is_last { None } else { requests.schedule.begin_next() };
         }
-        let is_heard = count == 0 || self.report(Stored::Jobs(finished, count));
-        match other.filter(|_| is_heard) {
-            Some(ToThread::Publish) => return self.report(self.publish(&self.worker())),
-            Some(ToThread::Job(job)) => return self.run_long(job, requests),
+        if count > 0 && !self.report(Stored::Jobs(finished, count)) {
+            return false;
+        }
+        match next {
+            Some(Scheduled::Long(job)) => return self.run_long(job, requests),
+            // The lock lasts until the report, so that no later batch is reported before the view.
+            Some(Scheduled::Short(StorageRequest::Publish)) => return self.report(self.publish(&self.worker())),
             // The job that applies the entry meets the same panic, and reports it.
-            Some(ToThread::Prepare(entry)) => drop(without_panic(|| self.worker().prepare(entry))),
-            Some(ToThread::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
-            None => {}
+            Some(Scheduled::Short(StorageRequest::Prepare(entry))) => {
+                _ = without_panic(|| self.worker().prepare(entry))
+            }
+            Some(Scheduled::Short(StorageRequest::Rewind(ticket, chunk))) => {
+                self.worker().rewind_snapshot(ticket, chunk)
+            }
+            Some(Scheduled::Short(StorageRequest::Job(_))) | None => {}
         }
-        is_heard
+        true
     }
 
     /// Does a long job, and reports it. Meanwhile, a second thread answers the requests that need not wait for
     /// its end. Returns whether the shard still listens.
     fn run_long(&self, job: StorageJob, requests: &mut Requests) -> bool {
-        let (group, began) = (job.group(), Instant::now());
-        let mut overtaking = requests.overtaking(group);
+        let group = job.group();
+        let began = Instant::now();
+        let began_ms = runtime::now().mono_ms;
         let is_running = AtomicBool::new(true);
         let overtake = || {
             // Many such jobs are short after all, and then this thread ends at once.
             thread::park_timeout(PAUSED_WAIT);
             while is_running.load(Ordering::Relaxed) {
-                // If the shard has ended, the long job's report finds that out.
-                match overtaking.take(PAUSED_WAIT) {
-                    Some(ToThread::Job(job)) => {
-                        let (group, began) = (job.group(), Instant::now());
-                        let done = self.run(job);
-                        overtaking.note_job(group, began..Instant::now());
-                        self.report(Stored::Jobs(done.into_iter().collect(), 1))
-                    }
-                    // The lock lasts until the report, so that no later batch is reported before the view.
-                    Some(_) => self.report(self.publish(&self.worker())),
-                    None => continue,
-                };
+                match requests.wait(PAUSED_WAIT) {
+                    // If the shard has ended, the long job's report finds that out.
+                    Ok(next) => _ = self.answer(next, requests, 1),
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
             }
         };
-        let is_heard = thread::scope(|scope| {
+        let done = thread::scope(|scope| {
             // If no thread can be started, the others wait.
-            let second = thread::Builder::new().name("drey-overtake".to_owned()).spawn_scoped(scope, overtake);
-            let mut pause = |why| thread::sleep(if why == Pause::Wait { PAUSED_WAIT } else { Duration::ZERO });
+            let mut second = thread::Builder::new().name("drey-overtake".to_owned()).spawn_scoped(scope, overtake).ok();
+            let mut pause = |why| match why {
+                Pause::Step => {}
+                Pause::Wait => thread::sleep(PAUSED_WAIT),
+                Pause::Last => {
+                    is_running.store(false, Ordering::Relaxed);
+                    if let Some(second) = second.take() {
+                        second.thread().unpark();
+                        second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                    }
+                }
+            };
             let done = without_panic(|| {
                 let done = StorageWorker::perform_long(&self.worker, job, &mut pause);
                 self.renew_view(&self.worker(), done)
             });
-            is_running.store(false, Ordering::Relaxed);
-            second.iter().for_each(|second| second.thread().unpark());
-            self.report(Stored::Jobs(vec![self.finish(done, began)], 1))
+            // A job that fails has no last pause.
+            pause(Pause::Last);
+            done
         });
-        requests.note_job(group, began..Instant::now());
-        is_heard
+        requests.end(group, began_ms);
+        self.report(Stored::Jobs(vec![self.finish(done, began)], 1))
     }
 
     fn publish(&self, worker: &StorageWorker<S>) -> Stored {

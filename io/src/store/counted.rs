@@ -71,6 +71,10 @@ impl<S: Read> Read for Counted<S> {
         self.inner.get(key).inspect(|value| self.counters.add_get(value))
     }
 
+    fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
+        self.inner.get_up_to(key, bytes_max).inspect(|found| self.counters.add_get(found.as_ref().unwrap_or(&None)))
+    }
+
     fn scan(
         &self,
         start: &[u8],

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use crate::released::{Cause, NAMED_REFUSALS};
+use crate::released::{Cause, NAMED_CAUSES};
 
 /// The metadata key with which a server sends the [`Code`] of an error.
 pub const ERROR_METADATA_KEY: &str = "drey-error";
@@ -134,8 +134,8 @@ impl Code {
     /// Returns the code with this name, or `None` if the name is unknown. A newer server may have
     /// more codes.
     pub fn from_name(name: &str) -> Option<Code> {
-        let refused = NAMED_REFUSALS.iter().any(|(known, _)| *known == name).then_some(Code::Refused);
-        Code::ALL.into_iter().find(|code| code.as_str() == name).or(refused)
+        let of_cause = NAMED_CAUSES.iter().find(|(known, ..)| *known == name).map(|(_, code, _)| *code);
+        Code::ALL.into_iter().find(|code| code.as_str() == name).or(of_cause)
     }
 
     /// Returns what a program can do about this error.
@@ -203,11 +203,11 @@ impl Error {
     }
 
     /// Returns the name of the error in drey's table of errors. It is that of its code, except that a
-    /// [`Code::Refused`] can also be `future_version` or `no_history`.
+    /// [`Code::Refused`] can also be `future_version` or `no_history`, and a [`Code::DataLoss`] `reply_lost`.
     pub fn name(&self) -> &'static str {
         let cause = Cause::of_answer(self.code, &self.message);
-        let named = NAMED_REFUSALS.iter().find(|(_, named)| Some(*named) == cause);
-        named.map_or(self.code.as_str(), |(name, _)| name)
+        let named = NAMED_CAUSES.iter().find(|(.., named)| Some(*named) == cause);
+        named.map_or(self.code.as_str(), |(name, ..)| name)
     }
 
     /// Returns the same error with the address of the node that reported it or caused it.

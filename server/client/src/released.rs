@@ -11,6 +11,8 @@ pub enum Cause {
     FutureVersion,
     /// The bucket has no history.
     NoHistory,
+    /// The write was applied, but a repeated attempt cannot get its reply.
+    ReplyLost,
     /// The first identity of a cluster must be an administrator.
     NoAdministrator,
     /// A range has too many keys for one write.
@@ -54,9 +56,12 @@ pub enum Cause {
 pub(crate) const SILENT: &str = "did not tell its cluster in time";
 pub(crate) const CLOSED_BEFORE_SENDING: &str = "closed before the request was sent";
 
-/// The refusals that have a name of their own in the table of errors.
-pub(crate) const NAMED_REFUSALS: [(&str, Cause); 2] =
-    [("future_version", Cause::FutureVersion), ("no_history", Cause::NoHistory)];
+/// The causes that have a name of their own in the table of errors.
+pub(crate) const NAMED_CAUSES: [(&str, Code, Cause); 3] = [
+    ("future_version", Code::Refused, Cause::FutureVersion),
+    ("no_history", Code::Refused, Cause::NoHistory),
+    ("reply_lost", Code::DataLoss, Cause::ReplyLost),
+];
 
 /// The causes that a node tells in its answer.
 const OF_ANSWERS: &[(Code, &str, Cause)] = &[
@@ -64,6 +69,7 @@ const OF_ANSWERS: &[(Code, &str, Cause)] = &[
     (Code::Refused, "there is no history of ", Cause::NoHistory),
     (Code::Refused, "the first one must be an administrator", Cause::NoAdministrator),
     (Code::Refused, "give the new node another name", Cause::NameTaken),
+    (Code::DataLoss, "reply was too large to ", Cause::ReplyLost),
     (Code::InvalidArgument, "in steps", Cause::NeedsSteps),
     (Code::Unauthenticated, "only clients with a certificate", Cause::NeedsCertificate),
     (Code::Unauthenticated, "need its secret", Cause::NeedsSecret),

@@ -71,6 +71,9 @@ impl From<Error> for Failure {
                 Known(Code::Unavailable, "request timed out, possibly due to previous leader failure")
             }
             (_, Error::NotReady(_)) => Known(Code::Unavailable, "unhealthy cluster"),
+            _ if Reason::of(&error) == Some(Reason::ReplyLost) => {
+                return Failure::new(Code::DataLoss, format!("drey: {error}"));
+            }
             (_, Error::DataLoss(_)) => Known(Code::DataLoss, "corrupt cluster"),
             (_, Error::Unauthenticated(_)) => Known(Code::Unauthenticated, "invalid auth token"),
             (_, Error::PermissionDenied(_)) => Known(Code::PermissionDenied, "permission denied"),

@@ -7,6 +7,7 @@ use drey_core::Error;
 use drey_core::limits::{BATCH_OPS_MAX, TRANSACTION_DEPTH_MAX};
 use drey_core::protobuf_fields::contents;
 use drey_etcd_api::{PutRequest, TxnRequest};
+use drey_service::internal::Decodable;
 use drey_service::internal::{EtcdLimits, USUAL_BYTES_MAX};
 use drey_service::rpc::{Code, Format, Messages};
 use drey_service::{Call, large_json};
@@ -20,7 +21,7 @@ use crate::errors::{Failure, Served, TOO_LARGE, TOO_MANY_OPS};
 use crate::requests;
 
 /// The items of a smaller request take little memory.
-const SMALL_BYTES_MAX: usize = 8 << 10;
+const SMALL_BYTES_MAX: usize = 2 << 10;
 /// The largest text with the requests of a stream. It is kept without a reservation.
 const JSON_STREAM_BYTES_MAX: usize = 64 << 10;
 
@@ -32,21 +33,23 @@ impl<T: Message + Serialize + 'static> Response for T {}
 
 /// Decodes the only request of a call.
 pub(crate) async fn decode<Q: Request>(call: &Call, format: Format, bytes: Bytes) -> Served<Q> {
-    if bytes.len() > SMALL_BYTES_MAX {
-        Box::pin(admit::<Q>(call, format, &bytes)).await?;
-    }
+    let len = bytes.len();
+    let bytes = match len {
+        ..=SMALL_BYTES_MAX => Decodable::without_items(bytes),
+        _ => Box::pin(admit::<Q>(call, format, bytes)).await?,
+    };
     match format {
-        Format::Grpc if bytes.len() <= USUAL_BYTES_MAX => from_protobuf(bytes),
+        Format::Grpc if len <= USUAL_BYTES_MAX => from_protobuf(bytes),
         Format::Grpc => Box::pin(large_json::on_own_thread(|| from_protobuf(bytes))).await,
         Format::Json => {
-            let (len, first) = (bytes.len(), move || from_json(&mut { bytes }).map(Option::unwrap_or_default));
+            let first = || from_json(&mut bytes.into_bytes()).map(Option::unwrap_or_default);
             Box::pin(large_json::process_any(len, first)).await
         }
     }
 }
 
 /// Refuses a request that is far above the limits, or waits for the memory of its items.
-async fn admit<Q: Request>(call: &Call, format: Format, bytes: &[u8]) -> Served<()> {
+async fn admit<Q: Request>(call: &Call, format: Format, bytes: Bytes) -> Served<Decodable> {
     let limits = EtcdLimits::of(call.client());
     let is_txn = TypeId::of::<Q>() == TypeId::of::<TxnRequest>();
     if bytes.len() > USUAL_BYTES_MAX && !is_txn && TypeId::of::<Q>() != TypeId::of::<PutRequest>() {
@@ -54,16 +57,16 @@ async fn admit<Q: Request>(call: &Call, format: Format, bytes: &[u8]) -> Served<
     }
     let (mut items, items_max) = (0, requests::items_max(limits));
     let is_small = match format {
-        Format::Grpc => !is_txn || is_small_txn(bytes, 1, &mut items, items_max),
+        Format::Grpc => !is_txn || is_small_txn(&bytes, 1, &mut items, items_max),
         Format::Json => {
             // Each object can take hundreds of bytes of memory.
-            items = large_json::count_parts(bytes) / 4;
+            items = large_json::count_parts(&bytes) / 4;
             items <= items_max
         }
     };
     match is_small {
-        true if is_txn => Ok(call.reserve_items(bytes.len(), 2 * items).await?),
-        true => Ok(()),
+        true if is_txn => Ok(Decodable::reserve(call, bytes, 2 * items).await?),
+        true => Ok(Decodable::without_items(bytes)),
         false => Err(TOO_MANY_OPS.into()),
     }
 }
@@ -78,14 +81,17 @@ pub(crate) fn decode_all<Q: Request>(format: Format, parts: Messages<Bytes>) -> 
         })
     };
     match format {
-        Format::Grpc => parts.map(|part| from_protobuf(part.map_err(Failure)?)).fuse().boxed_local(),
+        Format::Grpc => {
+            parts.map(|part| from_protobuf(Decodable::without_items(part.map_err(Failure)?))).fuse().boxed_local()
+        }
         Format::Json => {
             parts.flat_map(move |text| stream::iter(in_text(text.unwrap_or_default()))).fuse().boxed_local()
         }
     }
 }
 
-fn from_protobuf<Q: Request>(bytes: Bytes) -> Served<Q> {
+fn from_protobuf<Q: Request>(message: Decodable) -> Served<Q> {
+    let bytes = message.into_bytes();
     // Also a small one can be nested too deeply for the decoder.
     if TypeId::of::<Q>() == TypeId::of::<TxnRequest>() && !is_small_txn(&bytes, 1, &mut 0, BATCH_OPS_MAX) {
         return Err(TOO_MANY_OPS.into());

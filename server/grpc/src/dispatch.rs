@@ -2,6 +2,7 @@
 
 use drey_service::budgets::in_transit::CallGuard;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::Decodable;
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::{Call, TIMEOUT_MAX_MS};
@@ -109,14 +110,12 @@ impl IncomingCall<'_> {
             message::receive(self.body.frames, self.body.encoding, wait_ms, self.call.client(), bytes_max).await?;
         let left_ms = timeout_ms - (wait_ms - received.left_ms);
         self.call.begin(received.reserved, left_ms, self.client_timeout_ms.is_some());
-        if let fields @ 1.. = message::count_fields(&received.bytes)? {
-            Box::pin(self.call.reserve_items(received.bytes.len(), fields)).await?;
-            if fields > ITEMS_ON_EXECUTOR_MAX {
-                let request = Box::pin(on_own_thread(|| message::decode(received.bytes))).await?;
-                return Ok(Decoded { request, guard: self.guard, is_oversized: true });
-            }
-        }
-        Ok(Decoded { request: message::decode(received.bytes)?, guard: self.guard, is_oversized: false })
+        let fields = message::count_fields(&received.bytes)?;
+        let message = Decodable::reserve(self.call, received.bytes, fields).await?;
+        let is_oversized = fields > ITEMS_ON_EXECUTOR_MAX;
+        let decode = || message::decode(message);
+        let request = if is_oversized { Box::pin(on_own_thread(decode)).await? } else { decode()? };
+        Ok(Decoded { request, guard: self.guard, is_oversized })
     }
 
     /// Serves a call with one request message and one response message.

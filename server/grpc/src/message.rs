@@ -17,6 +17,7 @@ use drey_io::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::Decodable;
 use http_body::Body;
 use prost::Message;
 
@@ -44,7 +45,7 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// in the options of a restore, which only administrators can send.
 const FIELDS_MAX: usize = 2 * BATCH_OPS_MAX + 1_000;
 /// The fields of a smaller message take little memory.
-const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
+const UNCOUNTED_BYTES_MAX: usize = 2 << 10;
 
 /// The message of a request, and the time that was left when it had arrived.
 #[derive(Debug)]
@@ -70,9 +71,9 @@ pub(crate) fn count_fields(bytes: &[u8]) -> Result<usize, Refusal> {
     }
 }
 
-/// Decodes a message without its prefix. Its fields must have been counted, unless it is small.
-pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Refusal> {
-    M::decode(bytes).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
+/// Decodes a message without its prefix.
+pub(crate) fn decode<M: Message + Default>(message: Decodable) -> Result<M, Refusal> {
+    M::decode(message.into_bytes()).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
 }
 
 /// Receives the only message of a request. Its kind of call allows `bytes_max`.
@@ -397,7 +398,8 @@ mod tests {
     fn an_encoded_frame_can_be_decoded() {
         let message = drey_client::proto::GetRequest { bucket: "b".into(), key: "k".into(), read: 1, at_version: None };
         let frame = frame(&message).unwrap();
-        let again: drey_client::proto::GetRequest = decode(receive_all(&[&frame]).unwrap().bytes).unwrap();
+        let again: drey_client::proto::GetRequest =
+            decode(Decodable::without_items(receive_all(&[&frame]).unwrap().bytes)).unwrap();
         assert_eq!(again, message);
     }
 }

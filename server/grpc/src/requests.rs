@@ -7,6 +7,7 @@ use std::pin::Pin;
 use bytes::{Buf, Bytes, BytesMut};
 use drey_service::Client;
 use drey_service::budgets::{Held, Resource};
+use drey_service::internal::Decodable;
 use hyper::body::{Body, Incoming};
 use prost::Message;
 
@@ -40,7 +41,7 @@ impl<M: Message + Default> Requests<M> {
 
     /// Returns the next message, or `None` after the last one.
     pub(crate) async fn next(&mut self) -> Option<Result<M, Refusal>> {
-        Some(self.next_bytes().await?.and_then(decode))
+        Some(self.next_bytes().await?.map(Decodable::without_items).and_then(decode))
     }
 
     /// Returns the same without decoding it.

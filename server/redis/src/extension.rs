@@ -7,29 +7,29 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::BucketName;
+use drey_io::internal::{extend_with, state_of};
 use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
 use prost::Message;
 
 use crate::commands::cursors;
-use crate::connection::{calls, clients};
+use crate::connection::calls;
 use crate::hub::Space;
 use crate::interpreter::{interpret, script};
+use crate::node_state::NodeState;
 use crate::questions::{Answer, Question, Topic};
-use crate::{failover, hub, waiters};
+use crate::{failover, waiters};
 
 /// Lets a node run the commands that its peers forward, and deliver their messages.
 pub fn extend(node: &NodeHandle) {
-    node.extend(&Redis);
+    extend_with(node, state_of::<NodeState>(node));
 }
 
-pub(crate) struct Redis;
-
-impl Extension for Redis {
+impl Extension for NodeState {
     fn run(&self, task: &Task, view: &mut Overlay) -> Outcome {
         let defect =
             |_| Outcome::Failed(Error::Refused("the commands met a defect in drey: see the leader's log".into()));
-        catch_unwind(AssertUnwindSafe(|| interpret(task, view))).unwrap_or_else(defect)
+        catch_unwind(AssertUnwindSafe(|| interpret(task, view, &self.hub))).unwrap_or_else(defect)
     }
 
     fn wake(&self, woken: &[Waiter]) -> Option<Bytes> {
@@ -39,12 +39,12 @@ impl Extension for Redis {
     }
 
     fn answer(&self, question: Bytes) -> Bytes {
-        Question::decode(question).map(|question| question.answer().encode_to_vec().into()).unwrap_or_default()
+        Question::decode(question).map(|question| question.answer(self).encode_to_vec().into()).unwrap_or_default()
     }
 }
 
 impl Question {
-    fn answer(&self) -> Answer {
+    fn answer(&self, shared: &NodeState) -> Answer {
         let mut answer = Answer::default();
         let (Ok(topic), Ok(bucket)) = (Topic::try_from(self.topic), BucketName::new(self.bucket.to_vec())) else {
             return answer;
@@ -54,27 +54,27 @@ impl Question {
         let space = if is_sharded { Space::Sharded } else { Space::Plain };
         match topic {
             Topic::Publish | Topic::ShardPublish => {
-                answer.counts.extend(strings.as_chunks().0.iter().map(|pair| hub::deliver(&bucket, space, pair)))
+                answer.counts.extend(strings.as_chunks().0.iter().map(|pair| shared.hub.deliver(&bucket, space, pair)))
             }
             Topic::Subscribers | Topic::ShardSubscribers => {
-                answer.counts.extend(strings.iter().map(|channel| hub::subscribers(&bucket, space, channel)))
+                answer.counts.extend(strings.iter().map(|channel| shared.hub.subscribers(&bucket, space, channel)))
             }
             Topic::Channels | Topic::ShardChannels => {
-                let found = hub::channels(&bucket, space, strings.first());
+                let found = shared.hub.channels(&bucket, space, strings.first());
                 answer.counts.push(found.is_none().into());
                 answer.names = found.unwrap_or_default();
             }
-            Topic::Patterns => answer.names = hub::patterns(&bucket),
+            Topic::Patterns => answer.names = shared.hub.patterns(&bucket),
             Topic::Wake => drop(waiters::wake(self.waiters.iter().copied())),
             Topic::Kill => answer.counts.push(script::kill(self.owner)),
-            Topic::Beat => answer.beat = self.beat.clone().and_then(failover::answer),
+            Topic::Beat => answer.beat = self.beat.clone().and_then(|beat| failover::answer(shared, beat)),
             Topic::Clients => {
                 answer.names =
-                    self.clients.as_ref().map(|filter| clients::lines(self.owner, filter)).unwrap_or_default()
+                    self.clients.as_ref().map(|filter| shared.clients.lines(self.owner, filter)).unwrap_or_default()
             }
-            Topic::KillClients => {
-                answer.counts.extend(self.clients.as_ref().map(|filter| clients::kill(self.owner, filter)))
-            }
+            Topic::KillClients => answer.counts.extend(
+                self.clients.as_ref().map(|filter| shared.clients.kill(&shared.recipients, self.owner, filter)),
+            ),
             Topic::SlowCalls | Topic::ForgetSlowCalls | Topic::LatestCalls => answer = calls::answer(topic, self),
             Topic::Cursor => {
                 answer.names.extend(self.owner.and_then(|owner| cursors::last_key(owner, &bucket, self.cursor)))
@@ -108,7 +108,7 @@ pub(crate) async fn ask_for_cursor(call: &Call, bucket: &BucketName, cursor: u64
 
 /// Like [`ask_all`], for any question.
 pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
-    let mut all = question.answer();
+    let mut all = question.answer(&NodeState::of(call.backend()));
     let Ok(node) = call.backend().node() else { return Ok(all) };
     for answer in node.ask_members(|| question.encode_to_vec().into()).await?.into_iter().flat_map(Answer::decode) {
         all.counts.iter_mut().zip(answer.counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));

@@ -10,8 +10,9 @@ use drey_io::mailbox::{Mailbox, Reply, ReplySender, Sender, mailbox, reply};
 /// The most notices that wait for a connection.
 const NOTICES_MAX: usize = 4;
 
-/// The connections of this process, by the ids of their clients.
-static RECIPIENTS: Mutex<BTreeMap<u64, Registered>> = Mutex::new(BTreeMap::new());
+/// The connections of a node, by the ids of their clients.
+#[derive(Clone, Default)]
+pub(crate) struct Recipients(Arc<Mutex<BTreeMap<u64, Registered>>>);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Notice {
@@ -50,6 +51,7 @@ struct Registered {
 
 /// A connection's notices.
 pub(crate) struct Notices {
+    recipients: Recipients,
     id: u64,
     mailbox: Mailbox<Notice>,
     must_close: Arc<AtomicBool>,
@@ -57,13 +59,13 @@ pub(crate) struct Notices {
 
 impl Notices {
     /// Also returns a future that completes if the connection must end even during a command.
-    pub(crate) fn new(id: u64) -> (Notices, Reply<()>) {
+    pub(crate) fn new(recipients: Recipients, id: u64) -> (Notices, Reply<()>) {
         let (sender, mailbox) = mailbox(NOTICES_MAX);
         let must_close = Arc::<AtomicBool>::default();
         let (abort, aborted) = reply();
         let recipient = Recipient { sender, must_close: Arc::clone(&must_close) };
-        recipients().insert(id, Registered { recipient, abort: Some(abort) });
-        (Notices { id, mailbox, must_close }, aborted)
+        recipients.all().insert(id, Registered { recipient, abort: Some(abort) });
+        (Notices { recipients, id, mailbox, must_close }, aborted)
     }
 
     pub(crate) async fn next(&mut self) -> Notice {
@@ -76,15 +78,11 @@ impl Notices {
 
 impl Drop for Notices {
     fn drop(&mut self) {
-        recipients().remove(&self.id);
+        self.recipients.all().remove(&self.id);
     }
 }
 
 impl Recipient {
-    pub(crate) fn of(id: u64) -> Option<Recipient> {
-        recipients().get(&id).map(|registered| registered.recipient.clone())
-    }
-
     pub(crate) fn close(&self) {
         self.must_close.store(true, Ordering::Release);
         self.offer(Notice::Close);
@@ -105,24 +103,30 @@ impl Recipient {
     }
 }
 
-/// Tells all connections. One without room is busy with commands, so it is no Sentinel's subscriber.
-pub(crate) fn announce(switch: Switch) {
-    let notice = Notice::Switch(Arc::new(switch));
-    recipients().values().for_each(|registered| _ = registered.recipient.offer(notice.clone()));
-}
+impl Recipients {
+    /// Tells all connections. One without room is busy with commands, so it is no Sentinel's subscriber.
+    pub(crate) fn announce(&self, switch: Switch) {
+        let notice = Notice::Switch(Arc::new(switch));
+        self.all().values().for_each(|registered| _ = registered.recipient.offer(notice.clone()));
+    }
 
-/// Closes all connections, each after the replies to what it has read. Returns them.
-pub(crate) fn close_all() -> Vec<Recipient> {
-    let all: Vec<Recipient> = recipients().values().map(|registered| registered.recipient.clone()).collect();
-    all.iter().for_each(Recipient::close);
-    all
-}
+    pub(crate) fn get(&self, id: u64) -> Option<Recipient> {
+        self.all().get(&id).map(|registered| registered.recipient.clone())
+    }
 
-/// Closes all connections, and gives up their commands in progress. Returns their number.
-pub(crate) fn abort_all() -> usize {
-    recipients().values_mut().filter_map(|registered| registered.abort.take()?.send(()).ok()).count()
-}
+    /// Closes all connections, each after the replies to what it has read. Returns them.
+    pub(crate) fn close_all(&self) -> Vec<Recipient> {
+        let all: Vec<Recipient> = self.all().values().map(|registered| registered.recipient.clone()).collect();
+        all.iter().for_each(Recipient::close);
+        all
+    }
 
-fn recipients() -> MutexGuard<'static, BTreeMap<u64, Registered>> {
-    RECIPIENTS.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Closes all connections, and gives up their commands in progress. Returns their number.
+    pub(crate) fn abort_all(&self) -> usize {
+        self.all().values_mut().filter_map(|registered| registered.abort.take()?.send(()).ok()).count()
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Registered>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

@@ -16,7 +16,14 @@ const NO_LEADER: &str = "CLUSTERDOWN";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     text: Cow<'static, str>,
-    is_limit: bool,
+    cause: Option<Cause>,
+}
+
+/// Why drey refuses a command that Redis would run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Limit,
+    NoLeader,
 }
 
 impl Refusal {
@@ -31,7 +38,7 @@ impl Refusal {
 
     /// Creates an error that Redis has too, from a text with its code in front.
     pub(crate) const fn new(text: &'static str) -> Refusal {
-        Refusal { text: Cow::Borrowed(text), is_limit: false }
+        Refusal { text: Cow::Borrowed(text), cause: None }
     }
 
     /// Creates an error that Redis has too, with the code `ERR`.
@@ -41,13 +48,13 @@ impl Refusal {
 
     /// Creates an error for a reason that Redis does not have. Every [`Error`] of drey is one, too.
     pub(crate) fn limit(message: impl fmt::Display) -> Refusal {
-        Refusal { is_limit: true, ..Refusal::error(message) }
+        Refusal { cause: Some(Cause::Limit), ..Refusal::error(message) }
     }
 
     /// Returns whether Redis lacks the reason. No program expects such an error, so the whole
     /// transaction or script fails with it, and has no effects.
     pub(crate) fn is_limit(&self) -> bool {
-        self.is_limit
+        self.cause.is_some()
     }
 
     /// Returns the error of a transaction in which a command has met this limit.
@@ -57,15 +64,15 @@ impl Refusal {
 
     /// Creates the error of a script, from a text with its code in front.
     pub(crate) fn of_text(text: String) -> Refusal {
-        Refusal { text: text.into(), is_limit: false }
+        Refusal { text: text.into(), cause: None }
     }
 
     /// Returns the error for a client that a Sentinel has sent. `READONLY` makes it ask again. At
     /// `CLUSTERDOWN`, it would stay, and Celery's worker would exit.
     pub(crate) fn for_sentinel_clients(&self) -> Refusal {
-        match self.text.strip_prefix(NO_LEADER) {
-            Some(why) => Refusal { text: format!("READONLY{why}").into(), ..*self },
-            None => self.clone(),
+        match self.cause {
+            Some(Cause::NoLeader) => Refusal { text: self.text.replacen(NO_LEADER, "READONLY", 1).into(), ..*self },
+            Some(Cause::Limit) | None => self.clone(),
         }
     }
 
@@ -118,7 +125,10 @@ impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         if let Error::Unauthenticated(why) = &error {
             // Client libraries look for this text.
-            return Refusal { text: format!("NOAUTH Authentication required: {why}").into(), is_limit: true };
+            return Refusal {
+                text: format!("NOAUTH Authentication required: {why}").into(),
+                cause: Some(Cause::Limit),
+            };
         }
         let code = match error.plain() {
             Error::BucketNotFound(_) => "NOBUCKET",
@@ -140,7 +150,9 @@ impl From<Error> for Refusal {
             // `plain` never returns `Explained`.
             | Error::Explained { .. } => "ERR",
         };
-        Refusal { text: format!("{code} {error}").into(), is_limit: true }
+        let cause =
+            if matches!(error.plain(), Error::NoLeader | Error::NotReady(_)) { Cause::NoLeader } else { Cause::Limit };
+        Refusal { text: format!("{code} {error}").into(), cause: Some(cause) }
     }
 }
 

@@ -13,6 +13,7 @@ use drey_io::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::Reserved;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
+use drey_service::internal::Decodable;
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::json::batches::{Batch, Txn};
 use futures_lite::future;
@@ -53,7 +54,7 @@ pub(crate) trait RequestBody: Sized + Send + 'static {
     }
 
     /// Parses the whole body.
-    fn parse(bytes: Bytes) -> Result<Self, Refusal>;
+    fn parse(bytes: Decodable) -> Result<Self, Refusal>;
 
     /// Describes the body, if there is one.
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value>;
@@ -64,7 +65,7 @@ impl RequestBody for () {
     const IS_EXPECTED: bool = false;
     const IS_PARSED: bool = false;
 
-    fn parse(_: Bytes) -> Result<(), Refusal> {
+    fn parse(_: Decodable) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -81,8 +82,8 @@ impl RequestBody for Bytes {
         VALUE_BYTES_MAX
     }
 
-    fn parse(bytes: Bytes) -> Result<Bytes, Refusal> {
-        Ok(bytes)
+    fn parse(bytes: Decodable) -> Result<Bytes, Refusal> {
+        Ok(bytes.into_bytes())
     }
 
     fn describe(_: &mut SchemaGenerator) -> Option<Value> {
@@ -102,7 +103,8 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for JsonBody
         if has_values { REQUEST_BYTES_MAX } else { USUAL_BYTES_MAX }
     }
 
-    fn parse(bytes: Bytes) -> Result<JsonBody<T>, Refusal> {
+    fn parse(bytes: Decodable) -> Result<JsonBody<T>, Refusal> {
+        let bytes = bytes.into_bytes();
         if bytes.trim_ascii().is_empty() {
             return Err(Refusal::invalid("the body is empty: JSON is expected (see /openapi.json)"));
         }
@@ -118,8 +120,8 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for JsonBody
 
 /// Optional JSON.
 impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for Option<JsonBody<T>> {
-    fn parse(bytes: Bytes) -> Result<Self, Refusal> {
-        if bytes.trim_ascii().is_empty() { Ok(None) } else { JsonBody::parse(bytes).map(Some) }
+    fn parse(bytes: Decodable) -> Result<Self, Refusal> {
+        if bytes.is_blank() { Ok(None) } else { JsonBody::parse(bytes).map(Some) }
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {

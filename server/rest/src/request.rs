@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use drey_core::operation::WriteId;
 use drey_service::budgets::in_transit::CallGuard;
+use drey_service::internal::{Decodable, charge_reply};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -81,13 +82,19 @@ impl MatchedRequest<'_> {
             return Err(Refusal::invalid("the Idempotency-Key is empty: give each write a key of its own"));
         }
         let id = key.map(|key| write_id(key.as_bytes(), head, &bytes));
-        let parsed = if T::IS_PARSED { &bytes[..] } else { &[] };
-        // An operation is an object in an object.
-        call.reserve_items(parsed.len(), large_json::count_parts(parsed) / 2).await?;
-        let body = large_json::process_any(parsed.len(), || T::parse(bytes)).await?;
+        let body = if T::IS_PARSED {
+            let len = bytes.len();
+            // An operation is an object in an object.
+            let items = large_json::count_parts(&bytes) / 2;
+            let text = Decodable::reserve(call, bytes, items).await?;
+            large_json::process_any(len, || T::parse(text)).await?
+        } else {
+            T::parse(Decodable::without_items(bytes))?
+        };
         let input = Input { path, query, headers, body, id };
         let mut answer = serve(call, input).await?;
         let events = answer.take_events();
+        charge_reply(call, answer.data_bytes())?;
         let mut response = large_json::process(answer.data_bytes(), || answer.into_response()).await;
         if let Some(conditions) = conditions {
             response = conditions.apply(response)?;

@@ -86,6 +86,9 @@ pub mod internal {
     pub use crate::budgets::script_time::{
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
+    pub use crate::budgets::transaction::TransactionMemory;
+    pub use crate::call::decoding::{Decodable, reserve_oversized};
+    pub use crate::call::excess::charge_reply;
     pub use crate::collections::message_of_entry;
     pub use crate::element_edit::{ElementEdit, edit_element};
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};

@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use drey_core::internal::{Command, Operation, Reply, Write};
+use drey_core::internal::{Command, Cost, Operation, Reply, Write};
 use drey_core::operation::{Owner, WriteId};
 use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
@@ -121,7 +121,8 @@ impl<B: Backend> Call<B> {
     ) -> Result<Reply, Error> {
         let (stored, answer) = match answer {
             Err(Error::SessionExpired) => {
-                (name.2, self.reserve_and_ask(Operation::Write(unowned), self.left_ms()).await)
+                let cost = Cost::of(&unowned);
+                (name.2, self.reserve_and_ask(Operation::Write(unowned), cost, self.left_ms()).await)
             }
             answer => (owned.session, answer),
         };

@@ -1,15 +1,10 @@
 //! Reads and writes the fields of protobuf messages for which this crate has no types.
 
+pub(crate) use drey_core::internal::protobuf::Content;
+use drey_core::internal::protobuf::take_field;
+
 /// How many fields of a message are searched for a certain one.
 const SEARCHED_MAX: usize = 16;
-
-/// The content of a field, as far as the bytes tell it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Content<'a> {
-    Number(u64),
-    /// A string, a message, or a number with a fixed size.
-    Bytes(&'a [u8]),
-}
 
 /// The bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,30 +31,11 @@ impl<'a> Fields<'a> {
         found.unwrap_or(0)
     }
 
-    fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let byte = self.0.split_off_first().ok_or(Malformed)?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
-    }
-
     fn field(&mut self) -> Result<(u64, Content<'a>), Malformed> {
-        let tag = self.varint()?;
-        let number = tag >> 3;
-        let len = match tag & 7 {
-            _ if number == 0 => return Err(Malformed),
-            0 => return Ok((number, Content::Number(self.varint()?))),
-            1 => 8,
-            2 => usize::try_from(self.varint()?).map_err(|_| Malformed)?,
-            5 => 4,
-            _ => return Err(Malformed),
-        };
-        Ok((number, Content::Bytes(self.0.split_off(..len).ok_or(Malformed)?)))
+        match take_field(&mut self.0) {
+            Some((number @ 1.., Some(content))) => Ok((number, content)),
+            _ => Err(Malformed),
+        }
     }
 }
 

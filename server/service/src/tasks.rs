@@ -53,7 +53,7 @@ impl<B: Backend> Call<B> {
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;
         }
-        let mut left_ms = self.left_ms() + self.extra_ms(|| program.len() > small_limits::BATCH_BYTES_MAX);
+        let mut left_ms = self.left_ms() + self.extra_ms(program.len() > small_limits::BATCH_BYTES_MAX);
         let place = self.oversized_place(program.len(), &mut left_ms).await?;
         let _queued = match program.len() {
             0..=SMALL_TASK_BYTES_MAX => None,

@@ -46,7 +46,13 @@ pub(super) fn page() -> String {
         ("The call needs a bucket with [history](history.md)", Error::no_history(&BucketName::DEFAULT)),
     ];
     let refusals = refusals.map(|(meaning, error)| (Code::Refused, (meaning, Some(error))));
-    for (code, (meaning, error)) in Code::ALL.map(|code| (code, describe(code))).into_iter().chain(refusals) {
+    let lost = (
+        Code::DataLoss,
+        ("The write was applied, but its reply was too large to be kept for a retry", Some(Error::reply_lost())),
+    );
+    for (code, (meaning, error)) in
+        Code::ALL.map(|code| (code, describe(code))).into_iter().chain(refusals).chain([lost])
+    {
         let name = error.as_ref().map_or(code.as_str(), Error::code);
         let [grpc, rest, redis] = match error {
             Some(error) => [

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::io::{BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -388,4 +388,61 @@ fn a_small_write_beside_large_elements_stays_within_a_small_budget() {
     let refusal = redis.request("EXEC");
     assert!(refusal.contains("more than 21 MiB"), "{refusal}");
     assert_eq!(redis.request(&beside(10..25, "z")), ":15");
+}
+
+/// Begins a transaction that is larger than the memory that clients may hold.
+fn queue_oversized(redis: &mut Redis) {
+    assert_eq!(redis.request("MULTI"), "+OK");
+    for _ in 0..3 {
+        send(redis, &["SET", "large", &"v".repeat(2 << 20)]);
+        assert_eq!(redis.reply(), "+QUEUED");
+    }
+}
+
+#[test]
+fn an_idle_transaction_gives_way_to_that_of_another_identity() {
+    let node = Node::start(&[]);
+    let mut idle = node.redis(&node.greedy);
+    queue_oversized(&mut idle);
+    let mut modest = node.redis(&node.modest);
+    queue_oversized(&mut modest);
+    assert_eq!(modest.request("EXEC").matches("OK").count(), 3);
+    assert_eq!(idle.0.read(&mut [0]).unwrap(), 0, "the idle client is disconnected");
+}
+
+#[test]
+fn the_replies_of_a_transaction_need_memory_before_its_commit() {
+    let node = Node::start(&[]);
+    let _held = node.exhaust_held_memory();
+    let mut redis = node.redis(&node.greedy);
+    assert_eq!(["MULTI", "SET key 1", "COMMAND"].map(|line| redis.request(line)), ["+OK", "+QUEUED", "+QUEUED"]);
+    assert!(redis.request("EXEC").starts_with("-BUSY"));
+    assert_eq!(redis.request("EXISTS key"), ":0");
+}
+
+#[test]
+fn all_watchers_get_a_large_write_and_hold_no_memory_afterwards() {
+    const KEYS: usize = 8_000;
+    let node = Node::start(&[]);
+    let mut subscribers: Vec<_> = (0..4).map(|_| node.redis(&node.greedy)).collect();
+    for redis in &mut subscribers {
+        subscribe(redis, "SUBSCRIBE", ["__keyevent@0__:set".to_owned()].into_iter()).unwrap();
+    }
+    let watch = |_| BufReader::new(node.http(&node.greedy, "GET /v1/buckets/default/watch", "")).lines();
+    let mut watchers: Vec<_> = (0..8).map(watch).collect();
+    watchers.iter_mut().for_each(|lines| assert!(lines.next().unwrap().unwrap().contains("200")));
+    let words: Vec<String> = (0..KEYS).flat_map(|number| [format!("job:{number:04}"), "1".to_owned()]).collect();
+    let mut writer = node.redis(&node.modest);
+    send(&mut writer, &["MSET"].into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>());
+    assert_eq!(writer.reply(), "+OK");
+    for lines in &mut watchers {
+        let mut keys = 0;
+        while keys < KEYS {
+            keys += lines.next().unwrap().unwrap().matches("job:").count();
+        }
+    }
+    for redis in &mut subscribers {
+        (0..KEYS).for_each(|number| assert!(redis.reply().contains(&format!("job:{number:04}"))));
+    }
+    node.wait_for_use("reply_bytes", |used| used == 0);
 }

@@ -287,23 +287,26 @@ impl Node {
             return false;
         }
         let pair = values.swap_remove((number % values.len() as u64) as usize);
-        self.corrupt(pair, 1)
+        self.corrupt(group, pair, 1)
     }
 
     /// Changes these bits at the end of each value that fits, without the engine noticing.
     pub fn corrupt_where(&mut self, group: GroupId, fits: impl Fn(&[u8]) -> bool, bits: u8) {
         let values = self.process.as_ref().map(|process| process.values_without_ttl(group));
         for pair in values.into_iter().flatten().filter(|(_, value)| fits(value)) {
-            self.corrupt(pair, bits);
+            self.corrupt(group, pair, bits);
         }
     }
 
-    fn corrupt(&mut self, (key, value): (Bytes, Bytes), bits: u8) -> bool {
+    fn corrupt(&mut self, group: GroupId, (key, value): (Bytes, Bytes), bits: u8) -> bool {
         let mut corrupted = value.to_vec();
         if let Some(last) = corrupted.last_mut() {
             *last ^= bits;
         }
-        self.store.write(WriteSet { changes: [(key, Some(corrupted.into()))].into() }).is_ok()
+        self.store
+            .of_shard(drey_core::placement::shard_of(group, self.shards))
+            .write(WriteSet { changes: [(key, Some(corrupted.into()))].into() })
+            .is_ok()
     }
 
     /// Copies its disks.
@@ -368,6 +371,7 @@ impl Node {
             let shards = self.rng.between(1, SHARDS_MAX) as u32;
             if shards != self.shards {
                 self.shards = shards;
+                self.store.reshard();
                 shared.record_fault(self.host, Fault::Resharded, format_args!("node {}: {shards} shards", self.id()));
             }
         }

@@ -1,13 +1,15 @@
-//! The store of a node, which all its shards share: core's memory store, which can lose the batches
-//! since it was last persisted, and can report an error. Some persists continue in the background.
+//! The store of a node, which all its shards share. A crash can take each shard back to its own last persist,
+//! whatever the others have persisted. It can report an error, and some persists continue in the background.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use drey_core::ShardId;
 use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};
@@ -51,6 +53,16 @@ pub fn failing_after<T>(calls: u64, is_damage: bool, job: impl FnOnce() -> T) ->
     (done.unwrap_or_else(|panic| resume_unwind(panic)), has_failed.then_some(error))
 }
 
+/// Runs a job in which the process may end. After [`stop_job`], the job changes nothing more.
+pub(super) fn stoppable<T>(job: impl FnOnce() -> T) -> T {
+    failing_after(u64::MAX, false, job).0
+}
+
+pub(super) fn stop_job() {
+    CALLS_LEFT.set(Some(0));
+    ERROR.set(Some(StoreError::Failed("the process has ended".to_owned())));
+}
+
 fn count_read() -> Result<(), StoreError> {
     WAS_READ.set(true);
     count_call()
@@ -68,8 +80,15 @@ fn count_call() -> Result<(), StoreError> {
 pub struct SharedStore {
     store: Arc<Mutex<MemoryStore>>,
     batches: Arc<AtomicU64>,
+    /// None for a tool that has the whole store to itself.
+    shard: Option<ShardId>,
+    volatile: Arc<Mutex<Volatile>>,
     persist: Option<BackgroundPersist>,
+    is_congested: bool,
 }
+
+/// The batches of each shard that a crash can lose: their numbers, and the writes that undo them.
+type Volatile = BTreeMap<Option<ShardId>, Vec<(u64, WriteSet)>>;
 
 /// A persist that one handle has begun.
 #[derive(Clone, Copy)]
@@ -82,13 +101,51 @@ struct BackgroundPersist {
 
 impl Default for SharedStore {
     fn default() -> SharedStore {
-        SharedStore::of(MemoryStore::with_crashes())
+        SharedStore::of(MemoryStore::new())
     }
 }
 
 impl SharedStore {
     fn of(store: MemoryStore) -> SharedStore {
-        SharedStore { store: Arc::new(Mutex::new(store)), batches: Arc::default(), persist: None }
+        SharedStore {
+            store: Arc::new(Mutex::new(store)),
+            batches: Arc::default(),
+            shard: None,
+            volatile: Arc::default(),
+            persist: None,
+            is_congested: false,
+        }
+    }
+
+    pub(crate) fn of_shard(&self, shard: ShardId) -> SharedStore {
+        SharedStore { shard: Some(shard), ..self.clone() }
+    }
+
+    /// Makes all batches durable, because other shards will write their keys from now on.
+    pub(crate) fn reshard(&self) {
+        self.volatile().clear();
+    }
+
+    fn volatile(&self) -> MutexGuard<'_, Volatile> {
+        self.volatile.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+
+    /// Makes the batches of this handle durable that have a lower number.
+    fn persist_before(&self, end: u64) {
+        for (_, batches) in
+            self.volatile().iter_mut().filter(|(shard, _)| self.shard.is_none() || self.shard == **shard)
+        {
+            batches.retain(|(number, _)| *number >= end);
+        }
+    }
+
+    /// Takes each shard back. `kept` tells how many of its volatile batches survive.
+    fn roll_back(&self, mut kept: impl FnMut(usize) -> usize) {
+        for mut batches in std::mem::take(&mut *self.volatile()).into_values().rev() {
+            for (_, undo) in batches.split_off(kept(batches.len())).into_iter().rev() {
+                self.lock().write(undo).expect("memory does not fail");
+            }
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, MemoryStore> {
@@ -98,14 +155,15 @@ impl SharedStore {
 
     /// Returns an independent copy.
     pub fn copy(&self) -> SharedStore {
-        SharedStore::of(self.lock().clone())
+        let volatile = Arc::new(Mutex::new(self.volatile().clone()));
+        SharedStore { volatile, batches: Arc::new(self.batches().into()), ..SharedStore::of(self.lock().clone()) }
     }
 
     /// Returns an independent copy without the batches since it was last persisted.
     pub fn copy_of_persisted(&self) -> SharedStore {
-        let mut store = self.lock().clone();
-        store.crash(0);
-        SharedStore::of(store)
+        let copy = self.copy();
+        copy.roll_back(|_| 0);
+        copy
     }
 
     /// Returns all keys and values.
@@ -118,17 +176,17 @@ impl SharedStore {
         self.batches.load(Ordering::Relaxed)
     }
 
-    /// Takes the store back to its last persisted batch or to a later one.
+    /// Takes each shard back to its last persisted batch or to a later one.
     pub fn crash(&self, rng: &mut Rng, faults: &mut Faults) {
-        let mut store = self.lock();
-        let all = store.batches_since_persist();
-        let kept = match rng.below(3) {
-            0 => all,
-            1 => 0,
-            _ => rng.between(0, all as u64) as usize,
-        };
-        faults.record_times(Fault::StoreRolledBack, u64::from(kept < all));
-        store.crash(kept);
+        self.roll_back(|all| {
+            let kept = match rng.below(3) {
+                0 => all,
+                1 => 0,
+                _ => rng.between(0, all as u64) as usize,
+            };
+            faults.record_times(Fault::StoreRolledBack, u64::from(kept < all));
+            kept
+        });
     }
 }
 
@@ -197,8 +255,16 @@ impl Store for SharedStore {
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {
         count_call()?;
-        self.batches.fetch_add(1, Ordering::Relaxed);
-        self.lock().write(batch)
+        let number = self.batches.fetch_add(1, Ordering::Relaxed);
+        self.is_congested = number.is_multiple_of(3);
+        let mut store = self.lock();
+        let changes = batch.changes.keys().map(|key| Ok((key.clone(), store.get(key)?))).collect::<Result<_, _>>()?;
+        self.volatile().entry(self.shard).or_default().push((number, WriteSet { changes }));
+        store.write(batch)
+    }
+
+    fn is_congested_for(&mut self, _: &WriteSet) -> Result<bool, StoreError> {
+        Ok(std::mem::take(&mut self.is_congested))
     }
 
     fn writes_at_once(&self) -> bool {
@@ -208,7 +274,8 @@ impl Store for SharedStore {
     fn persist(&mut self) -> Result<(), StoreError> {
         count_call()?;
         self.persist = None;
-        self.lock().persist()
+        self.persist_before(u64::MAX);
+        Ok(())
     }
 
     fn begin_persist(&mut self) -> Result<(), StoreError> {
@@ -223,7 +290,7 @@ impl Store for SharedStore {
         let Some(persist) = self.persist.take() else { return Ok(false) };
         match persist.checks_left.checked_sub(1) {
             Some(checks_left) => self.persist = Some(BackgroundPersist { checks_left, ..persist }),
-            None => self.lock().persist_all_but((self.batches() - persist.batches) as usize),
+            None => self.persist_before(persist.batches),
         }
         Ok(self.persist.is_some())
     }

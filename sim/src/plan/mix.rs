@@ -18,6 +18,7 @@ pub(crate) struct Mix {
     pub keyspace: bool,
     /// Whether faults aim at the rounds of executors.
     pub round_faults: bool,
+    pub protected_fields: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -38,6 +39,7 @@ impl Plan {
             history: draw(300, Feature::Txns) || self.workloads.has_history(),
             keyspace: draw(350, Feature::Locks) || self.workloads.has_leases(),
             round_faults: draw(500, Feature::Hunts),
+            protected_fields: draw(300, Feature::Owners) && self.older == 0,
         }
     }
 
@@ -84,7 +86,7 @@ impl Drop for Knobs {
 fn slows_large_work(knob: Knob) -> bool {
     use Knob::*;
     matches!(knob, ExpiredPerEntry | PendingBytes | AppliedChangesBytes | CountedBytes | ExaminedChanges | PastPageKeys)
-        || matches!(knob, PieceBytes | SlicesPerPortion | PiecesUnderWay | FragmentBytes)
+        || matches!(knob, PieceBytes | SlicesPerPortion | PiecesUnderWay | FragmentBytes | ExpensiveBytes | WindowWork)
 }
 
 fn small_values(knob: Knob) -> &'static [usize] {
@@ -109,6 +111,8 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::RemovedKeys => &[2, 6],
         Knob::PieceBytes => &[64, 128, 400],
         Knob::PiecesUnderWay | Knob::SlicesPerPortion => &[1, 2, 4],
+        Knob::ExpensiveBytes => &[400, 4_000],
+        Knob::WindowWork => &[256, 4_000],
         Knob::FragmentBytes => &[300, 3_000],
     }
 }

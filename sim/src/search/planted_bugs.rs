@@ -91,6 +91,10 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 6),
     (ExtraMutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 8),
     (ExtraMutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 6),
+    (ExtraMutation::JobsOfGroupReordered, "the storage jobs of a group keep their order", 1),
+    (ExtraMutation::ViewShowsLongJob, "no view shows a part of a long job", 1),
+    (ExtraMutation::PersistWaitsForLongJob, "a persist does not wait for a long job", 1),
+    (ExtraMutation::ProtectionStays, "a bucket is protected until its protection is lifted", 0),
 ];
 
 /// A planted bug with a mutation of either type.

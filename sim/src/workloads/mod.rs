@@ -221,6 +221,10 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     if mix.collections {
         workloads.push((collections::CLIENTS, Box::new(collections::Collections::new(plan))));
     }
+    if mix.protected_fields {
+        use collections::protected_fields::{CLIENTS, ProtectedFields};
+        workloads.push((CLIENTS, Box::new(ProtectedFields::new(plan))));
+    }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));
     }

@@ -18,8 +18,8 @@ use crate::machine::record::{Lineage, ValueRecord};
 use crate::name::{BucketName, Key};
 use crate::operation::BatchOp;
 use crate::operation::typed::{Content, Reply};
+use crate::store::StoreError;
 use crate::types::Version;
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// A collection that a write changes. Its pages are stored once, however many edits it gets.
 pub(super) struct Opened {
@@ -70,6 +70,7 @@ impl Applier<'_> {
         target: &TargetBucket,
         write: Conditional,
     ) -> OpenCollections {
+        self.page_bytes = 0;
         let prepared = match write {
             Conditional::Edits(edits) => self.machine.take_prepared(target.data_version, edits),
             Conditional::Txn { .. } | Conditional::Transaction(_) => BTreeMap::new(),
@@ -78,8 +79,12 @@ impl Applier<'_> {
     }
 
     /// Stores the collections that a write has changed.
-    pub(in crate::machine) fn close_collections(&mut self, target: &TargetBucket, collections: OpenCollections) {
-        self.close(target, collections.open.into_values());
+    pub(in crate::machine) fn close_collections(
+        &mut self,
+        target: &TargetBucket,
+        collections: OpenCollections,
+    ) -> Result<(), StoreError> {
+        self.close(target, collections.open.into_values())
     }
 
     /// Stores the collection whose key an operation is about to change.
@@ -88,9 +93,9 @@ impl Applier<'_> {
         target: &TargetBucket,
         collections: &mut OpenCollections,
         op: &BatchOp,
-    ) -> Result<(), Error> {
+    ) -> Result<(), Failure> {
         let key = key_of(op).ok_or_else(|| Error::invalid("a round has no such operation"))?;
-        self.close(target, collections.open.remove(key));
+        self.close(target, collections.open.remove(key))?;
         Ok(())
     }
 
@@ -107,7 +112,7 @@ impl Applier<'_> {
         let mut opened = match open.remove(key) {
             Some(opened) if new.is_none() && opened.head.exists() => opened,
             replaced => {
-                self.close(target, replaced);
+                self.close(target, replaced)?;
                 self.open(target, key, new, *version)?
             }
         };
@@ -120,6 +125,7 @@ impl Applier<'_> {
         opened.head.plan_sweep(&self.pages(target.data_version))?;
         self.note_event(target, &opened, event.clone())?;
         opened.summaries.pop_front();
+        opened.head.make_room(&self.pages(target.data_version), None);
         open.insert(key.clone(), opened);
         Ok(())
     }
@@ -132,7 +138,7 @@ impl Applier<'_> {
         to: &Key,
     ) -> Result<(), Failure> {
         let version = collections.version;
-        self.close(target, [from, to].map(|key| collections.open.remove(key)).into_iter().flatten());
+        self.close(target, [from, to].map(|key| collections.open.remove(key)).into_iter().flatten())?;
         let source = self.open(target, from, None, version)?;
         self.note_event(target, &source, "rename_from".into())?;
         self.note_change(target, &source.store_key, NewValue::Delete, version)?;
@@ -141,7 +147,7 @@ impl Applier<'_> {
         let replaced = self.open(target, to, Some(source.head.kind), version)?;
         let moved = Opened { head: source.head, expiry_ms: source.expiry_ms, is_new: false, ..replaced };
         self.note_event(target, &moved, "rename_to".into())?;
-        self.close(target, [moved]);
+        self.close(target, [moved])?;
         Ok(())
     }
 
@@ -157,11 +163,14 @@ impl Applier<'_> {
         if opened.head.kind != part.summary.kind {
             return Err(Error::invalid("its parts have different types").into());
         }
+        self.page_bytes = 0;
+        let has_format_17 = self.has_bounds();
+        let clock = Clock::at(self.machine.clock_ms());
         let mut collection = Collection::open(opened.head, self.pages(target.data_version));
         // The log has the part instead of its edits.
         collection.edit_bytes_max = usize::MAX;
-        collection.has_format_17 = self.format >= FORMAT_WITH_BOUNDS;
-        collection.clock = Clock::at(self.machine.clock_ms());
+        collection.has_format_17 = has_format_17;
+        collection.clock = clock;
         collection.load(part.position, &part.elements)?;
         (opened.head, opened.unused) = (collection.head, collection.unused);
         // It must not expire between its parts, and nor must all of its fields.
@@ -172,7 +181,7 @@ impl Applier<'_> {
         let ttl_ms = part.ttl_ms.or(target.default_ttl_ms.filter(|_| !is_restore)).filter(|_| !part.more);
         opened.expiry_ms = self.expiry_without_default_ms(ttl_ms);
         self.note_event(target, &opened, "restore".into())?;
-        self.close(target, [opened]);
+        self.close(target, [opened])?;
         Ok(())
     }
 
@@ -219,21 +228,23 @@ impl Applier<'_> {
         Ok(())
     }
 
-    pub(super) fn close(&mut self, target: &TargetBucket, opened: impl IntoIterator<Item = Opened>) {
+    pub(super) fn close(
+        &mut self,
+        target: &TargetBucket,
+        opened: impl IntoIterator<Item = Opened>,
+    ) -> Result<(), StoreError> {
         for Opened { store_key, head, unused, is_new, old_expiry_ms, old_sweep_ms, expiry_ms, version, .. } in opened {
             let sweep_ms = head.sweep_ms.filter(|_| head.exists());
-            let (mut heap, prefix) =
-                (self.heap(target.data_version), self.machine.generation().heap(target.data_version));
+            let mut heap = self.heap(target.data_version);
             let collections = (heap.collections + u64::from(is_new)).saturating_sub((!head.exists()).into());
-            let record = head.exists().then(|| {
-                let value = head.store(&mut heap.last_id, &mut |id, page| self.put_record(prefix.page(id), Some(page)));
-                ValueRecord { version, expiry_ms, value, is_head: true }
-            });
+            let value = head.exists().then(|| self.pages(target.data_version).store(head, &mut heap.last_id));
+            let record = value.transpose()?.map(|value| ValueRecord { version, expiry_ms, value, is_head: true });
             self.remove_sweep(target, &store_key, old_sweep_ms, old_expiry_ms);
             self.store_value(target, store_key.clone(), old_expiry_ms, record.as_ref(), Lineage::first(version));
             self.add_sweep(target, &store_key[target.data.len()..], sweep_ms);
             self.put_heap(target.data_version, Heap { collections, ..heap }, &unused);
         }
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{GARBAGE, Heap, StoredPages};
+use super::{GARBAGE, Heap};
 use crate::codec::Codec;
 use crate::collection::page::{Page, Subtree};
 use crate::knobs::Knob;
@@ -20,10 +20,6 @@ const LIST_MAX: usize = 128;
 impl Applier<'_> {
     pub(in crate::machine) fn heap(&self, data_version: Version) -> Heap {
         self.machine.heaps.get(&data_version).copied().unwrap_or_default()
-    }
-
-    pub(super) fn pages(&self, data_version: Version) -> StoredPages<'_> {
-        StoredPages { reader: self, heap: self.machine.generation().heap(data_version) }
     }
 
     /// Stores a heap, with more garbage.

@@ -10,6 +10,7 @@
 
 mod check;
 pub(crate) mod deletions;
+mod edited_pages;
 mod edits;
 mod garbage;
 mod prepared;

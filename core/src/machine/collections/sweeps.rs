@@ -14,11 +14,14 @@ use crate::machine::applier::{Applier, Failure, TargetBucket};
 use crate::name::Key;
 use crate::store::StoreError;
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_FORKS;
 
 /// A sweep that must wait is due again after this time. Its stamps also let reads see further fields expire.
 const PAUSE_MS: u64 = 10;
 /// An entry's sweeps end after the field that reaches this size.
 const SWEPT_BYTES_MAX: usize = 1 << 20;
+/// A small field can be in the page of a large one. So a share of the large pages counts, too.
+const PAGE_COST_DIVISOR: usize = 4;
 
 /// The hashes whose entries were taken from the expiry index, with the data versions of their buckets.
 pub(in crate::machine) type DueHashes = BTreeSet<(Version, Bytes)>;
@@ -45,15 +48,15 @@ impl Applier<'_> {
         if opened.head.sweep_ms.is_none_or(|sweep_ms| sweep_ms > clock_ms) {
             return Ok(());
         }
-        let pages = self.pages(target.data_version);
-        let mut hash = Collection::open(opened.head, pages);
+        self.page_bytes = 0;
+        let counts_pages = self.format >= FORMAT_WITH_FORKS;
+        let mut hash = Collection::open(opened.head, self.pages(target.data_version));
         (hash.edit_bytes_max, hash.clock) = (usize::MAX, Clock::at(clock_ms));
-        hash.sweep(allowance)?;
-        hash.head.plan_sweep(&pages)?;
+        hash.sweep(allowance, |pages| if counts_pages { pages.take_large_bytes() / PAGE_COST_DIVISOR } else { 0 })?;
+        hash.head.plan_sweep(&hash.pages)?;
         (opened.head, opened.unused) = (hash.head, hash.unused);
         self.note_event(target, &opened, "hexpired".into())?;
-        self.close(target, [opened]);
-        Ok(())
+        Ok(self.close(target, [opened])?)
     }
 
     /// Follows [`Applier::store_value`], which removes the entry of a key's former expiry at the same time.

@@ -96,9 +96,9 @@ impl Applier<'_> {
             self.roll_back();
             return Ok(None);
         }
-        // Nothing can fail from here on, so the pages of collections need no undo.
+        // The write cannot be refused from here on, so the pages of collections need no undo.
         self.commit();
-        self.close_collections(target, running.collections);
+        self.close_collections(target, running.collections)?;
         Ok(Some(Evaluated { branch, version: self.version_of(target) }))
     }
 

@@ -19,9 +19,12 @@ const STORED_CHANGES_MAX: usize = 512;
 /// How far a version from the store may take a reply beyond its limit. For more, the caller must
 /// reserve memory.
 const EXCESS_BYTES_MAX: usize = 256 << 10;
+/// The same for changes in memory, of which all waiting watchers get theirs at once.
+const UNRESERVED_BYTES_MAX: usize = 8 << 10;
 
 impl Item for Change {
     const NEEDS_HISTORY: bool = false;
+    const OVERHEAD_BYTES: usize = Change::OVERHEAD_BYTES;
 
     fn of(change: &RecentChange, read: &FeedRead) -> Change {
         let key = change.key().cloned().unwrap_or_default();
@@ -45,8 +48,8 @@ impl Item for Change {
 }
 
 impl ChangesRead {
-    /// Returns the read of the feed. Changes in memory cost the reply nothing, so its size is a hint.
-    fn of_feed(&self, clock_ms: u64) -> FeedRead<'_> {
+    /// Returns the read of the feed. The size of the reply is only a hint.
+    pub(super) fn of_feed(&self, clock_ms: u64) -> FeedRead<'_> {
         FeedRead {
             bucket: &self.bucket,
             range: &self.range,
@@ -56,10 +59,20 @@ impl ChangesRead {
             limits: Limits {
                 enough: Size { bytes: self.bytes_max, ..Size::UNLIMITED },
                 held_bytes_max: usize::MAX,
+                measured_bytes_max: usize::MAX,
                 version_max: Size::UNLIMITED,
             },
             clock_ms,
         }
+    }
+
+    /// Returns the read of the feed for a caller that reserves memory. Thousands of them may wait for the same large
+    /// write, so none measures much more of it than it has reserved.
+    pub(super) fn of_feed_up_to(&self, clock_ms: u64) -> FeedRead<'_> {
+        let mut read = self.of_feed(clock_ms);
+        read.limits.held_bytes_max = self.bytes_max.saturating_add(UNRESERVED_BYTES_MAX);
+        read.limits.measured_bytes_max = read.limits.held_bytes_max.saturating_mul(16);
+        read
     }
 
     /// Returns the reply with a page of a bucket that has this history.
@@ -79,11 +92,16 @@ impl ChangesRead {
 }
 
 impl Machine {
-    pub(super) fn poll_changes(&self, read: &ChangesRead, has_waited: bool, clock_ms: u64) -> Result<Polled, Error> {
+    pub(super) fn poll_changes(
+        &self,
+        read: &ChangesRead,
+        of_feed: FeedRead,
+        has_waited: bool,
+    ) -> Result<Polled, Error> {
         let history = self.histories.get(&read.bucket);
         let next = self.version_of(&read.bucket).next();
         let origin = history.filter(|_| has_waited).map(|history| history.origin);
-        let page = self.read_feed(FeedRead { from: read.from.unwrap_or(next), origin, ..read.of_feed(clock_ms) })?;
+        let page = self.read_feed(FeedRead { from: read.from.unwrap_or(next), origin, ..of_feed })?;
         // A replica that is behind may not know the bucket yet.
         if page.awaits() == Some(next) && !self.buckets.contains_key(&read.bucket) {
             return Err(Error::BucketNotFound(read.bucket.to_string()));

@@ -21,6 +21,7 @@ const EVENTS_MAX: usize = 1_024;
 
 impl Item for Event {
     const NEEDS_HISTORY: bool = true;
+    const OVERHEAD_BYTES: usize = 0;
 
     fn of(change: &RecentChange, read: &FeedRead) -> Event {
         let key_value = |value: Bytes, version: Version, lineage: Lineage| {
@@ -49,6 +50,7 @@ impl EventsRead {
             limits: Limits {
                 enough: Size { items: Knob::EventsPerReply.or(EVENTS_MAX), ..Size::UNLIMITED },
                 held_bytes_max: self.bytes_max,
+                measured_bytes_max: usize::MAX,
                 version_max: Size { items: EVENTS_PER_VERSION_MAX, bytes: EVENT_BYTES_PER_VERSION_MAX },
             },
             // Events have no times to live.

@@ -31,6 +31,7 @@ use page::{End, Gatherer, Item, Limits, Page};
 #[derive(Clone, Debug)]
 pub(crate) enum Watch {
     Changes(ChangesRead),
+    ChangesUpTo(ChangesRead),
     Events(BucketName, EventsRead),
 }
 
@@ -58,26 +59,32 @@ struct FeedRead<'a> {
 impl Watch {
     pub(crate) fn bucket(&self) -> &BucketName {
         match self {
-            Watch::Changes(ChangesRead { bucket, .. }) | Watch::Events(bucket, _) => bucket,
+            Watch::Changes(ChangesRead { bucket, .. })
+            | Watch::ChangesUpTo(ChangesRead { bucket, .. })
+            | Watch::Events(bucket, _) => bucket,
         }
     }
 
     pub(crate) fn range(&self) -> &KeyRange {
         match self {
-            Watch::Changes(ChangesRead { range, .. }) | Watch::Events(_, EventsRead { range, .. }) => range,
+            Watch::Changes(ChangesRead { range, .. })
+            | Watch::ChangesUpTo(ChangesRead { range, .. })
+            | Watch::Events(_, EventsRead { range, .. }) => range,
         }
     }
 
     pub(crate) fn waits(&self) -> bool {
         match self {
-            Watch::Changes(ChangesRead { waits, .. }) | Watch::Events(_, EventsRead { waits, .. }) => *waits,
+            Watch::Changes(ChangesRead { waits, .. })
+            | Watch::ChangesUpTo(ChangesRead { waits, .. })
+            | Watch::Events(_, EventsRead { waits, .. }) => *waits,
         }
     }
 
     /// Returns the number under which a watcher can end its wait.
     pub(crate) fn watcher(&self) -> Option<u64> {
         match self {
-            Watch::Changes(_) => None,
+            Watch::Changes(_) | Watch::ChangesUpTo(_) => None,
             Watch::Events(_, read) => Some(read.watcher),
         }
     }
@@ -85,7 +92,7 @@ impl Watch {
     /// Lets the read begin no earlier than at `first`. Returns its first version.
     pub(crate) fn skip_to(&mut self, first: Version) -> Version {
         let from = match self {
-            Watch::Changes(read) => read.from.get_or_insert(first),
+            Watch::Changes(read) | Watch::ChangesUpTo(read) => read.from.get_or_insert(first),
             Watch::Events(_, read) => &mut read.from,
         };
         *from = first.max(*from);
@@ -97,7 +104,9 @@ impl Machine {
     /// Keeps what a watcher needs of the next changes.
     pub(crate) fn keep_changes_for(&mut self, watch: &Watch) {
         self.watch_history(watch.bucket());
-        if matches!(watch, Watch::Changes(read) if read.with_previous) && !self.counts_own_versions(watch) {
+        if matches!(watch, Watch::Changes(read) | Watch::ChangesUpTo(read) if read.with_previous)
+            && !self.counts_own_versions(watch)
+        {
             self.recent_changes.want_previous();
         }
     }
@@ -111,7 +120,8 @@ impl Machine {
     /// its first version.
     pub(crate) fn poll(&self, watch: &Watch, has_waited: bool, clock_ms: u64) -> Result<Polled, Error> {
         match watch {
-            Watch::Changes(read) => self.poll_changes(read, has_waited, clock_ms),
+            Watch::Changes(read) => self.poll_changes(read, read.of_feed(clock_ms), has_waited),
+            Watch::ChangesUpTo(read) => self.poll_changes(read, read.of_feed_up_to(clock_ms), has_waited),
             Watch::Events(bucket, read) => self.poll_events(bucket, read),
         }
     }

@@ -10,6 +10,8 @@ use crate::types::Version;
 pub(super) trait Item {
     /// Whether it always has one key, with that key's lineage. Only a history knows these.
     const NEEDS_HISTORY: bool;
+    /// The memory that it takes besides its [size](Item::bytes).
+    const OVERHEAD_BYTES: usize;
 
     fn of(change: &RecentChange, read: &FeedRead) -> Self;
 
@@ -35,6 +37,8 @@ pub(super) struct Limits {
     pub enough: Size,
     /// The memory that the watcher has for it.
     pub held_bytes_max: usize,
+    /// If the first version does not fit, it is measured only up to this size.
+    pub measured_bytes_max: usize,
     /// No reply can have a larger version.
     pub version_max: Size,
 }
@@ -55,7 +59,7 @@ pub(super) enum End {
     More,
     /// They are not in memory.
     Stored,
-    /// The next version needs this [`Limits::held_bytes_max`].
+    /// The next version needs at least this [`Limits::held_bytes_max`].
     Needs(usize),
     /// The watcher cannot get all changes before this version.
     Forgotten(Version),
@@ -96,7 +100,8 @@ impl<'a, T: Item> Gatherer<'a, T> {
     pub(super) fn enter(&mut self, version: Version) -> bool {
         self.examined += 1;
         if version == self.version && !is_on(Mutation::WatchSplitsVersion) {
-            return !self.is_hopeless() && (self.fits() || self.complete == 0);
+            let is_measuring = self.complete == 0 && self.held_bytes() <= self.read.limits.measured_bytes_max;
+            return !self.is_hopeless() && (self.fits() || is_measuring);
         }
         if !self.fits() {
             return false;
@@ -118,8 +123,12 @@ impl<'a, T: Item> Gatherer<'a, T> {
         }
     }
 
+    fn held_bytes(&self) -> usize {
+        self.size.bytes + self.size.items * T::OVERHEAD_BYTES
+    }
+
     fn fits(&self) -> bool {
-        self.size.bytes <= self.read.limits.held_bytes_max && !self.is_hopeless()
+        self.held_bytes() <= self.read.limits.held_bytes_max && !self.is_hopeless()
     }
 
     fn is_hopeless(&self) -> bool {
@@ -135,7 +144,7 @@ impl<'a, T: Item> Gatherer<'a, T> {
             end = match self.complete {
                 // The watcher must read the keys again, as after a compaction.
                 0 if self.is_hopeless() => End::Forgotten(self.version.next()),
-                0 => End::Needs(self.size.bytes),
+                0 => End::Needs(self.held_bytes()),
                 _ => End::More,
             };
         }

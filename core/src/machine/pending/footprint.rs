@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::knobs::Knob;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
+use crate::scheduler::cost::Cost;
 
 /// The bounds of the memory for applying entries. They change no result.
 #[derive(Clone, Debug)]
@@ -35,13 +36,10 @@ impl Default for MemoryBounds {
 /// How much an applier may hold without the lock.
 const UNLOCKED_BYTES_MAX: usize = 8 << 20;
 
-/// The work of a write is the size of what it reads, and this for each key that it names or reads.
-pub(crate) const WORK_PER_KEY: usize = 256;
-
 /// An upper bound of what an applier holds of the data that it has read.
 pub(in crate::machine) struct Footprint<'a> {
     bytes: Cell<usize>,
-    /// The work of all its reads.
+    /// The size of all that it has read, and some bytes for each key.
     work: Cell<usize>,
     lock: &'a Mutex<()>,
     guard: RefCell<Option<MutexGuard<'a, ()>>>,
@@ -60,7 +58,7 @@ impl<'a> Footprint<'a> {
     /// another shard.
     pub(crate) fn add(&self, bytes: usize) {
         self.bytes.update(|sum| sum.saturating_add(bytes));
-        self.work.update(|sum| sum + bytes + WORK_PER_KEY);
+        self.work.update(|sum| sum + bytes + Cost::ITEM_BYTES);
         if self.bytes.get() > UNLOCKED_BYTES_MAX {
             self.guard.borrow_mut().get_or_insert_with(|| self.lock.lock().unwrap_or_else(PoisonError::into_inner));
         }

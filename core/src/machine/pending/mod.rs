@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::store::WriteSet;
 pub(super) use footprint::Footprint;
-pub(crate) use footprint::{MemoryBounds, WORK_PER_KEY};
+pub(crate) use footprint::MemoryBounds;
 pub(super) use sorted_reads::SortedReads;
 pub(super) use spill::{Access, Undo};
 pub(super) use undo_log::UndoLog;

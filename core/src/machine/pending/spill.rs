@@ -74,7 +74,7 @@ impl Applier<'_> {
 
     /// Writes the changes to the store if they take too much memory.
     pub(in crate::machine) fn spill_if_full(&mut self) {
-        if self.writes.bytes() <= self.bounds.pending_bytes_max || matches!(self.store, Access::Read(_)) {
+        if self.writes.bytes() <= self.bounds.pending_bytes_max || !self.can_spill() {
             return;
         }
         // The command's own changes need records of their own in the undo log.
@@ -93,6 +93,25 @@ impl Applier<'_> {
         if let Some(undo) = &mut self.undo {
             undo.spilled_from.get_or_insert(len_without_command);
         }
+    }
+
+    pub(in crate::machine) fn can_spill(&self) -> bool {
+        matches!(self.store, Access::Write(_))
+    }
+
+    /// Keeps bytes out of memory until the end of the present command. Returns their number.
+    pub(in crate::machine) fn write_scratch(&mut self, bytes: Bytes, former: Option<u64>) -> u64 {
+        let mut number = 0;
+        self.with_undo_log(|log, observe| log.write_scratch(bytes, former, observe).map(|written| number = written));
+        number
+    }
+
+    pub(in crate::machine) fn read_scratch(&self, number: u64) -> Result<Bytes, StoreError> {
+        self.check_spills()?;
+        let Access::Write(log) = &self.store else {
+            unreachable!("only an applier that can spill has scratch records")
+        };
+        log.read_scratch(number)
     }
 
     /// Between two entries, spills all changes. Returns the length of the undo log.

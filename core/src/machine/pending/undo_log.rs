@@ -7,14 +7,18 @@
 //! behind any batch, the stack leads back to the last commit. The first batch also replaces the
 //! meta record by a mark that no version can decode, so that none takes half an entry for a state.
 //! The commit writes the meta record and removes the stack, in one batch.
+//!
+//! A *scratch record* has bytes that the applier needs later. They are the former value of the record's own key, so
+//! a rollback restores nothing, and they disappear with the stack.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{SortedReads, change_bytes};
+use super::{PendingWrites, SortedReads, change_bytes};
 use crate::codec::{Codec, DecodeError, SPARE_BYTES, codec};
+use crate::knobs::Knob;
 use crate::machine::keys;
 use crate::machine::record::{META_WHILE_SPILLED, damaged};
 use crate::store::{Read, Store, StoreError, WriteSet};
@@ -51,12 +55,14 @@ pub(in crate::machine) struct UndoLog<'a> {
     group: GroupId,
     /// The number of records.
     len: u64,
+    /// The last scratch records, which wait to share a batch.
+    scratch: PendingWrites,
 }
 
 impl<'a> UndoLog<'a> {
     /// Returns the log of a group that has no spilled changes.
     pub(crate) fn empty(store: &'a mut dyn Writable, group: GroupId) -> UndoLog<'a> {
-        UndoLog { store, group, len: 0 }
+        UndoLog { store, group, len: 0, scratch: PendingWrites::default() }
     }
 
     /// Takes back the spilled changes that a crash has left.
@@ -72,12 +78,13 @@ impl<'a> UndoLog<'a> {
             ControlFlow::Break(())
         })?;
         let last = last.ok_or_else(|| damaged(&meta_key, DecodeError("its undo log is missing")))?;
-        UndoLog { store, group, len: last.saturating_add(1) }.roll_back_to(0, &mut |_, _| Ok(()))
+        UndoLog { len: last.saturating_add(1), ..UndoLog::empty(store, group) }.roll_back_to(0, &mut |_, _| Ok(()))
     }
 
     /// Returns the keys that one record restores.
     pub(crate) fn keys(reader: &dyn Read, group: GroupId, number: u64) -> Result<Vec<Bytes>, StoreError> {
-        Ok(read_record(reader, &keys::undo(group, number))?.into_iter().map(|former| former.key).collect())
+        let own = keys::undo(group, number);
+        Ok(read_record(reader, &own)?.into_iter().map(|former| former.key).filter(|key| *key != own).collect())
     }
 
     pub(super) fn reader(&self) -> &dyn Read {
@@ -90,6 +97,7 @@ impl<'a> UndoLog<'a> {
 
     /// Writes changes so that they can be taken back.
     pub(super) fn spill(&mut self, writes: WriteSet, observe: Observer) -> Result<(), StoreError> {
+        self.flush_scratch(observe)?;
         let mark = (self.len == 0).then(|| (keys::meta(self.group), Some(Bytes::from_static(META_WHILE_SPILLED))));
         let mut changes: VecDeque<_> = mark.into_iter().chain(writes.changes).collect();
         let mut reads = SortedReads::default();
@@ -104,19 +112,53 @@ impl<'a> UndoLog<'a> {
                 record.push(Former { key: key.clone(), value });
                 batch.changes.insert(key, change);
             }
-            // The store counts the length of a value, and not the capacity of its buffer.
-            let mut encoded = Vec::with_capacity(record.encoded_len() + SPARE_BYTES);
-            record.put(&mut encoded);
-            drop(record);
-            batch.changes.insert(keys::undo(self.group, self.len), Some(encoded.into()));
+            batch.changes.insert(keys::undo(self.group, self.len), Some(encode_record(record)));
             self.write(batch, observe)?;
             self.len += 1;
         }
         Ok(())
     }
 
+    /// Pushes a scratch record, or replaces a former one. Returns its number.
+    pub(super) fn write_scratch(
+        &mut self,
+        bytes: Bytes,
+        former: Option<u64>,
+        observe: Observer,
+    ) -> Result<u64, StoreError> {
+        if self.len == 0 {
+            // A start looks for the stack only if the meta record has the mark.
+            self.spill(WriteSet::default(), observe)?;
+        }
+        let number = former.unwrap_or(self.len);
+        assert!(former < Some(self.len), "a rollback ends the command that has the record");
+        let key = keys::undo(self.group, number);
+        self.scratch.insert(key.clone(), Some(encode_record(vec![Former { key, value: Some(bytes) }])));
+        self.len = self.len.max(number + 1);
+        if self.scratch.bytes() >= Knob::PendingBytes.or(BATCH_BYTES) {
+            self.flush_scratch(observe)?;
+        }
+        Ok(number)
+    }
+
+    pub(super) fn read_scratch(&self, number: u64) -> Result<Bytes, StoreError> {
+        let key = keys::undo(self.group, number);
+        let mut record = match self.scratch.get(&key) {
+            Some(waiting) => decode_record(&key, waiting.clone())?,
+            None => read_record(self.store, &key)?,
+        };
+        record.pop().and_then(|former| former.value).ok_or_else(|| damaged(&key, DecodeError("it has no bytes")))
+    }
+
+    /// The stack in the store must have no gap, so this precedes each other change of it.
+    fn flush_scratch(&mut self, observe: Observer) -> Result<(), StoreError> {
+        let batch = self.scratch.take();
+        if batch.changes.is_empty() { Ok(()) } else { self.write(batch, observe) }
+    }
+
     /// Takes back all changes since the log had this length.
     pub(super) fn roll_back_to(&mut self, len: u64, observe: Observer) -> Result<(), StoreError> {
+        self.flush_scratch(observe)?;
         while self.len > len {
             let key = keys::undo(self.group, self.len - 1);
             let record = read_record(self.store, &key)?;
@@ -131,6 +173,7 @@ impl<'a> UndoLog<'a> {
 
     /// Writes the last changes, which include the meta record, and ends the log.
     pub(super) fn commit(&mut self, mut batch: WriteSet, observe: Observer) -> Result<(), StoreError> {
+        self.scratch.take();
         let records = 0..std::mem::take(&mut self.len);
         batch.changes.extend(records.map(|number| (keys::undo(self.group, number), None)));
         self.write(batch, observe)
@@ -143,6 +186,17 @@ impl<'a> UndoLog<'a> {
 }
 
 fn read_record(reader: &dyn Read, key: &[u8]) -> Result<Vec<Former>, StoreError> {
-    let record = reader.get(key)?.ok_or(DecodeError("it is missing"));
+    decode_record(key, reader.get(key)?)
+}
+
+fn encode_record(record: Vec<Former>) -> Bytes {
+    // The store counts the length of a value, and not the capacity of its buffer.
+    let mut encoded = Vec::with_capacity(record.encoded_len() + SPARE_BYTES);
+    record.put(&mut encoded);
+    encoded.into()
+}
+
+fn decode_record(key: &[u8], stored: Option<Bytes>) -> Result<Vec<Former>, StoreError> {
+    let record = stored.ok_or(DecodeError("it is missing"));
     record.and_then(Codec::from_bytes).map_err(|error| damaged(key, error))
 }

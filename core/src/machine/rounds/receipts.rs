@@ -29,8 +29,6 @@ const DEFAULT_TTL_BYTES: usize = 1 + 8;
 /// The length of a receipt without its reply.
 pub(crate) const RECEIPT_HEADER_BYTES: usize = 3 * 8 + 1 + 4;
 
-const REPLY_LOST: &str = "the commands were applied, but their reply was too large to survive a change of the leader";
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
     pub id: WriteId,
@@ -147,7 +145,7 @@ impl Applier<'_> {
         for Receipt { id, reply } in receipts.iter().filter(|_| !is_on(Mutation::ReceiptsNotKept)) {
             // Only a faulty peer uses an id twice.
             if !self.machine.sessions.has_reply(*id) {
-                let kept = reply.clone().map(Reply::Task).ok_or_else(|| Error::DataLoss(REPLY_LOST.into()));
+                let kept = reply.clone().map(Reply::Task).ok_or_else(Error::receipt_lost);
                 let mut bytes = Vec::new();
                 reply::encode(&kept, &mut bytes);
                 self.machine.sessions.keep_reply(*id, bytes.into(), entry, &mut self.writes);

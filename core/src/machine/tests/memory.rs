@@ -366,7 +366,7 @@ fn the_worst_entries_have_every_kind_of_write() {
 }
 
 /// Applies entries to a copy of a replica, within the bounds and without them.
-fn assert_bounded(filled: &Replica, entries: &[Committed], what: &str) {
+pub(super) fn assert_bounded(filled: &Replica, entries: &[Committed], what: &str) {
     let mut machine = filled.machine.clone();
     let mut disk = Disk(filled.store.clone(), || ());
     let peak = measure(|| drop(machine.apply_to(&mut disk, entries, &small_bounds()).unwrap())).bytes_max;
@@ -379,7 +379,7 @@ fn assert_bounded(filled: &Replica, entries: &[Committed], what: &str) {
 
 impl Replica {
     /// Returns the entry that is `ahead` entries behind the applied one, as a follower gets it.
-    fn followed(&self, ahead: u64, format: u16, clock_ms: u64, commands: &[Command]) -> Committed {
+    pub(super) fn followed(&self, ahead: u64, format: u16, clock_ms: u64, commands: &[Command]) -> Committed {
         let entry =
             built(EntryBuilder::new().in_cluster_of(format), self.machine.applied().0 + ahead, clock_ms, commands);
         Committed { wants_replies: false, ..entry }

@@ -13,6 +13,7 @@ mod model;
 mod protection;
 mod sessions;
 mod sizes;
+mod spilled_pages;
 mod spills;
 mod store_check;
 mod strategies;

@@ -8,7 +8,7 @@ use crate::machine::MemoryBounds;
 use crate::store::StoreError;
 
 /// Applies entries with and without spills. Returns how many crashes left a part of an entry.
-fn check_spills(entries: &[Committed], pending_bytes_max: usize) -> usize {
+pub(super) fn check_spills(entries: &[Committed], pending_bytes_max: usize) -> usize {
     let mut plain = Replica::new();
     let mut states = vec![plain.store.pairs()];
     let mut replies = Vec::new();

@@ -1,4 +1,4 @@
-//! Measures a write: its size decides which format it needs, and whether it may take long.
+//! Measures a write: its size decides which format it needs, and what it costs.
 
 use bytes::Bytes;
 
@@ -16,17 +16,17 @@ const EXTENDED_BYTES_MAX: usize = ENTRY_BYTES_MAX - 1_024;
 
 /// The size of a write, as the [small limits](crate::small_limits) count it.
 #[derive(Default)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     pub largest_value: usize,
     /// The number of comparisons and operations.
     pub items: usize,
     /// The size of their keys and values.
     bytes: usize,
-    removes_range: bool,
+    pub removes_range: bool,
 }
 
 impl Extent {
-    pub(super) fn of(write: &Write) -> Extent {
+    pub(crate) fn of(write: &Write) -> Extent {
         let mut extent = Extent::default();
         match write {
             Write::Put { value, condition, .. } => {
@@ -72,10 +72,6 @@ impl Extent {
             || self.items > if matches!(write, Write::Edits(_)) { EDITS_MAX } else { BATCH_OPS_MAX }
             || self.bytes > BATCH_BYTES_MAX
             || write.tagged_len() > EXTENDED_BYTES_MAX
-    }
-
-    pub(super) fn may_take_long(&self) -> bool {
-        self.removes_range || self.items > BATCH_OPS_MAX || self.bytes.max(self.largest_value) > BATCH_BYTES_MAX
     }
 
     /// Notes a value, and returns its size.

@@ -50,7 +50,6 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{Bookmark, CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
-use crate::machine::writes::extent::Extent;
 use crate::name::KeyRange;
 use crate::operation::TransactionOp;
 use crate::operation::keyspace::KeyspaceWrite;
@@ -59,6 +58,7 @@ use crate::operation::{BatchOp, WriteId};
 use crate::system::SystemWrite;
 pub(super) use batch_op::RunningBatch;
 pub(crate) use batch_op::size as op_bytes;
+pub(crate) use extent::Extent;
 pub(crate) use portions::Portions;
 
 const FORMAT: u8 = 1;
@@ -333,20 +333,6 @@ impl Command {
                     visit(range);
                 }
             }),
-        }
-    }
-
-    /// Returns the number of its comparisons and operations.
-    pub(crate) fn items(&self) -> usize {
-        Extent::of(&self.write).items
-    }
-
-    /// Returns whether the command may take long to apply.
-    #[doc(hidden)]
-    pub fn may_take_long(&self) -> bool {
-        match &self.write {
-            Write::DeleteRange { .. } | Write::Keyspace(KeyspaceWrite::Revoke { .. }) => true,
-            write => Extent::of(write).may_take_long(),
         }
     }
 }

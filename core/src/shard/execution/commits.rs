@@ -11,11 +11,13 @@ use crate::machine::rounds::links::Link;
 use crate::operation::typed::{Command, Reply};
 use crate::operation::{OpResult, WriteId};
 use crate::output::Output;
-use crate::replica::proposals::Waiter;
+use crate::replica::proposals::{Accepted, Waiter};
+use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::types::Tick;
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
+use std::borrow::Cow;
 
 /// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
 const ROUNDS_BEFORE_REST: usize = 64;
@@ -119,10 +121,12 @@ impl Shard {
             );
         }
         self.preflight(now, &command)?;
+        let cost = Cost::of(&command);
+        let mut write = Accepted { command, cost, receipts: Cow::Owned(receipts), waiter: Waiter::Nobody };
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
-        replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&command, &receipts, &mut turn)?;
+        replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&write, &mut turn)?;
         let id = self.request_for(Purpose::Commit(name.clone(), number), deadline_ms, Stage::Here);
-        let write = (command, &receipts, Waiter::Local(id));
+        write.waiter = Waiter::Local(id);
         self.with_replica(now, group, out, |replica, turn| replica.write_admitted(write, stamp_ms, turn));
         Ok(())
     }

@@ -8,6 +8,7 @@ use crate::machine::entry::put_command;
 use crate::machine::pieces::Piece;
 use crate::operation::BatchOp;
 use crate::operation::typed::Reply;
+use crate::scheduler::storage::{Scheduled, StorageRequest, StorageSchedule};
 use crate::storage_jobs::StateView;
 use crate::storage_jobs::inspection::AtRest;
 use crate::storage_jobs::job;
@@ -94,7 +95,9 @@ fn a_persist_in_a_pause_has_the_former_position_of_the_paused_group() {
 fn other_groups_go_on_in_the_pauses_and_views_lack_the_large_write() {
     let (paused, mut plain) = (Mutex::new(worker(MemoryStore::new())), worker(MemoryStore::new()));
     let job = job::StorageJob::Apply { group: GROUP, entries: pieces(1) };
-    assert!(job.is_long() && !job.may_overtake());
+    let mut schedule = StorageSchedule::default();
+    schedule.extend([StorageRequest::Job(job.clone())]);
+    assert!(matches!(schedule.begin_next(), Some(Scheduled::Long(_))));
     let mut pauses = 0;
     let done = StorageWorker::perform_long(&paused, job.clone(), &mut |_| {
         let mut worker = paused.try_lock().unwrap();

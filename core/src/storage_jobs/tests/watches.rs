@@ -44,3 +44,32 @@ fn a_history_that_begins_and_ends_within_a_job_ends_the_wait() {
     let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
     assert_eq!(watched, [(Ticket(1), Reply::ChangesForgotten { first: Version(4) })]);
 }
+
+#[test]
+fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
+    use crate::internal::{ReadOp, Reply, StorageDone, StorageJob};
+    let mut worker = worker(MemoryStore::new());
+    let ops = (0..4_000).map(|number| BatchOp::Put { key: key(&number.to_string()), value: "1".into(), ttl_ms: None });
+    worker.apply_next(&[
+        create("b"),
+        Command { bucket: name("b"), id: None, write: Write::Batch { ops: ops.collect() } },
+    ]);
+    let mut read = |bytes_max| {
+        let range = KeyRange::default();
+        let read = ChangesRead {
+            bucket: name("b"),
+            range,
+            from: Some(Version(2)),
+            waits: true,
+            with_previous: false,
+            bytes_max,
+        };
+        let reads = vec![(Ticket(1), ReadOp::ChangesUpTo(read.into()))];
+        let done = worker.perform(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
+        let StorageDone::Read { mut results, .. } = done else { panic!("{done:?}") };
+        results.remove(0).1.unwrap()
+    };
+    let Reply::TooLarge { bytes: part @ ..500_000, .. } = read(16 << 10) else { panic!("it measures only a part") };
+    let Reply::TooLarge { bytes: all @ 1_000_000.., .. } = read(part) else { panic!("each change counts") };
+    assert!(matches!(read(all), Reply::Changes(found) if found.changes.len() == 4_000));
+}

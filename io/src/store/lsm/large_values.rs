@@ -37,7 +37,7 @@ pub(super) trait Records {
 
     fn join(&self, key: &[u8], stub: &[u8]) -> Result<Bytes, StoreError> {
         let damaged = || StoreError::Damaged(format!("a part of the value of \"{}\" is missing", key.escape_ascii()));
-        let len = u64::from_le_bytes(stub[MARK.len()..].try_into().map_err(|_| damaged())?) as usize;
+        let len = len_in_stub(stub).ok_or_else(damaged)?;
         let (mut value, hash) = (Vec::new(), xxh3_128(key));
         value.try_reserve_exact(len).map_err(|error| StoreError::Failed(error.to_string()))?;
         self.scan_stored(&part_key(hash, 0), &part_key(hash, len.div_ceil(PART_BYTES)), false, &mut |_, part| {
@@ -68,6 +68,15 @@ pub(super) trait Records {
 #[inline]
 pub(super) fn is_stub(stored: &[u8]) -> bool {
     stored.starts_with(MARK)
+}
+
+/// Returns the length of the value that a stored one stands for.
+pub(super) fn whole_len(stored: &[u8]) -> usize {
+    len_in_stub(stored).unwrap_or(stored.len())
+}
+
+fn len_in_stub(stored: &[u8]) -> Option<usize> {
+    Some(u64::from_le_bytes(stored.strip_prefix(MARK)?.try_into().ok()?) as usize)
 }
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {

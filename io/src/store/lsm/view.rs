@@ -10,7 +10,7 @@ use super::buffer::{Buffer, Layered};
 use super::cache::ValueCache;
 use super::flush::Frozen;
 use super::gaps::Gaps;
-use super::large_values::{Records, is_stub};
+use super::large_values::{Records, is_stub, whole_len};
 use super::tree::TreeView;
 use crate::store::scan_copies;
 
@@ -41,6 +41,15 @@ impl LsmView {
         })
     }
 
+    fn record(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if let Some(known) = self.record_in_memory(key) {
+            return Ok(known);
+        }
+        let record = self.tree.reader().get(key)?;
+        self.learned.values.insert(key, record.clone(), self.batch);
+        Ok(record)
+    }
+
     fn flushing(&self) -> Option<&Buffer> {
         self.flushing.as_deref().map(Frozen::buffer)
     }
@@ -56,12 +65,14 @@ impl Records for LsmView {
 
 impl Read for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(known) = self.record_in_memory(key) {
-            return self.whole(key, known);
+        self.whole(key, self.record(key)?)
+    }
+
+    fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
+        match self.record(key)? {
+            Some(stored) if whole_len(&stored) > bytes_max => Ok(Err(whole_len(&stored))),
+            stored => self.whole(key, stored).map(Ok),
         }
-        let value = self.tree.reader().get(key)?;
-        self.learned.values.insert(key, value.clone(), self.batch);
-        self.whole(key, value)
     }
 
     fn scan(

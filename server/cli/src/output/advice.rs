@@ -30,6 +30,7 @@ pub(crate) fn for_cause(cause: Cause) -> Option<&'static str> {
         Cause::UnknownHost => "--server HOST:PORT, with a host that this machine can resolve",
         Cause::FutureVersion
         | Cause::NoHistory
+        | Cause::ReplyLost
         | Cause::NoAdministrator
         | Cause::NeedsSteps
         | Cause::NameTaken

@@ -1,13 +1,14 @@
-//! `CLIENT`, and the clients that are connected to this process with the Redis protocol. `LIST` and `KILL` ask all
+//! `CLIENT`, and the clients that are connected to this node with the Redis protocol. `LIST` and `KILL` ask all
 //! nodes. Only administrators see the clients of other owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_io::runtime;
@@ -17,7 +18,8 @@ use crate::commands::{integer, is};
 use crate::databases::database_of;
 use crate::extension::{ask, question};
 use crate::lookups;
-use crate::notices::{Notice, Recipient};
+use crate::node_state::NodeState;
+use crate::notices::{Notice, Recipient, Recipients};
 use crate::questions::{ClientFilter, Question, Topic};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -31,9 +33,12 @@ const DEFAULT_USER: &str = "default";
 /// The lower bits of an id, which count the clients of a node.
 const NUMBER_BITS: u32 = 40;
 
-static CLIENTS: Mutex<BTreeMap<u64, Client>> = Mutex::new(BTreeMap::new());
-static CONNECTED: AtomicU64 = AtomicU64::new(0);
-static COMMANDS: AtomicU64 = AtomicU64::new(0);
+#[derive(Default)]
+pub(crate) struct Clients {
+    by_id: Mutex<BTreeMap<u64, Client>>,
+    connected: AtomicU64,
+    commands: AtomicU64,
+}
 
 /// The properties of a client.
 #[derive(Clone, Debug)]
@@ -54,8 +59,8 @@ pub(crate) struct Client {
 }
 
 /// The registration of a connected client. It ends when this is dropped.
-#[derive(Debug)]
 pub(crate) struct Registration {
+    shared: Arc<NodeState>,
     pub id: u64,
     /// The same as in the list of clients, which needs a lock.
     owner: Owner,
@@ -72,22 +77,60 @@ pub(crate) struct Counts {
     pub misses: u64,
 }
 
-pub(crate) fn counts() -> Counts {
-    Counts {
-        connected_now: clients().len(),
-        connected: CONNECTED.load(Relaxed),
-        commands: COMMANDS.load(Relaxed),
-        hits: lookups::hits(),
-        misses: lookups::misses(),
+impl Clients {
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
+            connected_now: self.all().len(),
+            connected: self.connected.load(Relaxed),
+            commands: self.commands.load(Relaxed),
+            hits: lookups::hits(),
+            misses: lookups::misses(),
+        }
     }
-}
 
-pub(crate) fn count_commands(count: usize) {
-    COMMANDS.fetch_add(count as u64, Relaxed);
+    pub(crate) fn count_commands(&self, count: usize) {
+        self.commands.fetch_add(count as u64, Relaxed);
+    }
+
+    /// Describes this node's clients of an owner, or of all.
+    pub(crate) fn lines(&self, owner: Option<u64>, filter: &ClientFilter) -> Vec<Bytes> {
+        self.find(owner, filter, |id, client| client.describe(id).into())
+    }
+
+    /// Disconnects them, and returns their number.
+    pub(crate) fn kill(&self, recipients: &Recipients, owner: Option<u64>, filter: &ClientFilter) -> u32 {
+        self.find(owner, filter, |id, _| id)
+            .into_iter()
+            .filter_map(|id| recipients.get(id))
+            .inspect(Recipient::close)
+            .count() as u32
+    }
+
+    fn find<T>(&self, owner: Option<u64>, filter: &ClientFilter, visit: impl Fn(u64, &Client) -> T) -> Vec<T> {
+        let matches = |id: u64, client: &Client| {
+            owner.is_none_or(|owner| owner == client.owner.number())
+                && filter.skipped_id != Some(id)
+                && filter.address.as_ref().is_none_or(|address| *address == client.address.to_string())
+                && filter.user.as_ref().is_none_or(|user| *user == client.user)
+                && filter.is_subscriber.is_none_or(|wanted| wanted == client.is_subscriber())
+                && client.age_s() >= filter.age_s_min
+        };
+        let ids = filter.id.map_or(0..=u64::MAX, |id| id..=id);
+        self.all()
+            .range(ids)
+            .filter(|(id, client)| matches(**id, client))
+            .map(|(id, client)| visit(*id, client))
+            .collect()
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Client>> {
+        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Lists the clients on all nodes that the caller may see, one per line. `ids` narrows the list further.
 async fn list(call: &Call, filter: ClientFilter, ids: Option<BTreeSet<u64>>) -> Result<Value, Refusal> {
+    call.reserve_part(REPLY_BYTES_MAX).await?;
     let lines = ask(call, Question { clients: Some(filter), ..question(call, Topic::Clients) }).await?.names;
     let with_id = lines.iter().filter_map(|line| {
         let line = std::str::from_utf8(line).ok()?;
@@ -98,33 +141,11 @@ async fn list(call: &Call, filter: ClientFilter, ids: Option<BTreeSet<u64>>) -> 
     Ok(Value::Text(listed.into_values().flat_map(|line| [line, "\n"]).collect()))
 }
 
-/// Describes this node's clients of an owner, or of all.
-pub(crate) fn lines(owner: Option<u64>, filter: &ClientFilter) -> Vec<Bytes> {
-    find(owner, filter, |id, client| client.describe(id).into())
-}
-
-/// Disconnects them, and returns their number.
-pub(crate) fn kill(owner: Option<u64>, filter: &ClientFilter) -> u32 {
-    find(owner, filter, |id, _| id).into_iter().filter_map(Recipient::of).inspect(Recipient::close).count() as u32
-}
-
-fn find<T>(owner: Option<u64>, filter: &ClientFilter, visit: impl Fn(u64, &Client) -> T) -> Vec<T> {
-    let matches = |id: u64, client: &Client| {
-        owner.is_none_or(|owner| owner == client.owner.number())
-            && filter.skipped_id != Some(id)
-            && filter.address.as_ref().is_none_or(|address| *address == client.address.to_string())
-            && filter.user.as_ref().is_none_or(|user| *user == client.user)
-            && filter.is_subscriber.is_none_or(|wanted| wanted == client.is_subscriber())
-            && client.age_s() >= filter.age_s_min
-    };
-    let ids = filter.id.map_or(0..=u64::MAX, |id| id..=id);
-    clients().range(ids).filter(|(id, client)| matches(**id, client)).map(|(id, client)| visit(*id, client)).collect()
-}
-
 /// Returns the way to a client that the caller may see, if it passes a test.
 fn recipient_if(call: &Call, id: u64, test: impl FnOnce(&Client) -> bool) -> Option<Recipient> {
     let is_seen = |client: &&Client| client.owner == call.owner() || call.is_administrator();
-    clients().get(&id).filter(is_seen).is_some_and(test).then(|| Recipient::of(id))?
+    let shared = NodeState::of(call.backend());
+    shared.clients.all().get(&id).filter(is_seen).is_some_and(test).then(|| shared.recipients.get(id))?
 }
 
 pub(crate) fn recipient(call: &Call, id: u64) -> Option<Recipient> {
@@ -176,10 +197,6 @@ async fn kill_all(call: &Call, own_id: u64, conditions: &[[Bytes; 2]]) -> Result
     Ok(ask(call, Question { clients: Some(filter), ..question(call, Topic::KillClients) }).await?.counts.iter().sum())
 }
 
-fn clients() -> MutexGuard<'static, BTreeMap<u64, Client>> {
-    CLIENTS.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Registration {
     pub(crate) fn new(call: &Call) -> Registration {
         let client = Client {
@@ -197,9 +214,10 @@ impl Registration {
         };
         // Behind a proxy, an id can be sent to another node. It must not name a client there.
         let node = call.backend().node().map_or(0, |node| node.node_id().0.saturating_sub(1));
-        let id = (node << NUMBER_BITS) + CONNECTED.fetch_add(1, Relaxed) + 1;
-        clients().insert(id, client);
-        Registration { id, owner: Owner::ANONYMOUS }
+        let shared = NodeState::of(call.backend());
+        let id = (node << NUMBER_BITS) + shared.clients.connected.fetch_add(1, Relaxed) + 1;
+        shared.clients.all().insert(id, client);
+        Registration { shared, id, owner: Owner::ANONYMOUS }
     }
 
     /// Notes who uses the connection.
@@ -216,13 +234,13 @@ impl Registration {
 
     /// Changes the properties of the client.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Client)) {
-        if let Some(client) = clients().get_mut(&self.id) {
+        if let Some(client) = self.shared.clients.all().get_mut(&self.id) {
             change(client);
         }
     }
 
     pub(crate) fn name(&self) -> String {
-        clients().get(&self.id).map(|client| client.name.clone()).unwrap_or_default()
+        self.shared.clients.all().get(&self.id).map(|client| client.name.clone()).unwrap_or_default()
     }
 
     /// `CLIENT`.
@@ -283,13 +301,13 @@ impl Registration {
 
     /// Describes the client in one line.
     fn describe(&self) -> String {
-        clients().get(&self.id).map(|client| client.describe(self.id)).unwrap_or_default()
+        self.shared.clients.all().get(&self.id).map(|client| client.describe(self.id)).unwrap_or_default()
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        clients().remove(&self.id);
+        self.shared.clients.all().remove(&self.id);
     }
 }
 

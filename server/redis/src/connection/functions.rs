@@ -11,6 +11,7 @@ use drey_core::{Error, Version};
 use drey_io::calls::functions;
 use drey_io::runtime;
 use drey_rdb::payload::{self, Payload};
+use drey_service::budgets::Resource;
 use drey_service::internal::script_time_limit;
 use drey_service::{Backend, Call, TimeSlice};
 use prost::Message;
@@ -51,6 +52,8 @@ pub(super) async fn manage(
                     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
                 ));
             }
+            // A small payload can expand to this size, and then waits for a thread.
+            let _memory = call.client().hold(Resource::BufferBytes, VALUE_BYTES_MAX)?;
             let new = load(call, bucket, codes_in(payload)?).await?;
             change(call, bucket, has("FLUSH"), |libraries| libraries.add(&new, has("REPLACE"))).await
         }

@@ -7,10 +7,11 @@ use drey_service::internal::counts::{self, KeyCount};
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice, buckets, status};
 
-use super::clients::{self, Counts};
+use super::clients::Counts;
 use crate::commands::{REDIS_VERSION, is};
 use crate::databases::database_of;
 use crate::failover::Mode;
+use crate::node_state::NodeState;
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -25,7 +26,7 @@ pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> 
     // Only the numbers of keys need a quorum.
     let keyspace = if wants("keyspace") { keyspace(call).await } else { Vec::new() };
     let mut text = String::new();
-    for (name, fields) in describe(&node, mode, clients::counts(), keyspace) {
+    for (name, fields) in describe(&node, mode, NodeState::of(call.backend()).clients.counts(), keyspace) {
         if wants(name) {
             // Writing to a string does not fail.
             let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });

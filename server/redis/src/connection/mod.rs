@@ -258,7 +258,7 @@ async fn run(
     memory: &mut RequestMemory,
 ) -> bool {
     let requests = pending.requests();
-    clients::count_commands(requests.len());
+    connection.shared.clients.count_commands(requests.len());
     let mut rest = requests.as_slice();
     // Most requests are one step, and need no clock.
     let mut slice = None;

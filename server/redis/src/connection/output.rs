@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -22,7 +23,7 @@ use drey_service::{AnyBackend, Call, Duplex, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::pops::UnsentPops;
-use crate::failover;
+use crate::node_state::NodeState;
 use crate::value::{Protocol, Value};
 
 /// Small replies are collected up to this size before they are queued together.
@@ -47,6 +48,7 @@ impl Transport for Socket {
 /// A client's connection: what it sends, and its replies. Reading and writing take turns on one
 /// task.
 pub(crate) struct Connection {
+    pub shared: Arc<NodeState>,
     stream: RefCell<Box<dyn Transport>>,
     /// When the present requests were read.
     read_at: Cell<ReadTime>,
@@ -76,6 +78,7 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(backend: AnyBackend, stream: Box<dyn Transport>, queue_bytes_max: usize) -> Connection {
         Connection {
+            shared: NodeState::of(&backend),
             stream: RefCell::new(stream),
             read_at: Cell::new(ReadTime::now()),
             unsent_pops: UnsentPops::new(backend),
@@ -200,7 +203,7 @@ impl Connection {
         for value in values {
             let start = collected.len();
             match value {
-                Value::Error(refusal) if self.is_for_sentinel_clients.get() && failover::is_wanted() => {
+                Value::Error(refusal) if self.is_for_sentinel_clients.get() && self.shared.failover.is_wanted() => {
                     Value::Error(refusal.for_sentinel_clients()).encode(protocol, &mut collected);
                 }
                 value => value.encode(protocol, &mut collected),

@@ -6,11 +6,13 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
+use drey_core::internal::Cost;
 use drey_core::internal::small_limits;
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::system::Permission;
 use drey_io::Extension;
+use drey_service::internal::reserve_oversized;
 use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
@@ -18,8 +20,8 @@ use prost::Message;
 use super::batch::Batch;
 use super::pops::{self, UnsentPops};
 use crate::commands::{Action, Invocation, Wait, key};
-use crate::extension::Redis;
 use crate::interpreter::{extra_time, script};
+use crate::node_state::NodeState;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
 use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
@@ -150,7 +152,8 @@ impl Encoded {
         if count > small_limits::BATCH_OPS_MAX
             || program.lines.iter().flat_map(|line| &line.arguments).map(Bytes::len).sum::<usize>() > USUAL_BYTES_MAX
         {
-            Box::pin(call.reserve_items(program.encoded_len(), count)).await?;
+            Box::pin(reserve_oversized(call, Cost { bytes: program.encoded_len(), items: count, ..Cost::default() }))
+                .await?;
         }
         Ok(Encoded {
             program: program.encode_to_vec().into(),
@@ -241,7 +244,9 @@ impl Encoded {
         } else {
             // The client may run scripts without keys, but must not hold up this bucket.
             let task = Task::new(bucket.clone(), call.owner(), self.program.clone());
-            match call.backend().node()?.compute(task.owner, move || Redis.run(&task, &mut Overlay::default())).await? {
+            let shared = NodeState::of(call.backend());
+            match call.backend().node()?.compute(task.owner, move || shared.run(&task, &mut Overlay::default())).await?
+            {
                 Outcome::Replied(report) | Outcome::Stopped(report) => report,
                 Outcome::Failed(error) => return Err(error),
                 _ => return Err(unreadable()),

@@ -1,14 +1,15 @@
 //! `MULTI` and `WATCH`: commands that wait for `EXEC`, and the versions of keys that it compares.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use bytes::Bytes;
+use drey_core::Version;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
 use drey_core::name::{BucketName, Key};
-use drey_core::{Error, Version};
 use drey_service::Client;
 use drey_service::budgets::{Held, Resource};
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::internal::{TransactionMemory, USUAL_BYTES_MAX};
 
 use super::request::ARGUMENT_BYTES;
 use super::subscriptions;
@@ -16,28 +17,15 @@ use crate::commands::{Action, Command, Invocation, is};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
-/// Commands and watched keys each hold no memory of the node's budget until they take this much.
-const FREE_BYTES_MAX: usize = 32 << 10;
-
 /// The maximum size of the watched keys.
 const WATCHED_BYTES_MAX: usize = 2 << 20;
 
-/// The memory of queued commands or of watched keys, which a client can keep as long as it likes.
-#[derive(Debug, Default)]
-struct Memory {
-    bytes: usize,
-    held: Option<Held>,
-}
+/// Watched keys hold no memory of the node's budget until they take this much.
+const FREE_BYTES_MAX: usize = 32 << 10;
 
-impl Memory {
-    /// Makes room for these strings, and for the copy of them that `EXEC` sends.
-    fn add<'a>(&mut self, client: &Client, strings: impl IntoIterator<Item = &'a Bytes>) -> Result<(), Error> {
-        self.bytes += strings.into_iter().map(|string| 2 * string.len() + ARGUMENT_BYTES).sum::<usize>();
-        if self.bytes > FREE_BYTES_MAX {
-            self.held.get_or_insert_with(|| client.hold_nothing(Resource::HeldBytes)).grow_to(self.bytes)?;
-        }
-        Ok(())
-    }
+/// Returns the memory of a string, with the copy of it that `EXEC` sends.
+fn memory_of(string: &Bytes) -> usize {
+    2 * string.len() + ARGUMENT_BYTES
 }
 
 /// The commands since `MULTI`.
@@ -47,13 +35,13 @@ pub(crate) struct Transaction {
     pub is_broken: bool,
     commands: Vec<(&'static Command, Vec<Bytes>)>,
     bytes: usize,
-    memory: Memory,
+    pub memory: TransactionMemory,
 }
 
 impl Transaction {
     /// Adds a command.
-    pub(crate) fn queue(&mut self, client: &Client, invocation: Invocation<'_>) -> Result<Value, Refusal> {
-        let queued = self.try_queue(client, invocation);
+    pub(crate) async fn queue(&mut self, client: &Rc<Client>, invocation: Invocation<'_>) -> Result<Value, Refusal> {
+        let queued = self.try_queue(client, invocation).await;
         self.is_broken |= queued.is_err();
         if self.is_broken {
             // None of them will run.
@@ -62,7 +50,11 @@ impl Transaction {
         queued.map(|()| Value::Simple("QUEUED"))
     }
 
-    fn try_queue(&mut self, client: &Client, Invocation { command, arguments }: Invocation<'_>) -> Result<(), Refusal> {
+    async fn try_queue(
+        &mut self,
+        client: &Rc<Client>,
+        Invocation { command, arguments }: Invocation<'_>,
+    ) -> Result<(), Refusal> {
         const NOT_ALLOWED: [&str; 11] = [
             "SELECT",
             "SCAN",
@@ -92,7 +84,8 @@ impl Transaction {
                 bytes_max.min(BATCH_BYTES_MAX)
             )));
         }
-        self.memory.add(client, arguments)?;
+        // A command without arguments still takes a place in several lists.
+        self.memory.grow(client, ARGUMENT_BYTES + arguments.iter().map(memory_of).sum::<usize>()).await?;
         // Copy the arguments, because the buffer in which they arrived is much larger.
         let copies = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
         self.commands.push((command, copies));
@@ -124,7 +117,8 @@ pub(crate) struct Watched {
     /// The same keys, to find them.
     names: BTreeSet<Key>,
     bytes: usize,
-    memory: Memory,
+    memory_bytes: usize,
+    memory: Option<Held>,
     /// Whether a `WATCH` has failed, so that `EXEC` lacks one of its guards.
     has_failed: bool,
 }
@@ -162,7 +156,12 @@ impl Watched {
             // Copy the key, because the buffer in which it arrived is much larger.
             let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
             if self.names.insert(key.clone()) {
-                self.memory.add(client, [key.as_bytes()])?;
+                self.memory_bytes += memory_of(key.as_bytes());
+                if self.memory_bytes > FREE_BYTES_MAX {
+                    self.memory
+                        .get_or_insert_with(|| client.hold_nothing(Resource::HeldBytes))
+                        .grow_to(self.memory_bytes)?;
+                }
                 self.bytes += key.as_bytes().len();
                 self.keys.push((key, version));
             }

@@ -19,12 +19,13 @@ use std::time::{Duration, Instant};
 use drey_core::system::Vote;
 use drey_core::{Error, NodeId};
 use drey_io::NodeHandle;
-use drey_io::internal::{is_stalled, members, readiness};
+use drey_io::internal::{is_stalled, members, readiness, state_of};
 use drey_service::{Backend, Call};
 use futures_lite::future::block_on;
 use prost::Message;
 use rand::seq::IndexedRandom;
 
+use crate::node_state::NodeState;
 use crate::notices;
 use crate::questions::{Answer, Beat, Health, Place, Question, Topic};
 use naming::Naming;
@@ -42,16 +43,20 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
 
-static IS_CUT_OFF: AtomicBool = AtomicBool::new(false);
-/// Whether a client of any node has asked for the named one.
-static IS_WANTED: AtomicBool = AtomicBool::new(false);
+#[derive(Default)]
+pub(crate) struct Failover {
+    state: Mutex<State>,
+    is_cut_off: AtomicBool,
+    /// Whether a client of any node has asked for the named one.
+    is_wanted: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
     settings: FailoverSettings,
     naming: Naming,
     is_stopping: bool,
-    /// Whether [`attend`] has a node. Otherwise, each node of the process names itself.
+    /// Whether [`attend`] watches the node. Otherwise, it names itself.
     is_attended: bool,
     /// The services that clients have asked for, the latest one last.
     asked_names: VecDeque<String>,
@@ -66,17 +71,17 @@ pub(crate) struct Topology {
     pub epoch: u64,
 }
 
-/// Watches a node until it has stopped. A process has one such node at a time.
+/// Watches a node until it has stopped.
 pub fn attend(node: NodeHandle, settings: FailoverSettings) -> io::Result<()> {
+    let shared = state_of::<NodeState>(&node);
     let mut naming = Naming::default();
     naming.own = place_of(&node, &settings);
-    *state() = State { settings, naming, is_attended: true, ..State::default() };
-    IS_CUT_OFF.store(false, Relaxed);
+    *shared.failover.state() = State { settings, naming, is_attended: true, ..State::default() };
     let watch = move || {
         let mut majority = Majority::default();
         while !node.has_stopped() {
             majority.check(&node);
-            if is_wanted() {
+            if shared.failover.is_wanted() {
                 block_on(exchange_beats(&node));
             }
             thread::sleep(CHECK_EVERY);
@@ -88,14 +93,15 @@ pub fn attend(node: NodeHandle, settings: FailoverSettings) -> io::Result<()> {
 /// Sends the Redis clients of a node that is about to stop to another one. Blocks for about a second
 /// at most.
 pub fn hand_over(node: &NodeHandle) {
-    change(|state| {
+    let shared = &state_of::<NodeState>(node);
+    change(shared, |state| {
         state.is_stopping = true;
         state.naming.resign(now_ms());
     });
-    if is_wanted() {
+    if shared.failover.is_wanted() {
         block_on(exchange_beats(node));
     }
-    let (closing, began) = (notices::close_all(), Instant::now());
+    let (closing, began) = (shared.recipients.close_all(), Instant::now());
     while closing.iter().any(notices::Recipient::is_open) && began.elapsed() < HAND_OVER_MAX {
         thread::sleep(Duration::from_millis(5));
     }
@@ -110,6 +116,7 @@ struct Majority {
 
 impl Majority {
     fn check(&mut self, node: &NodeHandle) {
+        let shared = &state_of::<NodeState>(node);
         let is_ready = readiness(node).buckets;
         self.has_been_ready |= is_ready;
         let has_leader = || {
@@ -120,15 +127,15 @@ impl Majority {
         if node.has_stopped() {
             return;
         }
-        if !IS_CUT_OFF.swap(is_cut_off, Relaxed) && is_cut_off {
-            let clients = notices::abort_all();
+        if !shared.failover.is_cut_off.swap(is_cut_off, Relaxed) && is_cut_off {
+            let clients = shared.recipients.abort_all();
             if clients > 0 {
                 tracing::warn!(clients, "the node has no majority: it disconnects Redis clients, so that they move on");
             }
         }
         let members = members(node);
         let is_member = members.get(node.node_id()).is_some_and(|member| member.leaving.is_none());
-        let mut state = state();
+        let mut state = shared.failover.state();
         state.naming.own = place_of(node, &state.settings);
         state.naming.keep_only(|id| members.get(NodeId(id)).is_some());
         let is_unfit = is_cut_off || state.is_stopping || !is_member || !self.has_been_ready;
@@ -155,10 +162,11 @@ fn place_of(node: &NodeHandle, settings: &FailoverSettings) -> Place {
 }
 
 async fn exchange_beats(node: &NodeHandle) {
-    let beat = Some(state().naming.beat(now_ms()));
+    let shared = &state_of::<NodeState>(node);
+    let beat = Some(shared.failover.state().naming.beat(now_ms()));
     let question = Question { topic: Topic::Beat.into(), beat, ..Question::default() };
     let Ok(answers) = node.ask_members(|| question.encode_to_vec().into()).await else { return };
-    change(|state| {
+    change(shared, |state| {
         let beats = answers.into_iter().flat_map(Answer::decode).filter_map(|answer| answer.beat);
         beats.for_each(|beat| state.naming.hear(beat, now_ms()));
         state.naming.decide(now_ms());
@@ -166,17 +174,17 @@ async fn exchange_beats(node: &NodeHandle) {
 }
 
 /// Takes the beat of another node, and returns this one's.
-pub(crate) fn answer(beat: Beat) -> Option<Beat> {
-    IS_WANTED.store(true, Relaxed);
-    change(|state| {
+pub(crate) fn answer(shared: &NodeState, beat: Beat) -> Option<Beat> {
+    shared.failover.is_wanted.store(true, Relaxed);
+    change(shared, |state| {
         state.naming.hear(beat, now_ms());
         state.is_attended.then(|| state.naming.beat(now_ms()))
     })
 }
 
 /// Changes the state, and tells the subscribers if clients must go to another address.
-fn change<T>(change: impl FnOnce(&mut State) -> T) -> T {
-    let mut state = state();
+fn change<T>(shared: &NodeState, change: impl FnOnce(&mut State) -> T) -> T {
+    let mut state = shared.failover.state();
     let address = |state: &State| state.naming.named.as_ref().map(|named| named.address.clone());
     let before = address(&state);
     let result = change(&mut state);
@@ -185,7 +193,7 @@ fn change<T>(change: impl FnOnce(&mut State) -> T) -> T {
         let [old, new] =
             [&old, &new].map(|address| host_and_port(address)).map(|(host, port)| format!("{host} {port}"));
         let names = state.settings.names.iter().chain(&state.asked_names).cloned().collect();
-        notices::announce(notices::Switch { old, new, names });
+        shared.recipients.announce(notices::Switch { old, new, names });
     }
     result
 }
@@ -193,13 +201,14 @@ fn change<T>(change: impl FnOnce(&mut State) -> T) -> T {
 /// Returns the nodes that clients can use. Fails if this node cannot know them.
 pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
     let node = call.backend().node()?;
+    let shared = state_of::<NodeState>(node);
     let has_name = {
-        let mut state = state();
+        let mut state = shared.failover.state();
         if !state.is_attended {
             let own = place_of(node, &state.settings);
             return Ok(Topology { named: own.clone(), own, others: Vec::new(), epoch: 0 });
         }
-        IS_WANTED.store(true, Relaxed);
+        shared.failover.is_wanted.store(true, Relaxed);
         // The thread may not have noticed it yet.
         if !state.is_stopping && state.naming.named.is_none() && call.backend().readiness().buckets && !is_stalled(node)
         {
@@ -210,7 +219,7 @@ pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
     if !has_name {
         exchange_beats(node).await;
     }
-    let state = state();
+    let state = shared.failover.state();
     let Naming { own, named, health, epoch, is_last_resort, .. } = &state.naming;
     match named {
         Some(named) if *health != Health::Unfit || *is_last_resort || (state.is_stopping && named.id != own.id) => {
@@ -225,50 +234,51 @@ pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
     }
 }
 
-/// Returns whether the node has been without a majority for some seconds.
-pub(crate) fn is_cut_off(call: &Call) -> bool {
-    IS_CUT_OFF.load(Relaxed) && !call.backend().readiness().buckets
-}
-
-/// Returns whether clients ask the nodes which one to use.
-pub(crate) fn is_wanted() -> bool {
-    IS_WANTED.load(Relaxed)
-}
-
-/// Returns the port for Redis Cluster of another node, which may be in a better state than this one.
-pub(crate) fn other_cluster_address() -> Option<String> {
-    let state = state();
-    let addresses: Vec<_> = state.naming.known().filter_map(|place| place.cluster_address.as_ref()).collect();
-    addresses.choose(&mut rand::rng()).map(|address| (*address).clone())
-}
-
-pub(crate) fn mode_of(port: u16) -> Mode {
-    state().settings.mode_of(port)
-}
-
-/// Returns the services that `SENTINEL MASTERS` lists.
-pub(crate) fn listed_names() -> Vec<String> {
-    state().settings.names.clone()
-}
-
-/// Announces changes also under this name from now on. Returns it, if a message can have it.
-pub(crate) fn remember_name(name: &[u8]) -> Option<String> {
-    let is_word = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic);
-    let name = is_word.then(|| String::from_utf8_lossy(name).into_owned())?;
-    let mut state = state();
-    if !state.settings.names.contains(&name) {
-        state.asked_names.retain(|asked| *asked != name);
-        if state.asked_names.len() == NAMES_MAX {
-            state.asked_names.pop_front();
-        }
-        state.asked_names.push_back(name.clone());
+impl Failover {
+    /// Returns whether the node has been without a majority for some seconds.
+    pub(crate) fn is_cut_off(&self, call: &Call) -> bool {
+        self.is_cut_off.load(Relaxed) && !call.backend().readiness().buckets
     }
-    Some(name)
-}
 
-fn state() -> MutexGuard<'static, State> {
-    static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
-    STATE.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns whether clients ask the nodes which one to use.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_wanted.load(Relaxed)
+    }
+
+    /// Returns the port for Redis Cluster of another node, which may be in a better state than this one.
+    pub(crate) fn other_cluster_address(&self) -> Option<String> {
+        let state = self.state();
+        let addresses: Vec<_> = state.naming.known().filter_map(|place| place.cluster_address.as_ref()).collect();
+        addresses.choose(&mut rand::rng()).map(|address| (*address).clone())
+    }
+
+    pub(crate) fn mode_of(&self, port: u16) -> Mode {
+        self.state().settings.mode_of(port)
+    }
+
+    /// Returns the services that `SENTINEL MASTERS` lists.
+    pub(crate) fn listed_names(&self) -> Vec<String> {
+        self.state().settings.names.clone()
+    }
+
+    /// Announces changes also under this name from now on. Returns it, if a message can have it.
+    pub(crate) fn remember_name(&self, name: &[u8]) -> Option<String> {
+        let is_word = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic);
+        let name = is_word.then(|| String::from_utf8_lossy(name).into_owned())?;
+        let mut state = self.state();
+        if !state.settings.names.contains(&name) {
+            state.asked_names.retain(|asked| *asked != name);
+            if state.asked_names.len() == NAMES_MAX {
+                state.asked_names.pop_front();
+            }
+            state.asked_names.push_back(name.clone());
+        }
+        Some(name)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 fn now_ms() -> u64 {

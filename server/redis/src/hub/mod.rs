@@ -1,4 +1,4 @@
-//! The subscribers of this process, by their identities.
+//! The subscribers of a node, by their identities.
 //!
 //! Channels belong to no bucket, as in Redis. But a message has the bucket that its publisher has
 //! selected, and only reaches subscribers who may read that bucket. The subscriptions of others cost
@@ -49,7 +49,8 @@ const TOO_SLOW: Refusal = Refusal::new(
      begin differently or have only one `*`",
 );
 
-static HUB: Mutex<BTreeMap<Owner, Audience>> = Mutex::new(BTreeMap::new());
+#[derive(Clone, Default)]
+pub(crate) struct Hub(Arc<Mutex<BTreeMap<Owner, Audience>>>);
 
 /// The subscribers with one identity.
 struct Audience {
@@ -86,6 +87,7 @@ pub(crate) struct Entry {
 
 /// A connection's side of the hub.
 pub(crate) struct Subscriber {
+    hub: Hub,
     listener: Listener,
     /// Each with the identity that the connection had when it subscribed.
     entries: BTreeMap<Subscription, (Owner, Entry)>,
@@ -107,11 +109,11 @@ impl Listeners {
 }
 
 impl Subscriber {
-    pub(crate) fn new() -> Subscriber {
+    pub(crate) fn new(hub: Hub) -> Subscriber {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let (sender, bell) = mailbox(1);
         let listener = Listener { number: COUNT.fetch_add(1, Ordering::Relaxed), queue: Arc::new(Queue::new(sender)) };
-        Subscriber { listener, entries: BTreeMap::new(), bell }
+        Subscriber { hub, listener, entries: BTreeMap::new(), bell }
     }
 
     /// Adds all these subscriptions, which must be new, or none.
@@ -122,7 +124,7 @@ impl Subscriber {
         grants: Vec<Grant>,
         message_memory: Held,
     ) -> Result<(), Refusal> {
-        let mut hub = hub();
+        let mut hub = self.hub.audiences();
         let mut audience = match hub.remove(&owner) {
             Some(known) => Audience { grants, message_memory, ..known },
             None => Audience {
@@ -148,7 +150,7 @@ impl Subscriber {
 
     pub(crate) fn remove(&mut self, name: &Subscription) {
         let Some((owner, entry)) = self.entries.remove(name) else { return };
-        let mut hub = hub();
+        let mut hub = self.hub.audiences();
         let Some(audience) = hub.get_mut(&owner) else { return };
         audience.remove(name, &entry, &self.listener);
         if audience.is_empty() {
@@ -252,52 +254,58 @@ pub(crate) fn check_published(channel: &[u8], message: &[u8]) -> Result<(), Refu
     }
 }
 
-/// Queues a message for its receivers on this node. Returns their number.
-pub(crate) fn deliver(bucket: &BucketName, space: Space, pair: &[Bytes; 2]) -> u32 {
-    let mut count = 0;
-    for audience in reading(&hub(), bucket) {
-        let mut message = None;
-        for (subscription, queue) in audience.receivers(space, &pair[0]) {
-            let message = message.get_or_insert_with(|| Message::new(bucket, pair, &audience.message_memory));
-            queue.push(subscription, message.as_ref());
-            count += 1;
+impl Hub {
+    /// Queues a message for its receivers on this node. Returns their number.
+    pub(crate) fn deliver(&self, bucket: &BucketName, space: Space, pair: &[Bytes; 2]) -> u32 {
+        let mut count = 0;
+        for audience in reading(&self.audiences(), bucket) {
+            let mut message = None;
+            for (subscription, queue) in audience.receivers(space, &pair[0]) {
+                let message = message.get_or_insert_with(|| Message::new(bucket, pair, &audience.message_memory));
+                queue.push(subscription, message.as_ref());
+                count += 1;
+            }
         }
+        count
     }
-    count
-}
 
-/// Returns the number that [`deliver`] would return.
-pub(crate) fn receivers(bucket: &BucketName, space: Space, channel: &Bytes) -> usize {
-    reading(&hub(), bucket).map(|audience| audience.receivers(space, channel).count()).sum()
-}
+    /// Returns the number that [`Hub::deliver`] would return.
+    pub(crate) fn receivers(&self, bucket: &BucketName, space: Space, channel: &Bytes) -> usize {
+        reading(&self.audiences(), bucket).map(|audience| audience.receivers(space, channel).count()).sum()
+    }
 
-/// Returns the number of a channel's subscribers, without patterns.
-pub(crate) fn subscribers(bucket: &BucketName, space: Space, channel: &Bytes) -> u32 {
-    let hub = hub();
-    let known = reading(&hub, bucket).filter_map(|audience| audience.channels[space as usize].get(channel));
-    known.map(|(_, listeners)| listeners.0.len() as u32).sum()
-}
+    /// Returns the number of a channel's subscribers, without patterns.
+    pub(crate) fn subscribers(&self, bucket: &BucketName, space: Space, channel: &Bytes) -> u32 {
+        let hub = self.audiences();
+        let known = reading(&hub, bucket).filter_map(|audience| audience.channels[space as usize].get(channel));
+        known.map(|(_, listeners)| listeners.0.len() as u32).sum()
+    }
 
-/// Returns the channels with subscribers, or `None` if the search would take too long.
-pub(crate) fn channels(bucket: &BucketName, space: Space, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
-    let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
-    let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
-    let (hub, mut steps) = (hub(), 0);
-    let candidates = reading(&hub, bucket).flat_map(|audience| {
-        let from_prefix = audience.channels[space as usize].range(prefix.clone()..);
-        from_prefix.map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
-    });
-    let affordable = candidates.take_while(|name| {
-        steps += CHANNEL_STEPS + compiled.steps(name.len());
-        steps <= SEARCH_STEPS_MAX
-    });
-    let found = names(affordable.filter(|name| compiled.matches(name)));
-    (steps <= SEARCH_STEPS_MAX).then_some(found)
-}
+    /// Returns the channels with subscribers, or `None` if the search would take too long.
+    pub(crate) fn channels(&self, bucket: &BucketName, space: Space, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
+        let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
+        let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
+        let (hub, mut steps) = (self.audiences(), 0);
+        let candidates = reading(&hub, bucket).flat_map(|audience| {
+            let from_prefix = audience.channels[space as usize].range(prefix.clone()..);
+            from_prefix.map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))
+        });
+        let affordable = candidates.take_while(|name| {
+            steps += CHANNEL_STEPS + compiled.steps(name.len());
+            steps <= SEARCH_STEPS_MAX
+        });
+        let found = names(affordable.filter(|name| compiled.matches(name)));
+        (steps <= SEARCH_STEPS_MAX).then_some(found)
+    }
 
-/// Returns the patterns with subscribers.
-pub(crate) fn patterns(bucket: &BucketName) -> Vec<Bytes> {
-    names(reading(&hub(), bucket).flat_map(|audience| audience.patterns.names()))
+    /// Returns the patterns with subscribers.
+    pub(crate) fn patterns(&self, bucket: &BucketName) -> Vec<Bytes> {
+        names(reading(&self.audiences(), bucket).flat_map(|audience| audience.patterns.names()))
+    }
+
+    fn audiences(&self) -> MutexGuard<'_, BTreeMap<Owner, Audience>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Returns each name once. Stops after the first one that is too much for a reply.
@@ -312,8 +320,4 @@ fn names<'a>(all: impl Iterator<Item = &'a Bytes>) -> Vec<Bytes> {
         }
     }
     names.into_iter().cloned().collect()
-}
-
-fn hub() -> MutexGuard<'static, BTreeMap<Owner, Audience>> {
-    HUB.lock().unwrap_or_else(PoisonError::into_inner)
 }

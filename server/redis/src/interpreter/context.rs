@@ -14,13 +14,15 @@ use drey_service::internal::SCRIPT_TIME_DEFAULT;
 
 use super::time_limit;
 use crate::commands::{Command, Stop, key};
+use crate::hub::Hub;
 use crate::lookups;
 use crate::refusal::Refusal;
 use crate::value::{Published, Value};
 
 /// The client of a program, and what its commands do apart from their view.
-#[derive(Debug)]
 pub(crate) struct Context {
+    /// The subscribers that a script's `PUBLISH` counts.
+    pub hub: Option<Hub>,
     pub owner: Owner,
     pub bucket: BucketName,
     pub script_time_limit: Duration,
@@ -54,6 +56,7 @@ pub(super) fn check_memory(bytes: usize) -> Result<(), Refusal> {
 impl Default for Context {
     fn default() -> Context {
         Context {
+            hub: None,
             owner: Owner::ANONYMOUS,
             bucket: BucketName::DEFAULT,
             script_time_limit: SCRIPT_TIME_DEFAULT,

@@ -31,6 +31,7 @@ use drey_service::collections::Kind;
 use prost::Message;
 
 use crate::commands::{Action, Command, Stop, Wait, key};
+use crate::hub::Hub;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
 pub(crate) use context::Context;
@@ -47,7 +48,7 @@ const PIPELINE_MAX: Duration = Duration::from_millis(10);
 /// The time limit of a command, and of a transaction. That of a transaction grows with that of scripts.
 const RUN_MAX: Duration = Duration::from_secs(5);
 
-pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
+pub(crate) fn interpret(task: &Task, view: &mut Overlay, hub: &Hub) -> Outcome {
     let Ok(mut program) = Program::decode(task.program.clone()) else { return Outcome::Unsupported };
     let Some(commands) = program.lines.iter().map(supported).collect::<Option<Vec<_>>>() else {
         return Outcome::Unsupported;
@@ -60,6 +61,7 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay) -> Outcome {
         return Outcome::Replied(Report { lacks_source: true, ..Report::default() }.encode_to_vec().into());
     };
     let mut context = Context {
+        hub: Some(hub.clone()),
         owner: task.owner,
         bucket: task.bucket.clone(),
         script_time_limit: program.script_time_limit(),

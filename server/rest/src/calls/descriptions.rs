@@ -156,6 +156,7 @@ pub(crate) async fn object(
 ) -> Result<WithData<Json<Decoded>>, Refusal> {
     let value = value_of(call, &input).await?;
     let secrets = Secrets::shown_if(input.query.show_secrets);
+    drey_service::internal::charge_reply(call, value.len() * DECODING_COST)?;
     let object = large_json::process_any(value.len() * DECODING_COST, move || decode(&value, secrets)).await;
     let size =
         |object: &JsonObject| object.fields.iter().map(|field| field.line.len()).sum::<usize>() + object.text.len();

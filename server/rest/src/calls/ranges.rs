@@ -160,15 +160,13 @@ async fn read_range(
     let mut pages = scan_at(call, bucket, wanted, at).await?;
     // Take the first page with entries. A page may be empty, because the amount of data that it
     // reads is limited.
-    let (Page { entries, next, more, .. }, part) = loop {
+    let Page { entries, next, more, .. } = loop {
         match pages.next().await.transpose()? {
-            Some((page, part)) if !page.entries.is_empty() || page.next.is_none() => break (page, part),
+            Some((page, _)) if !page.entries.is_empty() || page.next.is_none() => break page,
             Some(_) => {}
             None => return Ok(WithData(0, Json(Entries::default()))),
         }
     };
-    // This holds the memory of the page until the reply is complete.
-    let _part = part;
     let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
     let data_bytes = size_of_all(&entries);
     let entries = entries.into_iter().map(|entry| JsonEntry::of(entry, !query.keys_only)).collect();

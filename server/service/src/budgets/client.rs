@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::Error;
+use drey_core::internal::Cost;
 use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
 use drey_io::admission::ConnectionClass;
@@ -405,12 +406,28 @@ impl Client {
         IncomingRequest { client: Rc::clone(self), generation: self.counts.unfinished.begin(bytes), bytes }
     }
 
-    /// Admits a large write to the shards. Waits behind other large writes, for at most the
-    /// remaining time of the call.
-    pub(crate) async fn queue_write(&self, request: &Reserved, left_ms: &mut u64) -> Result<Permit, Error> {
-        let queued = self.take_shared(|share| &share.writes, &self.budgets.writes, request.own.amount(), left_ms).await;
+    /// Returns whether a write counts for the client's identity even without a large request.
+    pub(crate) fn must_queue(&self, cost: Cost) -> bool {
+        cost.bytes > Cost::SMALL_BYTES_MAX && self.tenant() != Tenant::Everybody
+    }
+
+    /// Admits a write to the shards. Waits behind others of its size, for at most the remaining time of the call.
+    pub(crate) async fn queue_write(
+        &self,
+        cost: Cost,
+        request: Option<&Reserved>,
+        left_ms: &mut u64,
+    ) -> Result<Option<Permit>, Error> {
+        let (queued, what) = match request.map(|request| request.own.amount()) {
+            Some(bytes) => {
+                (self.take_shared(|share| &share.writes, &self.budgets.writes, bytes, left_ms).await, "large")
+            }
+            None if !self.must_queue(cost) => return Ok(None),
+            None => (take(&self.share().medium_writes, cost.bytes as u64, left_ms, || {}).await, "this identity's"),
+        };
         let limit = &self.limits().write_queue_bytes;
-        queued.ok_or_else(|| refuse(limit, "bytes of large writes are in progress", "write less at a time"))
+        let refusal = || refuse(limit, &format!("bytes of {what} writes are in progress"), "write less at a time");
+        queued.map(Some).ok_or_else(refusal)
     }
 
     /// Admits an oversized write or task, which takes about so much memory. It delays no smaller one.
@@ -419,11 +436,13 @@ impl Client {
         queued.ok_or_else(|| Error::Overloaded("other very large writes are in progress: try again later".to_owned()))
     }
 
-    /// Admits a write of an identity that is too small for [`Client::queue_write`].
-    pub(crate) async fn queue_medium_write(&self, bytes: usize, left_ms: &mut u64) -> Result<Permit, Error> {
-        let queued = take(&self.share().medium_writes, bytes as u64, left_ms, || {}).await;
-        let limit = &self.limits().write_queue_bytes;
-        queued.ok_or_else(|| refuse(limit, "bytes of this identity's writes are in progress", "write less at a time"))
+    /// Reserves memory for the decoded operations of a request.
+    pub(crate) async fn reserve_items(&self, items: usize, left_ms: &mut u64) -> Result<Permit, Error> {
+        let taken = self
+            .take_shared(|share| &share.items, &self.budgets.items, (items * Cost::ITEM_BYTES) as u64, left_ms)
+            .await;
+        taken
+            .ok_or_else(|| Error::Overloaded("too many large batches are in progress: send fewer at a time".to_owned()))
     }
 
     /// Reserves memory for a large task, which waits at its executor.

@@ -12,6 +12,7 @@
 //! - [`client`] has the budgets of one connection, and [`in_transit`] the guards for its data in
 //!   transit;
 //! - [`Budgets::change`] applies a reloaded configuration, also to connected clients;
+//! - [`transaction`] has the memory of `MULTI`;
 //! - [`turns`] shares the time of an executor among identities;
 //! - [`unfinished`] finds stalled clients, which keep others waiting;
 //! - this file has the budgets that all clients of a node share.
@@ -27,6 +28,7 @@ pub mod settings;
 mod shares;
 #[cfg(test)]
 mod tests;
+pub(crate) mod transaction;
 mod turns;
 mod unfinished;
 
@@ -82,11 +84,14 @@ pub struct Budgets {
     pub(crate) writes: Budget,
     /// Oversized writes and tasks in progress. They take several times their size on each member.
     oversized: Budget,
+    oversized_transactions: Budget,
     /// The number of calls that clients have leased.
     pub(crate) calls: AtomicU64,
     /// Large tasks that wait or run, and their limit.
     tasks: Budget,
     task_bytes: Limit,
+    /// The decoded operations of requests.
+    items: Budget,
     pub(crate) memory: MemoryPlan,
     resources: [Limit; Resource::ALL.len()],
     usage: Usage,
@@ -152,9 +157,11 @@ impl Budgets {
             replies: Budget::of_bytes(0),
             writes: Budget::of_bytes(0),
             oversized: Budget::of_bytes(memory.oversized_bytes()),
+            oversized_transactions: Budget::of_count(1),
             calls: AtomicU64::new(0),
             tasks: Budget::of_bytes(task_bytes),
             task_bytes: Limit::new("task_bytes", "--memory", task_bytes),
+            items: Budget::of_bytes(memory.task_bytes()),
             memory,
             resources: Resource::ALL.map(Resource::limit),
             usage: Usage::default(),

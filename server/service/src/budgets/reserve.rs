@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_core::Error;
+use drey_core::internal::Cost;
 use drey_io::runtime;
 
 use super::budget::{Budget, Limit, Permit};
@@ -18,7 +19,7 @@ use super::shares::{Share, Tenant};
 const STALLED_CHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// A larger request or reply is *oversized*: it may exceed its budgets.
-pub const USUAL_BYTES_MAX: usize = 4 << 20;
+pub const USUAL_BYTES_MAX: usize = Cost::USUAL_BYTES_MAX;
 
 /// Returns how much of a budget an amount takes. An oversized one leaves a third to others, so a budget
 /// has one such amount above its size at a time.

@@ -127,11 +127,13 @@ pub(super) struct Share {
     pub requests: Budget,
     pub replies: Budget,
     pub tasks: Budget,
+    pub items: Budget,
     /// The queue in front of the node's queue of large writes, with which tenants take turns.
     pub writes: Budget,
     /// The writes that are too small for these queues. Thousands of them would fill those of a group.
     pub medium_writes: Budget,
     pub(super) oversized: Budget,
+    pub oversized_transactions: Budget,
     pub scans: Budget,
     pub leased_calls: AtomicU64,
     pub usage: Usage,
@@ -146,9 +148,11 @@ impl Share {
             requests: Budget::of_bytes(0),
             replies: Budget::of_bytes(0),
             tasks: Budget::of_bytes(0),
+            items: Budget::of_bytes(tenant.share_of(budgets.memory.task_bytes())),
             writes: Budget::of_bytes(0),
             medium_writes: Budget::of_bytes(0),
             oversized: Budget::of_bytes(budgets.memory.oversized_bytes()),
+            oversized_transactions: Budget::of_count(1),
             scans: Budget::of_count(tenant.share_of(VIEWS_MAX as u64)),
             leased_calls: AtomicU64::new(0),
             usage: Usage::default(),
@@ -190,12 +194,18 @@ impl Share {
             let (what, option) = (resource.describe(), limit.option());
             Error::Overloaded(format!("{max} {what} of {whose}, the maximum: end some of them (the node's {option})"))
         };
+        let refuse_for_all = || {
+            if matches!(resource, Resource::HeldBytes | Resource::BufferBytes) {
+                self.budgets.close_stalled(None);
+            }
+            refuse(limit.max(), "all clients")
+        };
         if !try_add(self.usage.of(resource), amount, max) {
-            return Err(refuse(max, if self.tenant == Tenant::Everybody { "all clients" } else { "this identity" }));
+            return Err(if self.tenant == Tenant::Everybody { refuse_for_all() } else { refuse(max, "this identity") });
         }
         if resource.is_of_node() && !try_add(self.budgets.usage.of(resource), amount, limit.max()) {
             self.usage.of(resource).fetch_sub(amount, Relaxed);
-            return Err(refuse(limit.max(), "all clients"));
+            return Err(refuse_for_all());
         }
         Ok(())
     }

@@ -129,7 +129,16 @@ fn no_identity_takes_all_of_a_budget_with_any_number_of_connections() {
         ("requests", |client| Some(Box::new(client.try_reserve_request(PART)?))),
         ("replies", |client| Some(Box::new(block_on(client.reserve_reply(PART, &mut 0)).ok()?))),
         ("tasks", |client| Some(Box::new(block_on(client.queue_task(PART, &mut 0)).ok()?))),
-        ("writes", |client| Some(Box::new(block_on(client.queue_medium_write(PART / 8, &mut 0)).ok()?))),
+        ("writes", |client| {
+            Some(Box::new(
+                block_on(client.queue_write(
+                    drey_core::internal::Cost { bytes: PART / 8, ..Default::default() },
+                    None,
+                    &mut 0,
+                ))
+                .ok()?,
+            ))
+        }),
         ("scans", |client| Some(Box::new(block_on(client.begin_scan(&mut 0)).ok()?))),
         ("watches", |client| Some(Box::new(client.begin_watch().ok()?))),
         ("held", |client| Some(Box::new(client.hold(Resource::HeldBytes, PART).ok()?))),

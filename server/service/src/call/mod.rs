@@ -2,13 +2,15 @@
 //! its reply.
 
 mod access;
+pub(crate) mod decoding;
+pub(crate) mod excess;
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drey_core::internal::{Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Cost, Operation, ReadOp, Reply, Write};
 use drey_core::operation::{self as released, ReadMode};
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
@@ -16,10 +18,11 @@ use drey_io::metrics::Started;
 use drey_io::{Invitation, InvitedMember, NodeStatus, mailbox, runtime};
 
 use crate::audit::RangeDelete;
+use crate::budgets::Held;
+use crate::budgets::USUAL_BYTES_MAX;
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
-use crate::budgets::{Tenant, USUAL_BYTES_MAX};
 use crate::live::{Subject, Trace};
 use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Protocol, audit};
 
@@ -30,15 +33,8 @@ pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
 /// many operations, and lasts until the deadline of its caller.
 pub const TIMEOUT_MAX_MS: u64 = 300_000;
 
-/// An identity's writes up to this size need no place in a queue, because the number of its calls
-/// limits them enough.
-const SMALL_WRITE_BYTES_MAX: usize = 2 << 10;
-
 /// The time for the largest write on a busy machine.
 const LONG_WORK_MS: u64 = 30_000;
-
-/// About the memory that an operation of a request takes while it is decoded and applied.
-const ITEM_BYTES: usize = 256;
 
 /// A call of a client. It sends operations to the node's shards, within the budgets of its client.
 ///
@@ -59,10 +55,14 @@ pub struct Call<B = AnyBackend> {
     has_request: Cell<bool>,
     /// Whether the request stays in memory until the call ends.
     keeps_request: Cell<bool>,
-    /// Its place among the oversized writes, from [`Call::reserve_items`] until its first operation ends.
+    /// Its place among the oversized writes, from [`decoding`] until its first operation ends.
     oversized: Cell<Option<Box<Permit>>>,
+    /// The same for the memory of many operations in a smaller request.
+    decoded: Cell<Option<Box<Permit>>>,
     /// The memory of the last reply.
     pub(crate) reply: Cell<Option<Reserved>>,
+    /// Takes its place if the budgets of replies had no room for it.
+    excess: Cell<Option<Box<Held>>>,
     /// The call may have changed something, so the caller must receive the reply.
     pub(crate) has_changed: Cell<bool>,
     /// The request that its operations belong to, if its protocol records requests.
@@ -85,7 +85,9 @@ impl<B: Backend> Call<B> {
             has_request: Cell::new(false),
             keeps_request: Cell::new(false),
             oversized: Cell::new(None),
+            decoded: Cell::new(None),
             reply: Cell::new(None),
+            excess: Cell::new(None),
             has_changed: Cell::new(false),
             trace: OnceCell::new(),
             sent_at: Cell::new(None),
@@ -102,23 +104,6 @@ impl<B: Backend> Call<B> {
         self.request.set(request);
         self.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
         self.deadline_in_ms.set(has_deadline.then_some(left_ms));
-    }
-
-    /// Waits until there is memory for a request of this size, with so many operations, before they are decoded.
-    #[doc(hidden)]
-    pub async fn reserve_items(&self, bytes: usize, items: usize) -> Result<(), Error> {
-        let weight = bytes.max(items.saturating_mul(ITEM_BYTES));
-        if weight <= USUAL_BYTES_MAX {
-            return Ok(());
-        }
-        let mut left_ms = self.left_ms() + self.extra_ms(|| true);
-        let place = Box::pin(self.oversized_place(weight, &mut left_ms)).await?;
-        if self.deadline_in_ms.get().is_some() {
-            self.left_ms.set(left_ms);
-        }
-        self.oversized.set(place);
-        self.has_request.set(true);
-        Ok(())
     }
 
     /// Takes the call's place among the oversized writes. If it has none, waits for one if this size needs it.
@@ -166,8 +151,8 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the time that long work gets in addition, unless the caller has set a deadline.
-    pub(crate) fn extra_ms(&self, is_long: impl FnOnce() -> bool) -> u64 {
-        if self.deadline_in_ms.get().is_none() && is_long() { LONG_WORK_MS } else { 0 }
+    pub(crate) fn extra_ms(&self, is_long: bool) -> u64 {
+        if self.deadline_in_ms.get().is_none() && is_long { LONG_WORK_MS } else { 0 }
     }
 
     /// Returns the time limit for each operation of the call.
@@ -175,10 +160,11 @@ impl<B: Backend> Call<B> {
         self.left_ms.get()
     }
 
-    /// Gives up the place of [`Call::reserve_items`], in a call that may last.
+    /// Gives up the place of [`decoding`], in a call that may last.
     #[doc(hidden)]
     pub fn release_items(&self) {
         self.oversized.take();
+        self.decoded.take();
     }
 
     /// Returns when a stream that begins now must end, if the caller has set a deadline.
@@ -188,8 +174,8 @@ impl<B: Backend> Call<B> {
 
     /// Sends an operation to the shards, with the time limit of the call.
     pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
-        let left_ms = self.left_ms.get()
-            + self.extra_ms(|| matches!(&operation, Operation::Write(command) if command.may_take_long()));
+        let cost = if let Operation::Write(command) = &operation { Cost::of(command) } else { Cost::default() };
+        let left_ms = self.left_ms.get() + self.extra_ms(cost.is_expensive());
         let started = Started::of(self.protocol, &operation);
         let subject = Subject::of(&operation);
         let authorized = self.authorize(&operation);
@@ -208,11 +194,11 @@ impl<B: Backend> Call<B> {
         // there is a future.
         let is_small = !self.has_request.get()
             && operation.reply_bytes_max() <= SMALL_REPLY_BYTES_MAX
-            && self.medium_write_bytes(&operation).is_none();
+            && !self.client.must_queue(cost);
         let asked = if !is_small || authorized.is_err() || self.client.is_behind() {
             Err(Box::pin(async move {
                 authorized?;
-                self.reserve_and_ask(operation, left_ms).await
+                self.reserve_and_ask(operation, cost, left_ms).await
             }))
         } else {
             Ok(self.backend.request(self.client.id(), operation, left_ms))
@@ -258,6 +244,7 @@ impl<B: Backend> Call<B> {
 
     /// Extends the reservation of a finished reply. If that fails, an oversized one must take memory for buffers.
     fn cover(&self, bytes: usize, reserved: &mut Option<Reserved>) -> Result<(), Error> {
+        self.excess.take();
         self.client.cover_reply(bytes, reserved).inspect_err(|_| drop(reserved.take_if(|_| bytes > USUAL_BYTES_MAX)))
     }
 
@@ -313,7 +300,7 @@ impl<B: Backend> Call<B> {
         loop {
             self.check_reply_size(needed)?;
             let read_again = read.up_to(self.client.expect_reply(needed));
-            match self.reserve_and_ask(Operation::Read(group, mode, read_again), left_ms).await? {
+            match self.reserve_and_ask(Operation::Read(group, mode, read_again), Cost::default(), left_ms).await? {
                 Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, *larger),
                 reply => return Ok(reply),
             }
@@ -337,7 +324,12 @@ impl<B: Backend> Call<B> {
 
     /// Sends an operation to the shards, once the client has received its earlier replies and there
     /// is memory for this one.
-    pub(crate) async fn reserve_and_ask(&self, operation: Operation, mut left_ms: u64) -> Result<Reply, Error> {
+    pub(crate) async fn reserve_and_ask(
+        &self,
+        operation: Operation,
+        cost: Cost,
+        mut left_ms: u64,
+    ) -> Result<Reply, Error> {
         // Refuse an invalid batch before it waits. One with too many operations takes many times
         // the memory of its request.
         if let Operation::Write(command) = &operation {
@@ -354,17 +346,7 @@ impl<B: Backend> Call<B> {
                 Some(self.client.reserve_reply(bytes, &mut left_ms).await?)
             }
         };
-        self.ask_detached(operation, left_ms, reserved).await
-    }
-
-    /// Returns the size of a write that counts for the caller's identity even without a large request.
-    fn medium_write_bytes(&self, operation: &Operation) -> Option<usize> {
-        match operation {
-            Operation::Write(command) if self.client.tenant() != Tenant::Everybody => {
-                Some(command.encoded_len()).filter(|bytes| *bytes > SMALL_WRITE_BYTES_MAX)
-            }
-            _ => None,
-        }
+        self.ask_detached(operation, cost, left_ms, reserved).await
     }
 
     /// Sends an operation to the shards. Its reservations last until the shards are done, even if
@@ -373,31 +355,29 @@ impl<B: Backend> Call<B> {
     async fn ask_detached(
         &self,
         operation: Operation,
+        cost: Cost,
         mut left_ms: u64,
         reserved: Option<Reserved>,
     ) -> Result<Reply, Error> {
         let request = self.request.take();
+        let decoded = self.decoded.take();
         self.has_request.set(false);
-        let bytes = if let Operation::Write(command) = &operation { command.encoded_len() } else { 0 };
-        let place = self.oversized_place(bytes, &mut left_ms).await?;
-        let queued = match (&operation, &request) {
-            _ if place.is_some() => None,
-            (Operation::Write(_), Some(request)) => Some(self.client.queue_write(request, &mut left_ms).await?),
-            _ => match self.medium_write_bytes(&operation) {
-                Some(bytes) => Some(self.client.queue_medium_write(bytes, &mut left_ms).await?),
-                None => None,
-            },
+        let place = self.oversized_place(cost.bytes, &mut left_ms).await?;
+        let queued = match (&operation, &place) {
+            (Operation::Write(_), None) => self.client.queue_write(cost, request.as_ref(), &mut left_ms).await?,
+            _ => None,
         };
         let unanswered = match &operation {
             Operation::Write(_) => Error::OutcomeUnknown,
             _ => Error::NotReady("the node is stopping".to_owned()),
         };
+        let expected_bytes = operation.reply_bytes_max();
         self.note_sending();
         let (sender, answer) = mailbox::reply();
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {
             let answer = backend.request(client, operation, left_ms).await;
-            drop((queued, place));
+            drop((queued, place, decoded));
             let kept = if keeps_request { request } else { None };
             // If the caller is gone, this drops the answer and then its reservation.
             let _ = sender.send((answer, reserved, kept));
@@ -405,7 +385,10 @@ impl<B: Backend> Call<B> {
         let (answer, reserved, kept) = answer.await.map_err(|_| unanswered)?;
         self.request.set(kept);
         self.reply.set(reserved);
-        answer
+        match answer.as_ref().map_or(0, Reply::returned_bytes) {
+            bytes if bytes / 2 > expected_bytes => excess::charge_reply(self, bytes).and(answer),
+            _ => answer,
+        }
     }
 }
 

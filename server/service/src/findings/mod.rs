@@ -10,10 +10,11 @@ mod sample;
 mod tests;
 
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
+use drey_io::internal::state_of;
 use drey_io::{NodeHandle, runtime};
 use futures_lite::future::block_on;
 
@@ -24,23 +25,17 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 type Findings = Mutex<Vec<Finding>>;
 
-/// Those of the node that runs in this process.
-static CURRENT: Mutex<Weak<Findings>> = Mutex::new(Weak::new());
-
 /// Examines a node until it is dropped.
 #[derive(Debug)]
 pub struct Examiner {
     _stop: mpsc::Sender<()>,
-    _findings: Arc<Findings>,
 }
 
 impl Examiner {
     /// Starts the thread.
     pub fn start(node: NodeHandle) -> std::io::Result<Examiner> {
         let (stop, stopped) = mpsc::channel();
-        let findings = Arc::<Findings>::default();
-        *locked(&CURRENT) = Arc::downgrade(&findings);
-        let published = Arc::clone(&findings);
+        let published = state_of::<Findings>(&node);
         let examine = move || {
             let mut samples = Samples::default();
             loop {
@@ -60,7 +55,7 @@ impl Examiner {
             }
         };
         std::thread::Builder::new().name("drey-examine".to_owned()).spawn(examine)?;
-        Ok(Examiner { _stop: stop, _findings: findings })
+        Ok(Examiner { _stop: stop })
     }
 }
 
@@ -85,10 +80,9 @@ fn replace(current: &mut Vec<Finding>, mut found: Vec<Finding>) {
     }
 }
 
-/// Returns the findings of this process's node.
-pub(crate) fn current() -> Vec<Finding> {
-    let findings = locked(&CURRENT).upgrade();
-    findings.map_or_else(Vec::new, |findings| locked(&findings).clone())
+/// Returns the findings of a node.
+pub(crate) fn current(node: &NodeHandle) -> Vec<Finding> {
+    locked(&state_of::<Findings>(node)).clone()
 }
 
 /// Merges the findings of several members, in the order of the rules. Causes come before their effects.

@@ -1,12 +1,14 @@
 //! A watch as a stream of changes. This works alike for all protocols.
 //!
 //! A watch mostly waits, so it does not count in the latencies of calls. It holds memory only for
-//! the changes that are being sent.
+//! the changes that are being sent, and reserves that before it reads them. So the node's feed is the only copy of a
+//! large write for all watchers that wait for their turn.
 
 use std::pin::Pin;
 
 use bytes::Bytes;
 use drey_core::internal::Changes;
+use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::{Error, Version};
 use drey_io::ClientId;
@@ -15,7 +17,6 @@ use drey_io::metrics::Watching;
 use drey_io::runtime;
 use futures_lite::{Stream, stream};
 
-use crate::budgets::USUAL_BYTES_MAX;
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Call};
@@ -85,37 +86,42 @@ pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange, places: usize)
     Ok((permit, KeyRange { start: copy(&range.start), end: copy(&range.end) }))
 }
 
-/// Reads the next changes, within `left_ms`.
+/// Reads the next changes. Waits for them for at most `left_ms`.
 async fn read<B: Backend>(
     call: &Call<B>,
     watching: &Watching,
     watcher: &mut Watcher,
-    mut left_ms: u64,
+    left_ms: u64,
 ) -> Result<ChangesWithCall<B>, Error> {
-    let part = call.new_part(left_ms);
-    let operation = watcher.next_read()?;
-    part.authorize(&operation)?;
-    part.catch_up().await?;
-    if watcher.bytes_max() > SMALL_REPLY_BYTES_MAX {
-        part.reserve_reply(watcher.bytes_max(), &mut left_ms).await?;
-    }
-    let reply = part.backend().request(ClientId::default(), operation.clone(), left_ms).await?;
-    // The permission may have been revoked while the read was waiting.
-    part.authorize(&operation)?;
-    let changes = watcher.take_reply(reply).inspect_err(|error| {
-        if matches!(error, Error::Compacted(_)) {
-            watching.compacted();
+    loop {
+        let part = call.new_part(left_ms);
+        let Operation::Read(group, mode, ReadOp::Changes(mut read)) = watcher.next_read()? else {
+            unreachable!("a watcher reads changes")
+        };
+        let needs_memory = read.bytes_max > SMALL_REPLY_BYTES_MAX;
+        // A watcher must not hold memory while it waits.
+        let skips_wait = needs_memory && std::mem::take(&mut read.waits);
+        let operation = Operation::Read(group, mode, ReadOp::ChangesUpTo(read));
+        part.authorize(&operation)?;
+        part.catch_up().await?;
+        if needs_memory {
+            let mut turn_wait_ms = if u128::from(left_ms) < WAIT.as_millis() { left_ms } else { TURN_WAIT_MS };
+            Box::pin(part.reserve_reply(watcher.bytes_max(), &mut turn_wait_ms)).await?;
         }
-    })?;
-    watching.changed(changes.changes.len());
-    // The watchers of a large write share its values, and take turns to encode them.
-    let bytes = changes.changes.iter().map(|change| change.size()).sum();
-    if bytes > USUAL_BYTES_MAX {
-        part.reply.take();
-        left_ms = TURN_WAIT_MS;
-        Box::pin(part.reserve_reply(bytes, &mut left_ms)).await?;
+        let reply = part.backend().request(ClientId::default(), operation.clone(), left_ms).await?;
+        // The permission may have been revoked while the read was waiting.
+        part.authorize(&operation)?;
+        let is_too_large = matches!(reply, Reply::TooLarge { .. });
+        let changes = watcher.take_reply(reply).inspect_err(|error| {
+            if matches!(error, Error::Compacted(_)) {
+                watching.compacted();
+            }
+        })?;
+        if !changes.changes.is_empty() || !(is_too_large || skips_wait) {
+            watching.changed(changes.changes.len());
+            return Ok((changes, part));
+        }
     }
-    Ok((changes, part))
 }
 
 /// Returns the version up to which all changes were sent.

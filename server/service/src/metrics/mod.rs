@@ -50,7 +50,7 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         histories,
         measured: backend.measured(),
         backup: backend.node().ok().and_then(drey_backup::Status::of),
-        findings: findings::current(),
+        findings: backend.node().map(findings::current).unwrap_or_default(),
         peer_traffic: backend.node().map(drey_io::internal::peer_traffic).unwrap_or_default(),
         rpcs: rpc_counts::totals(),
     }));

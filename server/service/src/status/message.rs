@@ -62,7 +62,7 @@ async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
         unique_id: Some(node.cluster_id().unwrap_or_default()),
         copies: node.copies().iter().map(|status| copy(status, node.node_id())).collect(),
         backup: drey_backup::Status::of(node).map(backup),
-        findings: findings::current(),
+        findings: findings::current(node),
         ..status
     })
 }

@@ -137,11 +137,16 @@ fn large_keys() -> impl Iterator<Item = Bytes> {
 }
 
 /// An input of drey's own services, with one message.
-fn call<Q: Message>(method: &str, what: &str, request: impl Fn(&Target) -> Q + 'static) -> Input {
+fn call<Q: Message>(method: &str, what: &str, request: impl Fn(&Target) -> Q + Sync + 'static) -> Input {
     raw(&format!("drey.v1.{method}"), what, ALL, move |target| vec![request(target).encode_to_vec()])
 }
 
-fn raw(row: &str, what: &str, enough_bytes: usize, messages: impl Fn(&Target) -> Vec<Vec<u8>> + 'static) -> Input {
+fn raw(
+    row: &str,
+    what: &str,
+    enough_bytes: usize,
+    messages: impl Fn(&Target) -> Vec<Vec<u8>> + Sync + 'static,
+) -> Input {
     let path = format!("/{row}");
     Input::new(row, what, move |target| target.grpc(&path, &messages(target), enough_bytes))
 }

@@ -29,9 +29,9 @@ pub(super) struct MeasuredNode {
 
 impl MeasuredNode {
     /// Runs the calling test again. There, this function is the node, and does not return.
-    pub(super) fn start() -> MeasuredNode {
+    pub(super) fn start(limits: &str) -> MeasuredNode {
         if child_process::is_child() {
-            serve();
+            serve(limits);
         }
         let directory = tempfile::tempdir().unwrap();
         let log = std::fs::File::create(directory.path().join("log")).unwrap();
@@ -74,12 +74,12 @@ impl Drop for MeasuredNode {
     }
 }
 
-fn serve() -> ! {
+fn serve(limits: &str) -> ! {
     IS_COUNTING.store(true, Relaxed);
     std::thread::spawn(report_costs);
-    // With lower limits, less data reaches them. `.ci/acceptance/large-writes` has the highest.
-    let options = "drey start --listen 127.0.0.1:0 --groups 1 --shards 1 --memory 1GiB --scrub-interval never \
-         --max-script-time 1m --max-request-size 4MiB --max-reply-size 3MiB --data-dir";
+    let options = format!(
+        "drey start --listen 127.0.0.1:0 --groups 1 --shards 1 --scrub-interval never --max-script-time 1m {limits} --data-dir"
+    );
     let words = options.split(' ').map(Into::into).chain(std::env::var_os(DATA_DIR_VARIABLE));
     let Ok(cli) = cli::parse(words.collect()) else { panic!("the options are invalid") };
     let Command::Start(args) = &cli.command else { unreachable!("the command is `start`") };

@@ -4,6 +4,7 @@
 //! inputs. The inputs only need a [`Target`], so they can also be sent to a running cluster. [`walk`]
 //! sends them to a node that counts its allocations and its reads, and checks them.
 
+mod crowds;
 mod etcd;
 mod grpc;
 mod measured_node;
@@ -59,7 +60,7 @@ pub(super) struct Input {
     /// Stores what only this input needs. It is not measured.
     pub prepare: Box<dyn Fn(&Target)>,
     /// Makes the call.
-    pub send: Box<dyn Fn(&Target) -> Outcome>,
+    pub send: Box<dyn Fn(&Target) -> Outcome + Sync>,
     /// A part of the expected error. None: the call is served.
     pub refusal: Option<&'static str>,
     pub cost_max: Cost,
@@ -70,7 +71,7 @@ impl Input {
     pub(super) fn new(
         row: impl Into<String>,
         what: impl Into<String>,
-        send: impl Fn(&Target) -> Outcome + 'static,
+        send: impl Fn(&Target) -> Outcome + Sync + 'static,
     ) -> Input {
         Input {
             row: row.into(),
@@ -105,7 +106,8 @@ pub(super) fn walk(
     store: impl FnOnce(&Target),
     inputs: fn() -> Vec<Input>,
 ) {
-    let mut node = MeasuredNode::start();
+    // With lower limits, less data reaches them. `crowds` has the default ones.
+    let mut node = MeasuredNode::start("--memory 1GiB --max-request-size 4MiB --max-reply-size 3MiB");
     let target = Target { address: node.address.clone(), token: None, bucket: "worst".to_owned() };
     let inputs = inputs();
     assert_covered(&rows(&target), &inputs);

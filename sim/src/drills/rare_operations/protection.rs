@@ -1,9 +1,10 @@
 //! A drill on protected buckets.
 
-use drey_core::name::KeyRange;
+use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, ExtendedRead, ExtendedWrite, Reply, Write};
 
 use crate::drills::client::{DrillClient, Stop, ensure, prefix, put};
+use crate::workloads::collections::protected_fields;
 
 /// The place of a name that no other drill uses.
 const OTHER_NAME: usize = 51;
@@ -29,7 +30,8 @@ pub(super) fn protection(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let replace = Write::RenameBucket { to: protected.clone(), created_version: other.created_version, replace: true };
     client.fails("a protected bucket is not replaced", client.write(replace), "refused")?;
     let listed = client.succeeds(client.read(ExtendedRead::Protected.of(client.bucket.clone())))?;
-    let is_listed = matches!(&listed, Reply::Buckets(found) if found.iter().map(|it| &it.name).eq([&protected]));
+    let is_of_drill = |name: &&BucketName| !protected_fields::owns(name);
+    let is_listed = matches!(&listed, Reply::Buckets(found) if found.iter().map(|it| &it.name).filter(is_of_drill).eq([&protected]));
     ensure("a group lists its protected buckets", is_listed, listed)?;
 
     client.bucket = protected;

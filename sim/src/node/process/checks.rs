@@ -33,8 +33,12 @@ impl Process {
             let seen = format!("node {} shard {number}: {cleared} segments are being cleared", self.node);
             shared.record_violation(Violation::new("new entries wait for the copies of one segment at most", seen));
         }
-        if running.jobs.len() > JOBS_MAX {
-            let seen = format!("node {} shard {number}: {} storage jobs wait", self.node, running.jobs.len());
+        if running.threads.schedule.waiting().len() > JOBS_MAX {
+            let seen = format!(
+                "node {} shard {number}: {} storage jobs wait",
+                self.node,
+                running.threads.schedule.waiting().len()
+            );
             shared.record_violation(Violation::new("queues are bounded", seen));
         }
     }

@@ -16,28 +16,28 @@ use crate::faults::targeted::ReplicaView;
 
 impl Process {
     pub(super) fn applied(&self, group: GroupId) -> u64 {
-        self.shards[self.shard_of(group)].worker.group(group).map_or(0, |machine| machine.applied().0)
+        self.shards[self.shard_of(group)].worker().group(group).map_or(0, |machine| machine.applied().0)
     }
 
     /// Returns the applied index of a group and a hash of its state.
     pub fn state(&self, group: GroupId) -> (u64, u64) {
-        let worker = &self.shards[self.shard_of(group)].worker;
+        let worker = &self.shards[self.shard_of(group)].worker();
         // Scenarios that wait for equal states ask in every tick, and a hash reads all data.
         let (batches, mut hashes) = (worker.store().batches(), self.hashes.borrow_mut());
         let known = hashes.get(&group).filter(|(known_at, _)| *known_at == batches);
         let hash = known.map_or_else(|| worker.state_hash(group).unwrap_or_default(), |(_, hash)| *hash);
         hashes.insert(group, (batches, hash));
-        (self.applied(group), hash)
+        (worker.group(group).map_or(0, |machine| machine.applied().0), hash)
     }
 
     /// Returns whether it has lost the state of a group with its store.
     pub(super) fn has_lost(&self, group: GroupId) -> bool {
-        self.shards[self.shard_of(group)].worker.group(group).is_some_and(|machine| machine.is_lost())
+        self.shards[self.shard_of(group)].worker().group(group).is_some_and(|machine| machine.is_lost())
     }
 
     /// Checks that the state of a replica in memory is equal to the one in its store.
     pub fn check_memory(&self, group: GroupId) -> Result<(), Violation> {
-        let worker = &self.shards[self.shard_of(group)].worker;
+        let worker = &self.shards[self.shard_of(group)].worker();
         let seen = match worker.differs_from_store(group) {
             Ok(None) => return Ok(()),
             Ok(Some(seen)) => seen,
@@ -49,7 +49,7 @@ impl Process {
 
     /// Checks that every key in the store belongs to something once nothing is left to purge.
     pub fn check_stray_keys(&self, group: GroupId) -> Result<(), Violation> {
-        let worker = &self.shards[self.shard_of(group)].worker;
+        let worker = &self.shards[self.shard_of(group)].worker();
         let stray = worker.stray_key(group);
         let is_page = matches!(&stray, Ok(Some(key)) if kind_of(key) == Some(KIND_HEAP));
         let invariant = if is_page { "each page belongs to a collection" } else { "a purge leaves nothing behind" };
@@ -65,7 +65,7 @@ impl Process {
     /// Checks that something refers to each record of a group at rest.
     pub(crate) fn audit(&self, group: GroupId) -> Result<(), Violation> {
         let finding =
-            self.shards[self.shard_of(group)].worker.audit(group).unwrap_or_else(|error| Some(error.to_string()));
+            self.shards[self.shard_of(group)].worker().audit(group).unwrap_or_else(|error| Some(error.to_string()));
         let Some(finding) = finding else { return Ok(()) };
         let seen = format!("node {} group {group}: {finding}", self.node);
         Err(Violation {
@@ -78,7 +78,7 @@ impl Process {
     pub fn unfinished(&self) -> Option<String> {
         self.shards.iter().find_map(|running| {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
-            let of_worker = || running.worker.unfinished().map(str::to_owned);
+            let of_worker = || running.worker().unfinished().map(str::to_owned);
             let reading = || (!running.reads.is_idle()).then(|| "reads in the pool".to_owned());
             let spooled = || (!running.spool.is_empty()).then(|| "blocks in the spool".to_owned());
             running.shard.unfinished().or_else(counted).or_else(of_worker).or_else(reading).or_else(spooled)
@@ -87,12 +87,12 @@ impl Process {
 
     /// Returns whether a group has something left to purge here.
     pub fn is_purging(&self, group: GroupId) -> bool {
-        self.shards[self.shard_of(group)].worker.group(group).is_some_and(|machine| machine.needs_purge())
+        self.shards[self.shard_of(group)].worker().group(group).is_some_and(|machine| machine.needs_purge())
     }
 
     /// Returns the values of a group without a TTL, with their keys in the store.
     pub fn values_without_ttl(&self, group: GroupId) -> Vec<(Bytes, Bytes)> {
-        let worker = &self.shards[self.shard_of(group)].worker;
+        let worker = &self.shards[self.shard_of(group)].worker();
         let mut values = Vec::new();
         let Some(machine) = worker.group(group) else { return values };
         for bucket in machine.buckets().values() {
@@ -110,7 +110,8 @@ impl Process {
 
     /// Returns the applied index of a group and its configuration at that index.
     pub fn configuration(&self, group: GroupId) -> (u64, Configuration) {
-        let machine = self.shards[self.shard_of(group)].worker.group(group);
+        let worker = self.shards[self.shard_of(group)].worker();
+        let machine = worker.group(group);
         let configuration = machine.and_then(|machine| Configuration::decode(machine.configuration()).ok());
         (machine.map_or(0, |machine| machine.applied().0), configuration.unwrap_or_default())
     }

@@ -1,10 +1,9 @@
 //! Runs the storage jobs of a process, and checks the state that each leaves behind.
 
-use drey_core::internal::Knob;
-use drey_core::storage_jobs::{StorageDone, StorageJob};
+use drey_core::internal::{Knob, StorageDone, StorageJob, StorageSchedule};
 
+use super::Process;
 use super::reads::PoolWork;
-use super::{Process, Running};
 use crate::checkers::Violation;
 use crate::faults::Fault;
 use crate::node::store::{failing_after, noting_reads};
@@ -18,7 +17,8 @@ const INSTALLATION_FAILS_IN: u64 = 4;
 impl Process {
     /// Runs a job of a shard. Returns its result, unless the pool will.
     pub(super) fn run_job(&mut self, number: usize, job: StorageJob, shared: &mut Shared) -> Option<StorageDone> {
-        if let Some(read) = self.shards[number].worker.begin_in_background(&job) {
+        let read = self.shards[number].worker().background_read(&job);
+        if let Some(read) = read {
             self.leave_to_pool(number, PoolWork::Background(read), shared);
             return None;
         }
@@ -33,15 +33,19 @@ impl Process {
             _ => (u64::MAX, job),
         };
         let mut read_inline = None;
-        let mut done = self.maybe_failing(number, fails_in_max, shared, |running, may_fail| {
+        let mut done = self.maybe_failing(number, fails_in_max, shared, |process, _, may_fail| {
+            let mut worker = process.shards[number].worker();
             // The few entries that a real shard applies itself are never spilled.
-            if may_fail || Knob::PendingBytes.or(usize::MAX) < usize::MAX {
-                return running.worker.run(job);
+            if may_fail
+                || !StorageSchedule::fit_inline(std::slice::from_ref(&job))
+                || Knob::PendingBytes.or(usize::MAX) < usize::MAX
+            {
+                return worker.perform(job);
             }
             // As a shard would try to. The delay of the job is the same in both cases.
-            let (done, has_read) = noting_reads(|| running.worker.run_inline(job));
+            let (done, has_read) = noting_reads(|| worker.perform_inline(job));
             read_inline = has_read.then(|| format!("{done:?}"));
-            done.unwrap_or_else(|job| running.worker.run(job))
+            done.unwrap_or_else(|job| worker.perform(job))
         });
         if let Some(done) = read_inline {
             let seen = format!("node {} shard {number}: {done}", self.node);
@@ -58,13 +62,15 @@ impl Process {
         number: usize,
         fails_in_max: u64,
         shared: &mut Shared,
-        work: impl FnOnce(&mut Running, bool) -> StorageDone,
+        work: impl FnOnce(&mut Process, &mut Shared, bool) -> StorageDone,
     ) -> StorageDone {
-        let (fails_in, running) = (self.storage.job_fails_in.min(fails_in_max), &mut self.shards[number]);
+        let fails_in = self.storage.job_fails_in.min(fails_in_max);
         let is_damage = shared.now_ms.is_multiple_of(2);
         let (done, failure) = match fails_in > 0 && self.rng.below(fails_in) == 0 {
-            true => failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || work(running, true)),
-            false => (work(running, false), None),
+            true => {
+                failing_after(self.rng.between(0, CALLS_BEFORE_FAILURE_MAX), is_damage, || work(self, shared, true))
+            }
+            false => (work(self, shared, false), None),
         };
         if failure.is_some() {
             self.disk_failed = true;
@@ -74,7 +80,9 @@ impl Process {
                 shared.record_violation(Violation::new("an error of the store fails its job", seen));
             }
         }
-        self.check_state(number, &done, shared);
+        if !self.is_dead() {
+            self.check_state(number, &done, shared);
+        }
         done
     }
 

@@ -11,19 +11,21 @@ mod reads;
 mod shipping;
 mod spool;
 mod status;
+mod storage_threads;
 mod tasks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
+use drey_core::internal::{self, Output, StorageDone, turn};
 use drey_core::log::SegmentId;
 use drey_core::placement::shard_of;
-use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
-use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
+use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, RequestId, Shard};
 
 use crate::checkers::Violation;
 use crate::driver::Net;
@@ -61,18 +63,25 @@ const SUBMIT_TIMEOUT_MS: u64 = 2_000;
 pub struct Running {
     shard: Shard,
     inbox: Inbox,
-    worker: StorageWorker<SharedStore>,
+    worker: Arc<Mutex<StorageWorker<SharedStore>>>,
+    threads: storage_threads::Threads,
     reads: Reads,
     spool: spool::Spool,
     /// No read of the store begins before this time.
     stalled_until_ms: u64,
-    /// The jobs of the storage thread.
+    /// The jobs that an [`EffectRunner`] has started by itself. Each joins the schedule at its [`Completion::Job`].
     pub jobs: VecDeque<StorageJob>,
-    /// When the storage thread will have finished all of them.
+    /// When the storage thread can begin its next job.
     pub busy_until_ms: u64,
     last_turn_ms: u64,
     /// When the shard was last told that a log write is synced.
     synced_ms: u64,
+}
+
+impl Running {
+    fn worker(&self) -> MutexGuard<'_, StorageWorker<SharedStore>> {
+        self.worker.try_lock().expect("a run has one thread, which borrows the worker once")
+    }
 }
 
 /// A process.
@@ -141,7 +150,8 @@ impl Process {
             reads: Reads::new(worker.new_reader()),
             spool: Default::default(),
             stalled_until_ms: 0,
-            worker,
+            worker: Arc::new(Mutex::new(worker)),
+            threads: Default::default(),
             inbox: Inbox::default(),
             jobs: VecDeque::new(),
             busy_until_ms: 0,
@@ -284,7 +294,7 @@ impl Process {
         }
         for _ in 0..ROUNDS_MAX {
             self.complete(disk, shared);
-            if !self.take_turns(disk, shared) || self.is_dead() {
+            if self.is_dead() || !self.take_turns(disk, shared) || self.is_dead() {
                 break;
             }
         }
@@ -341,12 +351,9 @@ impl Process {
                     (number, Input::SegmentReady(segment))
                 }
                 Completion::Job(number) => {
-                    let Some(job) = self.shards[number].jobs.pop_front() else { continue };
-                    let Some(done) = self.run_job(number, job, shared) else { continue };
-                    if Positions::are_due(&done) {
-                        disk.positions.update(self.shards[number].worker.positions());
-                    }
-                    (number, Input::Storage(done))
+                    let Running { jobs, threads, .. } = &mut self.shards[number];
+                    threads.schedule.extend(jobs.pop_front().map(|job| internal::StorageRequest::Job(job.into())));
+                    continue;
                 }
                 Completion::Retry(number, segment) => {
                     self.prepare_again(number, segment, disk, shared);
@@ -354,26 +361,35 @@ impl Process {
                 }
                 Completion::Wake(number) => (number, Input::Tick),
             };
-            self.pass_on(number, input, disk, shared);
+            self.record_input(number, &input, disk, shared);
+            self.shards[number].inbox.push(input);
+        }
+        (0..self.shards.len()).for_each(|number| self.run_storage_threads(number, disk, shared));
+        if self.is_dead() {
+            return;
         }
         self.finish_rounds(shared);
         self.finish_spool_jobs(shared);
         while let Some((number, done)) = self.finish_read(shared) {
-            self.pass_on(number, Input::Storage(done), disk, shared);
+            self.pass_on(number, done, disk, shared);
         }
     }
 
-    /// Records a completion, and adds it to a shard's inbox.
-    fn pass_on(&mut self, number: usize, input: Input, disk: &mut Disk, shared: &mut Shared) {
+    /// Adds the result of a job to a shard's inbox. Only the trace gets the released type.
+    fn pass_on(&mut self, number: usize, done: StorageDone, disk: &mut Disk, shared: &mut Shared) {
+        self.record_input(number, &Input::Storage(done.clone().into()), disk, shared);
+        self.shards[number].inbox.add(internal::Input::Storage(done));
+    }
+
+    fn record_input(&self, number: usize, input: &Input, disk: &mut Disk, shared: &mut Shared) {
         let synced = disk.synced_hash();
-        let fingerprint = (self.node, number, InputFingerprint(&input), synced);
+        let fingerprint = (self.node, number, InputFingerprint(input), synced);
         shared
             .trace
             .event_hashed_as(&fingerprint, format_args!("n{}.{number} <- {input:?} disk {synced:016x}", self.node));
-        shared.coverage.input(&input);
+        shared.coverage.input(input);
         let own = self.host;
-        shared.trace.timeline_event(|| describe::input(own, &input));
-        self.shards[number].inbox.push(input);
+        shared.trace.timeline_event(|| describe::input(own, input));
     }
 
     /// Tries again to prepare a segment that could not be created for lack of disk space.
@@ -443,14 +459,13 @@ impl Process {
             };
             let mut effects = KeepingReads::new(&mut runner, is_store_stalled);
             turn(shard, now, inbox, &mut self.outputs, &mut effects);
-            let KeepingReads { admitted, rounds, preparations, spool_jobs, rewinds, .. } = effects;
+            let KeepingReads { admitted, rounds, spool_jobs, requests, .. } = effects;
             let EffectRunner { answers, left_alone_in, new_members, removed_peers, submitted, .. } = runner;
             left_alone_in.into_iter().for_each(|group| self.tasks.stop_repeating(group));
             admitted.into_iter().for_each(|reads| self.start_reads(number, reads, shared));
             rounds.into_iter().for_each(|round| self.run_round(number, round, shared));
-            preparations.into_iter().for_each(|entry| self.shards[number].worker.prepare(entry));
             spool_jobs.into_iter().for_each(|job| self.start_spool_job(number, job, shared));
-            rewinds.into_iter().for_each(|(ticket, chunk)| self.shards[number].worker.rewind_snapshot(ticket, chunk));
+            self.shards[number].request_storage(requests, shared.now_ms);
             for (id, answer) in answers {
                 self.answer(id, answer, shared);
             }

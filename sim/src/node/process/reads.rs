@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
-use drey_core::internal::{CopyWarning, SpoolJob};
-use drey_core::storage_jobs::{
-    BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
+use drey_core::internal::{
+    CopyWarning, Effects, Envelope, Output, SpoolJob, StorageDone, StorageJob, StorageRequest, TicketedRead,
 };
+use drey_core::storage_jobs::{BackgroundRead, Preparation, Reader, SlowRead, StateView};
 use drey_core::wire::Notice;
-use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, Ticket};
+use drey_core::{GroupId, LogIndex, NodeId, ReadRound, Ticket};
 
 use super::effects::EffectRunner;
 use super::{Process, Running};
@@ -45,15 +45,14 @@ pub(super) enum PoolWork {
 /// Reads that are not started yet, with their group and the times of their job.
 pub(super) type Admitted = (GroupId, Vec<TicketedRead>, (u64, u64));
 
-/// Performs the effects of a turn, but keeps the reads that need no storage thread.
+/// Performs the effects of a turn, but keeps those of the store.
 pub(super) struct KeepingReads<'a, 'b> {
     pub runner: &'a mut EffectRunner<'b>,
     pub is_store_stalled: bool,
     pub admitted: Vec<Admitted>,
     pub rounds: Vec<Round>,
-    pub preparations: Vec<Preparation>,
+    pub requests: Vec<StorageRequest>,
     pub spool_jobs: Vec<SpoolJob>,
-    pub rewinds: Vec<(Ticket, u64)>,
 }
 
 impl<'a, 'b> KeepingReads<'a, 'b> {
@@ -63,9 +62,8 @@ impl<'a, 'b> KeepingReads<'a, 'b> {
             is_store_stalled,
             admitted: Vec::new(),
             rounds: Vec::new(),
-            preparations: Vec::new(),
+            requests: Vec::new(),
             spool_jobs: Vec::new(),
-            rewinds: Vec::new(),
         }
     }
 }
@@ -80,7 +78,7 @@ impl Effects for KeepingReads<'_, '_> {
         shared
             .trace
             .event_hashed_as(&(ticket, chunk), format_args!("n{node}.{number} -> rewind {ticket} to chunk {chunk}"));
-        self.rewinds.push((ticket, chunk));
+        self.requests.insert(0, StorageRequest::Rewind(ticket, chunk));
     }
 
     fn warn_of_copy(&mut self, warning: CopyWarning) {
@@ -98,30 +96,42 @@ impl Effects for KeepingReads<'_, '_> {
 
     fn announce(&mut self, group: GroupId, commands: Bytes) {
         // Some nodes never prepare, and must still get the same pages.
-        self.preparations.extend(Preparation::of(group, &commands).filter(|_| self.runner.node.0 % 3 != 2));
+        if self.runner.node.0 % 3 != 2 {
+            self.requests.extend(Preparation::of(group, &commands).map(StorageRequest::Prepare));
+        }
     }
 
     fn run_round(&mut self, round: Round) {
         self.rounds.push(round);
     }
 
+    fn observe(&mut self, _: ReadRound) {}
+
+    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
+        self.perform(Output::Send(peer, envelope));
+    }
+
     fn perform(&mut self, output: Output) {
-        if !self.runner.begin(&output) {
+        let Output::Storage(mut job) = output else { return drey_core::Effects::perform(self.runner, output.into()) };
+        if !self.runner.begin(&Output::Storage(job.clone()).into()) {
             return;
         }
-        let Output::Storage(StorageJob::Read { group, mut reads, now_ms, clock_ms }) = output else {
-            return self.runner.start(output);
+        if let StorageJob::Purge { limit, .. } = &mut job {
+            *limit = self.runner.storage.purge_keys_max.min(*limit);
+        }
+        let StorageJob::Read { group, mut reads, now_ms, clock_ms } = job else {
+            return self.requests.push(StorageRequest::Job(job));
         };
         let of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
-        let job = |reads| Output::Storage(StorageJob::Read { group, reads, now_ms, clock_ms });
+        let job = |reads| StorageRequest::Job(StorageJob::Read { group, reads, now_ms, clock_ms });
         if !of_worker.is_empty() {
-            self.runner.start(job(of_worker));
+            self.requests.push(job(of_worker));
         }
         if reads.is_empty() {
             return;
         }
         if self.is_store_stalled || self.runner.rng.chance(WITHDRAWN_PER_MILLE) {
-            self.runner.start(job(reads));
+            self.requests.push(job(reads));
         } else {
             self.admitted.push((group, reads, (now_ms, clock_ms)));
         }
@@ -146,7 +156,7 @@ impl Reads {
 impl Running {
     /// After a failure there is no view, and the shard stops.
     pub(super) fn published_view(&mut self) -> Option<Arc<StateView>> {
-        self.reads.view = self.reads.view.take().or_else(|| self.worker.view().map(Arc::new));
+        self.reads.view = self.reads.view.take().or_else(|| self.worker().view().map(Arc::new));
         self.reads.view.clone()
     }
 }
@@ -163,13 +173,13 @@ impl Process {
             shared.record_violation(Violation::new("a read uses no view below its index", seen));
         }
         drop(running.reads.reader.close_idle_views(times.0));
-        let (started, has_read) = noting_reads(|| running.reads.reader.start(&view, group, reads, times));
+        let (started, has_read) = noting_reads(|| running.reads.reader.begin(&view, group, reads, times));
         if has_read {
             let seen = format!("node {} shard {number}: a read of group {group}", self.node);
             shared.record_violation(Violation::new("no shard waits for its store's disk", seen));
         }
         let (done, slow) = match started {
-            Ok(started) => (running.reads.reader.done(started.results), started.slow),
+            Ok(started) => (running.reads.reader.report(started.results), started.slow),
             Err(error) => (StorageDone::Failed(error), Vec::new()),
         };
         running.reads.push(shared.now_ms, PoolWork::Done(done));
@@ -190,13 +200,13 @@ impl Process {
         let now_ms = self.clock.read(shared.now_ms).mono_ms;
         let done = match work {
             PoolWork::Done(done) => done,
-            PoolWork::Background(read) => self.maybe_failing(number, u64::MAX, shared, |_, _| read.run()),
+            PoolWork::Background(read) => self.maybe_failing(number, u64::MAX, shared, |_, _, _| read.perform()),
             PoolWork::Read(read, first) => {
                 let latest = self.shards[number].reads.view.clone().filter(|_| self.rng.chance(500));
-                self.maybe_failing(number, u64::MAX, shared, |running, _| {
-                    let reader = &mut running.reads.reader;
-                    let finished = reader.finish(read.run(&latest.unwrap_or(first)), now_ms);
-                    finished.map_or_else(StorageDone::Failed, |result| reader.done(vec![result]))
+                self.maybe_failing(number, u64::MAX, shared, |process, _, _| {
+                    let reader = &mut process.shards[number].reads.reader;
+                    let finished = reader.complete(read.run(&latest.unwrap_or(first)), now_ms);
+                    finished.map_or_else(StorageDone::Failed, |result| reader.report(vec![result]))
                 })
             }
         };
@@ -207,9 +217,10 @@ impl Process {
     pub(super) fn publish(&mut self, number: usize, done: &mut StorageDone) {
         let running = &mut self.shards[number];
         if done.outdates_views() && running.reads.view.is_some() {
-            running.reads.view = running.worker.view().map(Arc::new);
+            let view = running.worker().view();
+            running.reads.view = view.map(Arc::new);
         }
-        running.reads.reader.follow(done);
+        running.reads.reader.observe(done);
         running.reads.applied.extend(match done {
             StorageDone::Applied { group, index, .. } => Some((*group, *index)),
             StorageDone::SnapshotInstalled { group, meta, .. } => Some((*group, meta.index)),

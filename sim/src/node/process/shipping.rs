@@ -23,13 +23,14 @@ pub(crate) struct LedReplica<'a> {
 impl Process {
     pub(crate) fn can_ship(&self, now_ms: u64) -> bool {
         // A real backup begins with a change of the members, which are in no store before the first one.
-        let system = self.shards[self.shard_of(SYSTEM_GROUP)].worker.group(SYSTEM_GROUP);
+        let worker = self.shards[self.shard_of(SYSTEM_GROUP)].worker();
+        let system = worker.group(SYSTEM_GROUP);
         let is_raised = system.and_then(Machine::members).is_some_and(|members| members.format() == FORMAT);
         is_raised && !self.is_dead() && now_ms >= self.paused_until_ms
     }
 
     pub(crate) fn backup_destination(&self) -> Option<Destination> {
-        self.shards[self.shard_of(SYSTEM_GROUP)].worker.group(SYSTEM_GROUP)?.members()?.backup_destination()
+        self.shards[self.shard_of(SYSTEM_GROUP)].worker().group(SYSTEM_GROUP)?.members()?.backup_destination()
     }
 
     pub(crate) fn write_for_backup(&mut self, write: Write, shared: &mut Shared) {
@@ -59,7 +60,7 @@ impl Process {
     }
 
     pub(crate) fn state_for_backups(&self, group: GroupId) -> (Position, u64) {
-        let worker = &self.shards[self.shard_of(group)].worker;
+        let worker = &self.shards[self.shard_of(group)].worker();
         let machine = worker.group(group).expect("its shard has the group");
         (machine.position(), machine.hash_for_backups(worker.store()).expect("only jobs fail"))
     }
@@ -89,6 +90,6 @@ impl Leader for LedReplica<'_> {
     }
 
     fn base(&self) -> Option<Base> {
-        self.process.shards[self.process.shard_of(self.group)].worker.base(self.group)
+        self.process.shards[self.process.shard_of(self.group)].worker().base(self.group)
     }
 }

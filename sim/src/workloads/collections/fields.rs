@@ -1,4 +1,4 @@
-//! The tasks of the drill on fields that expire.
+//! The tasks on fields that expire.
 
 use bytes::Bytes;
 use drey_core::collection::Kind;

@@ -5,6 +5,7 @@
 mod copies;
 pub(crate) mod fields;
 mod pair;
+pub(crate) mod protected_fields;
 mod reads;
 pub(crate) mod tasks;
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
+use drey_service::internal::TransactionMemory;
 use drey_service::internal::kv;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS, TimeSlice};
 
@@ -44,12 +45,14 @@ impl Session {
             return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
         }
         let watched = watched.for_exec(&self.bucket)?;
+        let mut memory = std::mem::take(&mut transaction.memory);
+        memory.complete();
         let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
         let (on_keys, others): (Vec<_>, Vec<_>) = transaction.invocations().into_iter().partition(is_on_keys);
         // The reads precede the new options.
         let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
         let tracks_late = !on_keys.is_empty() && others.iter().any(tracks);
-        let mut early_replies = self.run_before_commit(call, &others).await?.into_iter();
+        let mut early_replies = self.run_before_commit(call, &others, &mut memory).await?.into_iter();
         if let Some(tracking) = &mut self.tracking {
             tracking.before(call, &self.bucket, &on_keys, true).await;
         }
@@ -98,6 +101,7 @@ impl Session {
         &mut self,
         call: &Call,
         invocations: &[Invocation<'_>],
+        memory: &mut TransactionMemory,
     ) -> Result<Vec<Option<Value>>, Error> {
         let mut replies = Vec::with_capacity(invocations.len());
         let mut bytes = 0;
@@ -131,6 +135,7 @@ impl Session {
             };
             bytes += reply.bytes();
             call.check_reply_size(bytes)?;
+            memory.grow(call.client(), reply.bytes()).await?;
             // The replies to `CLIENT` depend on the commands before it.
             let must_run = matches!(command.name, "PUBLISH" | "SPUBLISH" | "AUTH" | "CLIENT");
             replies.push((!must_run).then_some(reply));

@@ -18,6 +18,7 @@ use drey_io::mailbox::Reply;
 use drey_io::runtime;
 use drey_service::Call;
 use drey_service::internal::kv;
+use std::sync::Arc;
 
 use crate::commands::describe::{acl, describe};
 use crate::commands::{Action, Invocation, REDIS_VERSION, invocation, is, time};
@@ -36,6 +37,7 @@ use crate::extension::ask_all;
 use crate::failover::{self, Mode};
 use crate::hub::Space;
 use crate::interpreter::script;
+use crate::node_state::NodeState;
 use crate::notices::Notices;
 use crate::questions::Topic;
 use crate::refusal::Refusal;
@@ -53,6 +55,7 @@ const RELIED_ON: [&str; 3] = ["MULTI", "SELECT", "WATCH"];
 
 /// The state of a connection.
 pub(crate) struct Session {
+    shared: Arc<NodeState>,
     pub protocol: Protocol,
     /// Whether the client must be disconnected after its last reply.
     pub has_ended: bool,
@@ -75,8 +78,9 @@ pub(crate) struct Session {
 impl Session {
     /// Also returns a future that completes if the session must end even during a command.
     pub(crate) fn new(call: &Call) -> (Session, Reply<()>) {
+        let shared = NodeState::of(call.backend());
         let registration = Registration::new(call);
-        let (notices, aborted) = Notices::new(registration.id);
+        let (notices, aborted) = Notices::new(shared.recipients.clone(), registration.id);
         let session = Session {
             protocol: Protocol::default(),
             has_ended: false,
@@ -88,10 +92,11 @@ impl Session {
             monitor: None,
             notices,
             registration,
-            mode: failover::mode_of(call.caller().local_port()),
+            mode: shared.failover.mode_of(call.caller().local_port()),
             guest: None,
             service: None,
             replies: Replies::All,
+            shared,
         };
         (session, aborted)
     }
@@ -101,12 +106,14 @@ impl Session {
     /// needs [`Session::block`].
     pub(crate) async fn run(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
         let name = &requests[0][0];
-        let is_refused = failover::is_cut_off(call) && !WITHOUT_MAJORITY.iter().any(|allowed| is(name, allowed));
+        let is_refused =
+            self.shared.failover.is_cut_off(call) && !WITHOUT_MAJORITY.iter().any(|allowed| is(name, allowed));
         if is_refused || (is(name, "SENTINEL") && Box::pin(failover::topology(call)).await.is_err()) {
             // All clients ask the next Sentinel if one closes its connection, but few after an error.
             let answered = requests.iter().take_while(|request| !is(&request[0], "SENTINEL"));
-            let refusals: Vec<Value> =
-                answered.map(|request| Value::Error(topology::send_away(self.mode, request))).collect();
+            let refusals: Vec<Value> = answered
+                .map(|request| Value::Error(topology::send_away(&self.shared.failover, self.mode, request)))
+                .collect();
             connection.reply(call, self.protocol, &refusals);
             self.has_ended = true;
             return requests.len();
@@ -245,7 +252,8 @@ impl Session {
 
     /// Runs a command that subscribes or unsubscribes. It has a reply for each channel.
     async fn subscribe(&mut self, call: &Call, invocation: Invocation<'_>, is_guest: bool) -> Vec<Value> {
-        let mut subscriptions = self.subscriptions.take().unwrap_or_default();
+        let mut subscriptions =
+            self.subscriptions.take().unwrap_or_else(|| Subscriptions::new(self.shared.hub.clone()));
         let bucket = (!is_guest && self.mode != Mode::Sentinel).then_some(&self.bucket);
         let replies = subscriptions.run(call, bucket, invocation).await;
         self.registration.change(|client| client.subscriptions = subscriptions.counts());
@@ -283,7 +291,7 @@ impl Session {
                 (self.transaction, self.watched) = (None, Watched::default());
                 Ok(Value::OK)
             }
-            (_, Some(transaction)) => transaction.queue(call.client(), invocation),
+            (_, Some(transaction)) => transaction.queue(call.client(), invocation).await,
             ("WATCH", None) => self.watch(call, arguments).await,
             ("UNWATCH", None) => {
                 self.watched = Watched::default();
@@ -365,7 +373,7 @@ impl Session {
             "ACL" => acl(&arguments[0], &arguments[1..], call.permissions()?.name),
             "SENTINEL" => {
                 if let [_, name] = arguments {
-                    self.service = failover::remember_name(name);
+                    self.service = self.shared.failover.remember_name(name);
                 }
                 sentinel::run(call, &arguments[0], &arguments[1..]).await
             }
@@ -378,7 +386,7 @@ impl Session {
                 }
                 Ok(Value::OK)
             }
-            "ROLE" => Ok(topology::role(self.mode)),
+            "ROLE" => Ok(topology::role(&self.shared.failover, self.mode)),
             "WAIT" | "WAITAOF" => topology::wait(call, &self.bucket, arguments).await,
             // Each write is saved before its reply.
             "LASTSAVE" => Ok(Value::Integer((runtime::now().wall_ms / 1_000) as i64)),

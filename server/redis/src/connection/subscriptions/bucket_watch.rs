@@ -1,32 +1,25 @@
 //! The watch of a bucket for all subscriptions of a connection, and the messages for each of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::Version;
-use drey_core::internal::Change;
-use drey_core::name::{BucketName, KeyRange};
-use drey_io::calls::watch::Watch;
+use drey_core::name::BucketName;
+use drey_core::{Error, Version};
 use drey_service::Call;
 use drey_service::pattern::CompiledPattern;
 
-use super::changes::{EndlessChanges, Start, follow};
-use super::channels::{Kind, Source, event_of};
+use super::channels::{Kind, Source};
 use crate::commands::collections::SILENT_EVENTS;
+use crate::feed::{Event, Listener, Start, Topic};
 use crate::hub::Subscription;
 use crate::value::Value;
 
 /// The watch of a bucket, for one or several subscriptions.
 pub(super) struct BucketWatch {
-    pub bucket: BucketName,
     /// In the order in which they get messages.
     pub interests: BTreeMap<Subscription, Interest>,
-    /// What is watched, as [`BucketWatch::needed`] returned it.
-    watch: Watch,
-    /// Where the watch continues.
-    pub position: Start,
-    pub changes: EndlessChanges,
+    pub listener: Listener,
 }
 
 /// What a subscription needs of a bucket.
@@ -35,22 +28,7 @@ pub(super) struct Interest {
     /// Some for a pattern.
     pattern: Option<Arc<CompiledPattern>>,
     /// Where its messages begin.
-    start: Start,
-}
-
-/// A change, as far as its notifications tell of it.
-pub(super) struct Event {
-    version: Version,
-    name: Bytes,
-    key: Bytes,
-}
-
-impl Event {
-    /// Returns `None` for a change that Redis does not report.
-    pub(super) fn of(change: &Change) -> Option<Event> {
-        let (name, key) = event_of(change);
-        SILENT_EVENTS.iter().all(|silent| name != *silent).then_some(Event { version: change.version, name, key })
-    }
+    pub start: Start,
 }
 
 impl Interest {
@@ -64,42 +42,30 @@ impl Interest {
 }
 
 impl BucketWatch {
-    /// Watches a bucket for a first subscription. After further ones, [`BucketWatch::adapt`] must follow.
-    pub(super) fn new(call: &Call, subscription: Subscription, interest: Interest) -> BucketWatch {
-        let (bucket, start) = (interest.bucket().clone(), interest.start);
-        let interests = BTreeMap::from([(subscription, interest)]);
-        let watch = BucketWatch::needed(&interests);
-        let changes = follow(call, bucket.clone(), watch.clone(), start);
-        BucketWatch { bucket, interests, watch, position: start, changes }
+    /// Watches a bucket, without subscriptions yet.
+    pub(super) fn new(call: &Call, bucket: BucketName, start: Start) -> Result<BucketWatch, Error> {
+        Ok(BucketWatch { interests: BTreeMap::new(), listener: Listener::new(call, bucket, start)? })
     }
 
-    /// Returns the smallest watch that has the changes for all of these subscriptions.
-    fn needed(interests: &BTreeMap<Subscription, Interest>) -> Watch {
-        let keys = interests.values().map(|interest| &interest.source.keys);
-        let start = keys.clone().map(|keys| keys.start.clone()).min().flatten();
-        let has_end = keys.clone().all(|keys| keys.end.is_some());
-        let end = keys.map(|keys| keys.end.clone()).max().flatten().filter(|_| has_end);
-        let with_previous = interests.values().any(|interest| interest.source.with_previous);
-        Watch { range: KeyRange { start, end }, with_previous, ..Watch::default() }
-    }
-
-    /// Begins another watch at the same position, if the subscriptions need other changes than
-    /// before.
-    pub(super) fn adapt(&mut self, call: &Call) {
-        let needed = BucketWatch::needed(&self.interests);
-        if needed != self.watch {
-            self.changes = follow(call, self.bucket.clone(), needed.clone(), self.position);
-            self.watch = needed;
-        }
+    /// Asks the feed for what the subscriptions need now.
+    pub(super) fn adapt(&mut self) {
+        let needed: BTreeSet<&Topic> = self.interests.values().map(|interest| &interest.source.topic).collect();
+        self.listener.retain(|topic| needed.contains(topic));
+        // Each subscription has its own start.
+        needed.into_iter().for_each(|topic| self.listener.add(topic.clone(), Version(0)));
+        self.listener.want_previous(self.interests.values().any(|interest| interest.source.with_previous));
     }
 
     /// Adds the messages about a change.
     pub(super) fn add_messages(&self, event: &Event, messages: &mut Vec<Value>) {
+        if SILENT_EVENTS.iter().any(|silent| event.name == *silent) {
+            return;
+        }
         for kind in Kind::ALL {
             // Nearly all subscriptions call the bucket by the same name.
             let mut last: Option<(&str, (Bytes, Bytes))> = None;
             for (subscription, Interest { source, pattern, start }) in &self.interests {
-                if matches!(start, Start::At(first) if event.version < *first) {
+                if event.version < start.first_version() {
                     continue;
                 }
                 let (database, (channel, text)) = match last.take() {

@@ -2,10 +2,10 @@
 //! `__keyevent@0__:EVENT` the keys of an event.
 
 use bytes::Bytes;
-use drey_core::internal::{Change, ChangeKind};
-use drey_core::name::{BucketName, Key, KeyRange};
+use drey_core::name::{BucketName, Key};
 
 use crate::databases::{DATABASES, bucket_named};
+use crate::feed::Topic;
 use crate::hub::{Space, Subscription};
 use crate::refusal::Refusal;
 
@@ -18,7 +18,7 @@ pub(super) struct Source {
     pub bucket: BucketName,
     /// The number or name of the bucket in the channels.
     pub database: String,
-    pub keys: KeyRange,
+    pub topic: Topic,
     /// Whether the previous values are needed.
     pub with_previous: bool,
 }
@@ -49,25 +49,6 @@ impl Kind {
     }
 }
 
-/// Returns the event of a change as Redis names it, and its key. A change of all keys has an empty
-/// key.
-pub(super) fn event_of(change: &Change) -> (Bytes, Bytes) {
-    let collection = if let ChangeKind::Put(new) = &change.kind { new.collection() } else { None };
-    let event = match (&change.kind, &change.previous) {
-        (ChangeKind::Put(new), _) if collection.is_some() => new.ttl_ms.map_or("persist", |_| "expire"),
-        (ChangeKind::Put(new), Some(old)) if new.value == old.value && new.ttl_ms != old.ttl_ms => match new.ttl_ms {
-            Some(_) => "expire",
-            None => "persist",
-        },
-        (ChangeKind::Put(_), _) => "set",
-        (ChangeKind::Delete(_), _) => "del",
-        (ChangeKind::Expire(_), _) => "expired",
-        (ChangeKind::Clear | ChangeKind::Drop, _) => "flushdb",
-    };
-    let of_elements = collection.map(|summary| summary.event).filter(|event| !event.is_empty());
-    (of_elements.unwrap_or(event.into()), change.key().cloned().unwrap_or_default())
-}
-
 impl Subscription {
     /// Returns the changes that this subscription needs.
     pub(super) fn sources(&self) -> Result<Vec<Source>, Refusal> {
@@ -88,7 +69,11 @@ impl Subscription {
             let is_put = |event: &str| self.matches(&(Kind::Keyevent.prefix(&database) + event).into());
             sources.push(Source {
                 bucket: bucket_named(&Bytes::copy_from_slice(database.as_bytes()))?,
-                keys: if has_events { KeyRange::default() } else { self.keys(&database)? },
+                topic: match (has_keys, has_events) {
+                    (true, true) => Topic::ALL,
+                    (true, false) => self.keys(&database)?,
+                    (false, _) => self.events(),
+                },
                 with_previous: has_keys || EVENTS_OF_PUTS.into_iter().any(is_put),
                 database,
             });
@@ -96,24 +81,25 @@ impl Subscription {
         Ok(sources)
     }
 
-    /// Returns the range of the keys whose own channels belong to this subscription.
-    fn keys(&self, database: &str) -> Result<KeyRange, Refusal> {
+    /// Returns the keys whose own channels belong to this subscription.
+    fn keys(&self, database: &str) -> Result<Topic, Refusal> {
         let channels = self.common_prefix();
         let prefix = Kind::Keyspace.prefix(database);
         if !channels.starts_with(prefix.as_bytes()) {
-            return Ok(KeyRange::default());
+            return Ok(Topic::ALL);
         }
         let beginning = channels.slice(prefix.len()..);
-        match self {
-            Subscription::Pattern(_) => Ok(KeyRange::prefix(beginning)?),
-            // This is the channel for changes of all keys, which every range has.
-            Subscription::Channel(_) if beginning.is_empty() => Ok(KeyRange::default()),
-            Subscription::Channel(_) | Subscription::Shard(_) => {
-                let key = Key::new(beginning)?;
-                let next = Bytes::from([key.as_bytes(), &[0][..]].concat());
-                Ok(KeyRange::new(Some(key.as_bytes().clone()), Some(next))?)
-            }
+        // Only the channel for changes of all keys has an empty key.
+        if !beginning.is_empty() {
+            Key::new(beginning.clone())?;
         }
+        Ok(if matches!(self, Subscription::Pattern(_)) { Topic::Prefix(beginning) } else { Topic::Key(beginning) })
+    }
+
+    /// Returns the events whose channels belong to this subscription. The name of an event has no colon.
+    fn events(&self) -> Topic {
+        let name = memchr::memrchr(b':', self.name()).map(|colon| self.name().slice(colon + 1..));
+        name.filter(|name| !name.iter().any(|byte| b"*?[]\\".contains(byte))).map_or(Topic::ALL, Topic::Event)
     }
 }
 
@@ -136,33 +122,34 @@ mod tests {
         Subscription::Pattern(Pattern::new(text.into()))
     }
 
-    /// Returns the databases of a subscription, with the range of keys and whether previous values
+    /// Returns the databases of a subscription, with the topic and whether previous values
     /// are needed, which must be the same for all.
-    fn sources(subscription: Subscription) -> (String, KeyRange, bool) {
+    fn sources(subscription: Subscription) -> (String, Topic, bool) {
         let sources = subscription.sources().unwrap();
         let databases: Vec<_> = sources.iter().map(|source| source.database.as_str()).collect();
-        let Source { keys, with_previous, .. } = &sources[0];
-        assert!(sources.iter().all(|source| source.keys == *keys && source.with_previous == *with_previous));
-        (databases.join(" "), keys.clone(), *with_previous)
+        let Source { topic, with_previous, .. } = &sources[0];
+        assert!(sources.iter().all(|source| source.topic == *topic && source.with_previous == *with_previous));
+        (databases.join(" "), topic.clone(), *with_previous)
     }
 
     #[test]
     fn a_subscription_only_needs_the_keys_that_it_names() {
-        let range =
-            |start: &'static str, end: &'static str| KeyRange::new(Some(start.into()), Some(end.into())).unwrap();
         let one = sources(Subscription::Channel("__keyspace@1__:a:1".into()));
-        assert_eq!(one, ("1".into(), range("a:1", "a:1\0"), true));
-        assert_eq!(sources(pattern("__keyspace@my__x__:user:*")), ("my__x".into(), range("user:", "user;"), true));
-        assert_eq!(sources(pattern("__keyevent@0__:*")), ("0".into(), KeyRange::default(), true));
-        assert_eq!(sources(pattern("__keyevent@0__:expired")), ("0".into(), KeyRange::default(), false));
+        assert_eq!(one, ("1".into(), Topic::Key("a:1".into()), true));
+        assert_eq!(
+            sources(pattern("__keyspace@my__x__:user:*")),
+            ("my__x".into(), Topic::Prefix("user:".into()), true)
+        );
+        assert_eq!(sources(pattern("__keyevent@0__:*")), ("0".into(), Topic::ALL, true));
+        assert_eq!(sources(pattern("__keyevent@0__:expired")), ("0".into(), Topic::Event("expired".into()), false));
     }
 
     #[test]
     fn a_pattern_can_name_several_databases() {
         let all = (0..16).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
-        assert_eq!(sources(pattern("__keyevent@*__:expired")), (all.clone(), KeyRange::default(), false));
+        assert_eq!(sources(pattern("__keyevent@*__:expired")), (all.clone(), Topic::Event("expired".into()), false));
         for everything in ["*", "__key*__:*", "__key*@*"] {
-            assert_eq!(sources(pattern(everything)), (all.clone(), KeyRange::default(), true), "{everything}");
+            assert_eq!(sources(pattern(everything)), (all.clone(), Topic::ALL, true), "{everything}");
         }
         assert_eq!(sources(pattern("__keyspace@[12]__:a*")).0, "1 2");
         assert_eq!(sources(pattern("__keyspace@1?__:a*")).0, "10 11 12 13 14 15");

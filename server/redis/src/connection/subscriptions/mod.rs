@@ -1,17 +1,14 @@
 //! `SUBSCRIBE` and `PSUBSCRIBE`: published messages, and notifications of changed keys.
 //!
-//! There is one watch for each bucket, whatever the number of subscriptions. It reads the next
-//! changes when the messages about the previous ones were sent, so nothing is queued for a client
-//! that reads slowly.
+//! A connection listens to the [`feed`](crate::feed) of each bucket once, whatever the number of subscriptions. It
+//! takes the next events when the messages about the previous ones were sent.
 //!
 //! - [`publish`] passes a message to the [`hub`](crate::hub) of each node, and [`messages`] to the clients;
 //! - [`channels`] knows the names of channels, and which keys a subscription needs;
 //! - [`bucket_watch`] makes the messages for all subscriptions to a bucket, and [`notifications`]
-//!   sends them;
-//! - [`changes`] has the changes of a bucket without an end.
+//!   sends them.
 
 mod bucket_watch;
-pub(super) mod changes;
 mod channels;
 mod messages;
 mod notifications;
@@ -34,11 +31,11 @@ use futures_lite::future;
 
 use crate::commands::{Command, Invocation};
 use crate::connection::output::Connection;
-use crate::hub::{CHANNEL_BYTES_MAX, Entry, Space, Subscriber, Subscription};
+use crate::feed::present;
+use crate::hub::{CHANNEL_BYTES_MAX, Entry, Hub, Space, Subscriber, Subscription};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 use bucket_watch::{BucketWatch, Interest};
-use changes::present;
 use channels::{Kind, Source};
 use notifications::Notifications;
 
@@ -85,17 +82,15 @@ pub(crate) struct Subscriptions {
     notifications: Notifications,
 }
 
-impl Default for Box<Subscriptions> {
-    fn default() -> Box<Subscriptions> {
+impl Subscriptions {
+    pub(crate) fn new(hub: Hub) -> Box<Subscriptions> {
         Box::new(Subscriptions {
             names: BTreeSet::new(),
-            subscriber: Subscriber::new(),
+            subscriber: Subscriber::new(hub),
             notifications: Notifications::default(),
         })
     }
-}
 
-impl Subscriptions {
     pub(crate) fn len(&self) -> usize {
         self.names.len()
     }
@@ -163,7 +158,7 @@ impl Subscriptions {
             messages.push(message(Value::Null, self.names.len() - of_other_space));
         }
         self.notifications.watches.retain(|watch| !watch.interests.is_empty());
-        self.notifications.watches.iter_mut().for_each(|watch| watch.adapt(call));
+        self.notifications.watches.iter_mut().for_each(BucketWatch::adapt);
         if !subscribes {
             // No message may follow the end of its subscription.
             messages.splice(..0, [self.subscriber.take_messages(call), self.notifications.take_messages()].concat());
@@ -221,7 +216,7 @@ impl Subscriptions {
             }
             entries.push((subscription.clone(), entry));
         }
-        let watched = self.notifications.watches.iter().map(|watch| &watch.bucket);
+        let watched = self.notifications.watches.iter().map(|watch| &watch.listener.bucket);
         let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, interest)| interest.bucket())).collect();
         let limit = &call.client().limits().client_watches;
         if buckets.len() as u64 > limit.max() {
@@ -233,13 +228,19 @@ impl Subscriptions {
                 limit.flag
             )));
         }
+        let mut new_watches = Vec::<BucketWatch>::new();
+        for (_, interest) in &interests {
+            let mut all = self.notifications.watches.iter().chain(&new_watches);
+            if all.all(|watch| watch.listener.bucket != *interest.bucket()) {
+                new_watches.push(BucketWatch::new(call, interest.bucket().clone(), interest.start)?);
+            }
+        }
         let message_memory = call.client().hold_nothing(Resource::MessageBytes);
         self.subscriber.add(entries, call.owner(), call.permissions()?.grants, message_memory)?;
+        self.notifications.watches.extend(new_watches);
         for (subscription, interest) in interests {
-            match self.notifications.watches.iter_mut().find(|watch| watch.bucket == *interest.bucket()) {
-                Some(watch) => drop(watch.interests.insert(subscription.clone(), interest)),
-                None => self.notifications.watches.push_back(BucketWatch::new(call, subscription.clone(), interest)),
-            }
+            let watch = self.notifications.watches.iter_mut().find(|watch| watch.listener.bucket == *interest.bucket());
+            watch.expect("each bucket has a watch").interests.insert(subscription.clone(), interest);
         }
         Ok(())
     }
@@ -247,7 +248,7 @@ impl Subscriptions {
     /// Sends messages and notifications. Returns only if the connection must end.
     pub(crate) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
         future::or(
-            self.notifications.send(connection, protocol),
+            self.notifications.send(call, connection, protocol),
             self.subscriber.send_messages(call, connection, protocol),
         )
         .await

@@ -10,9 +10,9 @@ use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_service::{Call, TimeSlice};
 
-use super::bucket_watch::{BucketWatch, Event};
-use super::changes::{Followed, Start};
+use super::bucket_watch::BucketWatch;
 use crate::connection::output::Connection;
+use crate::feed::{Event, Followed};
 use crate::value::{Protocol, Value};
 
 /// Operators name this target in `--log-level`, so it does not follow the folders.
@@ -42,9 +42,9 @@ struct Unsent {
 impl Notifications {
     /// Sends messages about changes. Returns only if the connection must end, because the client
     /// has lost the permission to read a bucket. Continues where it was if it is called again.
-    pub(super) async fn send(&mut self, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
+    pub(super) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
+        let mut slice = TimeSlice::begin();
         loop {
-            let mut slice = TimeSlice::begin();
             while let Some(Unsent { bucket, events, call }) = &mut self.unsent {
                 if !self.made.is_empty() {
                     // There can be many messages about one change.
@@ -54,14 +54,14 @@ impl Notifications {
                     }
                     continue;
                 }
-                match self.watches.iter().find(|watch| watch.bucket == *bucket) {
+                match self.watches.iter().find(|watch| watch.listener.bucket == *bucket) {
                     Some(watch) if events.len() > 0 => self.made = make_part(watch, events),
                     _ => self.unsent = None,
                 }
                 slice.yield_if_used().await;
             }
             connection.wait_until_sent().await;
-            match self.next().await {
+            match self.next(call).await {
                 Ok(unsent) => self.unsent = Some(unsent),
                 Err(error) => {
                     tracing::debug!(target: LOG_TARGET, %error, "a Redis subscriber is disconnected");
@@ -77,20 +77,18 @@ impl Notifications {
     }
 
     /// Waits for the next changes of any bucket.
-    async fn next(&mut self) -> Result<Unsent, Error> {
+    async fn next(&mut self, call: &Call) -> Result<Unsent, Error> {
         poll_fn(|context| {
             for place in 0..self.watches.len() {
                 let watch = &mut self.watches[place];
-                let Poll::Ready(Some(next)) = watch.changes.as_mut().poll_next(context) else { continue };
+                let Poll::Ready(next) = watch.listener.poll_next(call, context) else { continue };
                 // As in Redis, a subscriber does not learn that changes are missing.
-                let Followed::Changes((changes, call)) = next? else {
+                let Followed::Events(events) = next? else {
                     context.waker().wake_by_ref();
                     continue;
                 };
-                watch.position = Start::At(changes.next);
-                // The values are dropped here, so that the call's memory can serve the messages.
-                let events = changes.changes.iter().filter_map(Event::of).collect::<Vec<_>>().into_iter();
-                let unsent = Unsent { bucket: watch.bucket.clone(), events, call };
+                let call = call.new_part(drey_service::TIMEOUT_DEFAULT_MS);
+                let unsent = Unsent { bucket: watch.listener.bucket.clone(), events: events.into_iter(), call };
                 // The others come first in the next turn.
                 if let Some(watch) = self.watches.remove(place) {
                     self.watches.push_back(watch);

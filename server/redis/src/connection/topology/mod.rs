@@ -12,15 +12,15 @@ use drey_core::placement::group_of;
 use drey_service::{Call, status};
 
 use crate::commands::{integer, invocation};
-use crate::failover::{self, Mode, host_and_port};
+use crate::failover::{Failover, Mode, host_and_port};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
 /// `ROLE`. Every node takes writes, so each is a master. Some clients refuse a replica that says so.
-pub(super) fn role(mode: Mode) -> Value {
+pub(super) fn role(failover: &Failover, mode: Mode) -> Value {
     Value::Array(match mode {
         Mode::Sentinel => {
-            vec![Value::text("sentinel"), Value::Array(failover::listed_names().into_iter().map(Value::text).collect())]
+            vec![Value::text("sentinel"), Value::Array(failover.listed_names().into_iter().map(Value::text).collect())]
         }
         Mode::Standalone | Mode::Cluster => vec![Value::text("master"), Value::Integer(0), Value::Array(Vec::new())],
     })
@@ -28,9 +28,9 @@ pub(super) fn role(mode: Mode) -> Value {
 
 /// Returns the error of a node without a majority. Some clients of a cluster leave it only if they
 /// are redirected.
-pub(super) fn send_away(mode: Mode, request: &[Bytes]) -> Refusal {
+pub(super) fn send_away(failover: &Failover, mode: Mode, request: &[Bytes]) -> Refusal {
     let key = invocation(request).ok().and_then(|one| one.command.keys(one.arguments).next());
-    if let (Mode::Cluster, Some(key), Some(address)) = (mode, key, failover::other_cluster_address()) {
+    if let (Mode::Cluster, Some(key), Some(address)) = (mode, key, failover.other_cluster_address()) {
         let (host, port) = host_and_port(&address);
         return Refusal::of_text(format!("MOVED {} {host}:{port}", redis_protocol::redis_keyslot(key)));
     }

@@ -7,6 +7,7 @@ use drey_service::Call;
 
 use crate::commands::REDIS_VERSION;
 use crate::failover::{self, Topology, host_and_port};
+use crate::node_state::NodeState;
 use crate::questions::Place;
 use crate::refusal::{Refusal, repeat};
 use crate::value::Value;
@@ -23,9 +24,14 @@ pub(crate) async fn run(call: &Call, subcommand: &Bytes, arguments: &[Bytes]) ->
             Value::Array(vec![Value::text(host), Value::text(port.to_string())])
         }
         (b"MASTER", [name]) => master(&topology, repeat(name)),
-        (b"MASTERS", []) => {
-            Value::Array(failover::listed_names().into_iter().map(|name| master(&topology, name)).collect())
-        }
+        (b"MASTERS", []) => Value::Array(
+            NodeState::of(call.backend())
+                .failover
+                .listed_names()
+                .into_iter()
+                .map(|name| master(&topology, name))
+                .collect(),
+        ),
         (b"SENTINELS", [_]) => Value::Array(topology.others.iter().map(|other| sentinel(&topology, other)).collect()),
         // Clients would refuse them, because each node calls itself a master.
         (b"REPLICAS" | b"SLAVES", [_]) => Value::Array(Vec::new()),
@@ -76,7 +82,7 @@ fn place_fields(name: String, place: &Place, address: &str, flags: &str) -> Vec<
 
 /// `INFO` on the port for Sentinel.
 pub(crate) async fn info(call: &Call) -> Result<Value, Refusal> {
-    let (topology, names) = (failover::topology(call).await?, failover::listed_names());
+    let (topology, names) = (failover::topology(call).await?, NodeState::of(call.backend()).failover.listed_names());
     let mut text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\r\n\
          # Sentinel\r\nsentinel_masters:{}\r\n",

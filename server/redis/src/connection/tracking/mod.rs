@@ -7,31 +7,29 @@
 
 mod options;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::task::Poll;
 
 use bytes::Bytes;
-use drey_core::internal::Change;
-use drey_core::name::{BucketName, KeyRange};
+use drey_core::name::BucketName;
 use drey_core::{Error, Version};
-use drey_io::calls::watch::Watch;
 use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, TimeSlice};
 
 use super::clients;
 use super::output::Connection;
-use super::subscriptions::changes::{EndlessChanges, Followed, Start, follow, present};
 use crate::commands::{Action, Invocation};
+use crate::feed::{Event, Followed, Listener, Topic, present};
 use crate::notices::Notice;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 pub(crate) use options::Options;
 
 /// About the memory of a tracked key, without its bytes.
-const KEY_OVERHEAD_BYTES: usize = 96;
+const KEY_OVERHEAD_BYTES: usize = 192;
 /// The most memory for the keys of one connection and bucket.
-const TRACKED_BYTES_MAX: usize = 16 << 20;
+const TRACKED_BYTES_MAX: usize = 32 << 20;
 /// A message takes no further key from this size on.
 const MESSAGE_BYTES: usize = 4 << 10;
 
@@ -48,10 +46,9 @@ pub(crate) struct Tracking {
 }
 
 struct TrackedBucket {
-    name: BucketName,
-    changes: EndlessChanges,
-    /// The keys that were read, each with the first version that the read may not have seen.
-    keys: BTreeMap<Bytes, Version>,
+    /// Has the prefixes, or the keys that were read, each with the first version that the read may not have seen.
+    listener: Listener,
+    /// The memory of the keys.
     bytes: usize,
     memory: Held,
 }
@@ -81,30 +78,39 @@ impl Tracking {
 
     /// Watches a bucket for all its keys with the prefixes, if the client wants those.
     pub(crate) async fn select(&mut self, call: &Call, bucket: &BucketName) -> Result<(), Error> {
-        if self.options.broadcasts { self.watch(call, bucket).await.map(drop) } else { Ok(()) }
+        if !self.options.broadcasts {
+            return Ok(());
+        }
+        let (_, unseen) = self.watch(call, bucket).await?;
+        for TrackedBucket { listener, memory, .. } in &mut self.buckets {
+            // New prefixes also count for the buckets that were selected before, whose versions may be lower.
+            let first = if listener.bucket == *bucket { unseen } else { Version(0) };
+            for topic in self.options.prefixes.iter().cloned().map(Topic::Prefix) {
+                if listener.first_version(&topic).is_none() {
+                    memory.grow(KEY_OVERHEAD_BYTES)?;
+                    listener.add(topic, first);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns a bucket, and the first version that a read from now on may not see.
     async fn watch(&mut self, call: &Call, name: &BucketName) -> Result<(&mut TrackedBucket, Version), Error> {
         let start = present(call, name, false).await?;
-        let place = self.buckets.iter().position(|bucket| bucket.name == *name).unwrap_or(self.buckets.len());
+        let place =
+            self.buckets.iter().position(|bucket| bucket.listener.bucket == *name).unwrap_or(self.buckets.len());
         if place == self.buckets.len() {
             let limit = &call.client().limits().client_watches;
             if place as u64 >= limit.max() {
                 limit.refuse();
                 return Err(Error::Overloaded(format!("the connection tracks {place} buckets ({})", limit.flag)));
             }
-            let changes = follow(call, name.clone(), Watch { range: KeyRange::default(), ..Watch::default() }, start);
+            let listener = Listener::new(call, name.clone(), start)?;
             let memory = call.client().hold_nothing(Resource::HeldBytes);
-            self.buckets.push_back(TrackedBucket {
-                name: name.clone(),
-                changes,
-                keys: BTreeMap::new(),
-                bytes: 0,
-                memory,
-            });
+            self.buckets.push_back(TrackedBucket { listener, bytes: 0, memory });
         }
-        Ok((&mut self.buckets[place], if let Start::At(next) = start { next } else { Version(0) }))
+        Ok((&mut self.buckets[place], start.first_version()))
     }
 
     /// `CLIENT CACHING`.
@@ -147,13 +153,13 @@ impl Tracking {
 
     /// Invalidates what commands have written, so that the client need not wait for the watch.
     pub(crate) fn after(&mut self, name: &BucketName, commands: &[Invocation<'_>]) {
-        let Some(bucket) = self.buckets.iter_mut().find(|bucket| bucket.name == *name) else { return };
+        let Some(bucket) = self.buckets.iter_mut().find(|bucket| bucket.listener.bucket == *name) else { return };
         let writes = |one: &&Invocation| matches!(one.command.action, Action::Plan(_) | Action::Update(_));
         for key in commands.iter().filter(writes).flat_map(|one| one.command.keys(one.arguments)) {
             // With NOLOOP, the client knows what it has written. But the write may have failed, or
             // another one may follow, so the key stays tracked.
-            if !self.options.skips_own {
-                self.unsent.keys.extend(bucket.remove(key));
+            if !self.options.skips_own && bucket.remove(key) {
+                self.unsent.keys.insert(Bytes::copy_from_slice(key));
             }
         }
     }
@@ -161,7 +167,11 @@ impl Tracking {
     pub(crate) fn lose_all(&mut self) {
         self.unsent = Unsent { keys: BTreeSet::new(), is_all: true };
         for bucket in &mut self.buckets {
-            bucket.keys.clear();
+            // A new bucket with this name may have lower versions.
+            bucket.listener.retain(|_| false);
+            for prefix in &self.options.prefixes {
+                bucket.listener.add(Topic::Prefix(prefix.clone()), Version(0));
+            }
             bucket.memory.shrink(std::mem::take(&mut bucket.bytes));
         }
     }
@@ -197,7 +207,7 @@ impl Tracking {
                 self.unsent.remove(keys.as_deref());
             }
             slice.yield_if_used().await;
-            if self.read_changes().await.is_err() {
+            if self.read_changes(call).await.is_err() {
                 return;
             }
         }
@@ -212,17 +222,16 @@ impl Tracking {
     }
 
     /// Waits for the next changes of any bucket.
-    async fn read_changes(&mut self) -> Result<(), Error> {
+    async fn read_changes(&mut self, call: &Call) -> Result<(), Error> {
         let (place, followed) = poll_fn(|context| {
-            let mut polled =
-                self.buckets.iter_mut().map(|bucket| bucket.changes.as_mut().poll_next(context)).enumerate();
-            let ready = polled
-                .find_map(|(place, next)| if let Poll::Ready(Some(next)) = next { Some((place, next)) } else { None });
+            let mut polled = self.buckets.iter_mut().map(|bucket| bucket.listener.poll_next(call, context)).enumerate();
+            let ready =
+                polled.find_map(|(place, next)| if let Poll::Ready(next) = next { Some((place, next)) } else { None });
             ready.map_or(Poll::Pending, Poll::Ready)
         })
         .await;
         match followed? {
-            Followed::Changes((changes, _)) => changes.changes.iter().for_each(|change| self.take(place, change)),
+            Followed::Events(events) => events.into_iter().for_each(|event| self.take(place, event)),
             Followed::Gap => self.lose_all(),
         }
         // The others come first in the next turn.
@@ -230,16 +239,14 @@ impl Tracking {
         Ok(())
     }
 
-    fn take(&mut self, place: usize, change: &Change) {
+    fn take(&mut self, place: usize, Event { key, version, .. }: Event) {
         let bucket = &mut self.buckets[place];
-        match change.key() {
-            None => self.lose_all(),
-            // The key shares its buffer with a value.
-            Some(key) if self.options.has_prefix_of(key) => _ = self.unsent.keys.insert(Bytes::copy_from_slice(key)),
-            Some(key) if bucket.keys.get(key).is_some_and(|unseen| *unseen <= change.version) => {
-                self.unsent.keys.extend(bucket.remove(key));
-            }
-            Some(_) => {}
+        let topic = self.options.prefix_of(&key).map_or_else(|| Topic::Key(key.clone()), Topic::Prefix);
+        if key.is_empty() {
+            self.lose_all();
+        } else if bucket.listener.first_version(&topic).is_some_and(|unseen| unseen <= version) {
+            bucket.remove(&key);
+            self.unsent.keys.insert(key);
         }
     }
 
@@ -274,23 +281,26 @@ impl TrackedBucket {
     fn add<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>, unseen: Version) -> bool {
         for key in keys {
             let bytes = key.len() + KEY_OVERHEAD_BYTES;
-            if self.keys.contains_key(key) {
+            if self.listener.first_version(&Topic::Key(key.clone())).is_some() {
                 continue;
             }
             if self.bytes + bytes > TRACKED_BYTES_MAX || self.memory.grow(bytes).is_err() {
                 return false;
             }
             self.bytes += bytes;
-            self.keys.insert(Bytes::copy_from_slice(key), unseen);
+            self.listener.add(Topic::Key(Bytes::copy_from_slice(key)), unseen);
         }
         true
     }
 
-    fn remove(&mut self, key: &Bytes) -> Option<Bytes> {
-        let (key, _) = self.keys.remove_entry(key)?;
-        self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
-        self.memory.shrink(key.len() + KEY_OVERHEAD_BYTES);
-        Some(key)
+    /// Returns whether the key was tracked.
+    fn remove(&mut self, key: &Bytes) -> bool {
+        let was_tracked = self.listener.remove(Topic::Key(key.clone()));
+        if was_tracked {
+            self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+            self.memory.shrink(key.len() + KEY_OVERHEAD_BYTES);
+        }
+        was_tracked
     }
 }
 

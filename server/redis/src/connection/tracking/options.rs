@@ -95,9 +95,9 @@ impl Options {
     }
 
     /// Returns whether a key has one of the prefixes, which are in order and do not overlap.
-    pub(super) fn has_prefix_of(&self, key: &[u8]) -> bool {
+    pub(super) fn prefix_of(&self, key: &[u8]) -> Option<Bytes> {
         let not_above = self.prefixes.partition_point(|prefix| prefix[..] <= *key);
-        self.prefixes[..not_above].last().is_some_and(|prefix| key.starts_with(prefix))
+        self.prefixes[..not_above].last().filter(|prefix| key.starts_with(prefix)).cloned()
     }
 
     /// Returns the reply to `CLIENT GETREDIR`.

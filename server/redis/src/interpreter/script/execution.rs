@@ -151,7 +151,9 @@ impl Execution {
                 let Published { plain, sharded } = &mut context.published;
                 if space == Space::Plain { plain } else { sharded }.extend_from_slice(arguments);
                 self.published_bytes += arguments.iter().map(|string| string.len() + size_of::<Bytes>()).sum::<usize>();
-                Ok(Value::Integer(hub::receivers(&context.bucket, space, &arguments[0]) as i64))
+                let receivers =
+                    context.hub.as_ref().map_or(0, |hub| hub.receivers(&context.bucket, space, &arguments[0]));
+                Ok(Value::Integer(receivers as i64))
             }
             ("KEYS", _) => listing::keys_in_view(context, view, &arguments[0]),
             ("SCAN", _) => listing::scan_in_view(context, view, arguments),

@@ -1,0 +1,76 @@
+//! Puts expensive writes into the [queue](crate::scheduler::queue) of their group, and takes them out in their turn.
+
+use crate::error::Error;
+use crate::operation::typed::Command;
+use crate::output::Output;
+use crate::replica::proposals::Waiter;
+use crate::scheduler::cost::Cost;
+use crate::scheduler::queue::Queued;
+use crate::shard::Shard;
+use crate::shard::requests::Stage;
+use crate::types::{GroupId, RequestId, Tick};
+
+impl Shard {
+    /// Returns whether this node leads the group, and a new write must wait for the expensive ones before it.
+    pub(super) fn must_queue(&self, now: Tick, group: GroupId, command: &Command, cost: Cost) -> bool {
+        let queue = self.queues.get(&group);
+        self.replicas.get(&group).is_some_and(|replica| {
+            (queue.is_some() || !replica.window.has_room(now.mono_ms))
+                && replica.takes_writes()
+                && (cost.is_expensive() || queue.is_some_and(|queue| queue.has_session_of(command)))
+        })
+    }
+
+    /// Lets a write that has reached its leader wait for its turn.
+    pub(super) fn queue_write(&mut self, group: GroupId, request: RequestId, command: Command, cost: Cost) {
+        let class = usize::from(cost.is_large());
+        let all_bytes = self.queues.values().map(|queue| queue.bytes[class]).sum();
+        let queue = self.queues.entry(group).or_default();
+        if self.backlog.refuses_queueing(all_bytes, queue.bytes[class]) {
+            let why = format!("too many large batches and deletions of ranges are waiting in group {group}");
+            return self.answers.push((Waiter::Local(request), Err(Error::Overloaded(why))));
+        }
+        queue.push(request, command, cost);
+    }
+
+    /// Sends on the writes whose turn has come, and those of groups that this node no longer leads.
+    pub(super) fn release_queued_writes(&mut self, now: Tick, out: &mut Vec<Output>) {
+        for group in self.queues.keys().copied().collect::<Vec<_>>() {
+            // Without its queue, the group takes these writes like new ones.
+            let Some(mut queue) = self.queues.remove(&group) else { continue };
+            while let Some(replica) = self.replicas.get(&group)
+                && let (leads, has_room) = (replica.takes_writes(), replica.window.has_room(now.mono_ms))
+                // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
+                && let Some(write) = queue.pop_if(|id| self.requests.is_wanted(id, now.mono_ms), |bucket, write| {
+                    !leads || ((has_room || !write.cost.is_expensive()) && !self.has_fence(replica, bucket))
+                })
+            {
+                self.release_write(now, (group, leads), write, out);
+            }
+            if !queue.is_empty() {
+                self.queues.insert(group, queue);
+                self.with_replica(now, group, out, |replica, turn| {
+                    replica.window.note_waiting(now.mono_ms).into_iter().for_each(|at_ms| turn.wake_at(at_ms))
+                });
+            }
+        }
+    }
+
+    fn release_write(&mut self, now: Tick, (group, leads): (GroupId, bool), write: Queued, out: &mut Vec<Output>) {
+        let (id, waiter) = (write.request, Waiter::Local(write.request));
+        let is_wanted = self.requests.is_wanted(id, now.mono_ms);
+        let Some(pending) = self.requests.get_mut(id).filter(|_| is_wanted) else { return };
+        if !leads && pending.forwarder.is_some() {
+            // A peer finds the next leader itself, because this node may be about to stop.
+            return self.answers.push((waiter, Err(Error::NoLeader)));
+        }
+        let command = match write.into_command() {
+            Ok(command) => command,
+            Err(error) => return self.answers.push((waiter, Err(error))),
+        };
+        pending.stage = Stage::Leader { group, command, until_ms: now.mono_ms + self.config.timing.leader_wait_ms };
+        if !self.send_to_leader(now, id, out) {
+            self.requests.keep_leaderless(vec![id]);
+        }
+    }
+}
