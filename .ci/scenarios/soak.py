@@ -24,6 +24,7 @@ from soak_clients import Clients
 from soak_cluster import SoakCluster
 from soak_data import Data
 from soak_faults import Faults
+from soak_hostile import HostileTenant
 from soak_procedures import Procedures
 from soak_quorum import Quorums
 from soak_schedule import Schedule
@@ -79,6 +80,7 @@ def soak(options, cleanup, directory, timeline):
     quorums = Quorums(cluster)
     clients = Clients(cluster, quorums, options.rate)
     timeline.repeat("health", functools.partial(verify_health, cluster, random.Random(options.seed)), 2)
+    hostile = HostileTenant(cluster, options.seed)
     procedures = Procedures(quorums)
     faults = Faults(cluster)
     kinds = [procedures.restart, procedures.replace, procedures.replace_disk, procedures.add, procedures.remove,
@@ -91,6 +93,7 @@ def soak(options, cleanup, directory, timeline):
           f"{schedule.overlapping} of {schedule.begun.total()} steps began during others: {dict(schedule.begun)}")
 
     wait_until_settled(cluster)
+    hostile.check_neighbors()
     backup.run_staging(cleanup, procedures)
     clients.stop_and_check()
     for machine in cluster.members():
@@ -111,7 +114,7 @@ def wait_until_settled(cluster):
 
 
 def script(options, cleanup, directory):
-    require_programs("fsfreeze", "fstrim", "unshare", "nsenter", "ip")
+    require_programs("fsfreeze", "fstrim", "unshare", "nsenter", "ip", "prlimit")
     stubs = directory / "stubs"
     stubs.mkdir()
     generate_stubs(stubs)

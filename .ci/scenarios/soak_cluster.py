@@ -29,7 +29,8 @@ class SoakCluster:
         node_options = [*self.create_credentials(hosts), "--engine", options.engine, "--log-format", "json",
                         "--snapshot-rate", options.snapshot_rate, "--log-lines-per-minute", "10000"]
         self.admin = Credentials(directory / "ca.crt", (directory / "admin.token").read_text().strip())
-        disk_bytes = (4 * options.mib + 2048) << 20
+        # The hostile tenant stores about 1 GiB.
+        disk_bytes = (4 * (options.mib + 1024) + 2048) << 20
         self.machines = [Machine(f"n{number}", f"{host}:{port}", directory, disk_bytes, node_options, self.admin)
                          for number, host in enumerate(hosts, 1)]
         for machine in self.machines:

@@ -17,6 +17,7 @@ from ext4 import Disk
 from harness import skip
 from service import grpc
 
+MEMORY_BYTES = 768 << 20
 CHANGE = re.compile(rb'^\{.*"(?:membership changed|installed snapshot)".*\}$', re.MULTILINE)
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
@@ -56,7 +57,7 @@ class Machine(Node):
         self.disk = Disk(directory / f"{name}.img", directory / name, disk_bytes)
         self.clock_file = directory / f"{name}.clock"
         super().__init__(name, address, directory / name / "data", directory / f"{name}.log", options,
-                         with_own_clock(self.clock_file))
+                         ["prlimit", f"--data={MEMORY_BYTES}", "--core=0", *with_own_clock(self.clock_file)])
         self.set_clock(0)
         self.log.touch()
         self.admin = admin
