@@ -123,7 +123,7 @@ pub mod internal {
     pub use crate::replica::lag::Lag;
     pub use crate::replica::report::ReplicaReport;
     pub use crate::scheduler::cost::Cost;
-    pub use crate::scheduler::storage::{Scheduled, StorageRequest, StorageSchedule};
+    pub use crate::scheduler::storage::{StorageRequest, StorageSchedule};
     pub use crate::shard::turn::turn;
     pub use crate::storage_jobs::inspection::AtRest;
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};

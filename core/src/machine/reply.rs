@@ -8,6 +8,7 @@
 //! 10   a page of a scan: count u16 | count x entry | version u64 | optional view | more u8
 //! 11   buckets: count u16 | count x bucket
 //! 12   done: nothing
+//! 254  too large for the limit of its read: size u64
 //! 255  an error: code u8 | text length u16 | text
 //! any other kind: the reply to a write, see `machine::writes`
 //! ```
@@ -25,7 +26,7 @@ use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, ta
 use crate::machine::reply_entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
 use crate::operation::Entry as PlainEntry;
-use crate::operation::typed::{Page, Reply};
+use crate::operation::typed::{Page, ReadOp, Reply};
 use crate::types::{Version, ViewId};
 
 const FORMAT: u8 = 1;
@@ -36,6 +37,7 @@ const ENTRIES: u8 = 9;
 const PAGE: u8 = 10;
 const BUCKETS: u8 = 11;
 const DONE: u8 = 12;
+const TOO_LARGE: u8 = 254;
 const ERROR: u8 = 255;
 
 pub(crate) const TASK_KEY: &[u8] = b"-";
@@ -113,6 +115,10 @@ pub(crate) fn encode(reply: &Result<Reply, Error>, out: &mut Vec<u8>) {
             put_plain_entry(Some(&reply.to_entry()), out);
         }
         Ok(Reply::Done) => out.put_u8(DONE),
+        Ok(Reply::TooLarge { bytes, .. }) => {
+            out.put_u8(TOO_LARGE);
+            out.put_u64_le(*bytes as u64);
+        }
         Ok(reply) => encode_reply(reply, out),
         Err(error) => {
             out.put_u8(ERROR);
@@ -149,6 +155,8 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Result<Reply, Error>, DecodeError> 
             Ok(Reply::Buckets((0..count).map(|_| take_bucket_info(&mut input)).collect::<Result<_, _>>()?))
         }
         DONE => Ok(Reply::Done),
+        // The requesting shard still has the read.
+        TOO_LARGE => Ok(Reply::TooLarge { bytes: input.u64()? as usize, read: Box::new(ReadOp::Members) }),
         ERROR => Err(take_error(&mut input)?),
         kind => Ok(decode_reply(kind, &mut input)?),
     };

@@ -14,14 +14,6 @@ use crate::replica::{Replica, Turn};
 use crate::scheduler::cost::Cost;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
-/// The conditions for accepting a write, and the numbers of refusals.
-#[derive(Default)]
-pub(super) struct Admission {
-    /// The buckets with a maximum size.
-    bounds: Arc<BucketBounds>,
-    pub(super) refused: RefusedCounts,
-}
-
 /// How often a replica refused something since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RefusedCounts {
@@ -50,13 +42,6 @@ impl Replica {
         }
     }
 
-    /// Notes how far the expensive writes have come.
-    pub(crate) fn advance_window(&mut self, turn: &Turn) {
-        let is_proposed = |waiter| !self.proposals.may_lack(waiter);
-        self.window.advance(is_proposed, self.raft.last_index(), self.raft.committed(), turn.now.mono_ms);
-        self.window.applied(self.applied_index(), !self.reads.is_empty(), turn.now.mono_ms);
-    }
-
     /// Tells the restore of a history how to convert its wall times.
     fn date_replay(&self, write: &mut Accepted, turn: &Turn) -> Result<(), Error> {
         if let (Write::Replay { steps, .. }, FORMAT_WITH_BOUNDS..) = (&mut write.command.write, turn.cluster_format) {
@@ -69,7 +54,7 @@ impl Replica {
     /// Accepts a write that [`Replica::admit`] has just allowed. With `stamp_ms`, it takes effect at that time
     /// since the last turn.
     pub(crate) fn write_admitted(&mut self, write: Accepted, stamp_ms: Option<u64>, turn: &Turn) {
-        self.window.note_other_write(turn.now.mono_ms);
+        self.window.other_ms = Some(turn.now.mono_ms);
         self.proposals.push(write, stamp_ms, turn.cluster_format);
     }
 
@@ -87,7 +72,7 @@ impl Replica {
         }
         let unapplied_bytes = self.store.unapplied_bytes();
         if unapplied_bytes + self.proposals.gathered_bytes() > UNAPPLIED_BYTES_MAX {
-            self.admission.refused.unapplied += 1;
+            self.refused.unapplied += 1;
             return Err(Error::Overloaded(format!(
                 "group {} has {unapplied_bytes} bytes of committed writes that are not applied yet",
                 self.group
@@ -96,7 +81,7 @@ impl Replica {
         if turn.backlog.refuses_write(self.backlog_bytes(), *bytes) {
             return Err(Error::Overloaded("the leader's memory is full of writes that are not applied yet".into()));
         }
-        check_bound(command, &self.admission.bounds)?;
+        check_bound(command, &self.bounds)?;
         match turn.disk_spaces.judge(command, self.node, || self.raft.voters()) {
             Verdict::Accept => Ok(()),
             Verdict::WaitForOtherLeader => Err(Error::NoLeader),
@@ -110,11 +95,7 @@ impl Replica {
     /// Takes the current bounds of the buckets, if they have changed.
     pub(crate) fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>) {
         if let Some(bounds) = bounds {
-            self.admission.bounds = bounds;
+            self.bounds = bounds;
         }
-    }
-
-    pub(crate) fn refused_counts(&self) -> RefusedCounts {
-        self.admission.refused
     }
 }

@@ -96,6 +96,7 @@ impl Replica {
         index: LogIndex,
         clock: AppliedClock,
         replies: Vec<(LogIndex, Vec<Result<Reply, Error>>)>,
+        long_work: usize,
         turn: &mut Turn,
     ) {
         for (index, replies) in replies {
@@ -103,6 +104,7 @@ impl Replica {
         }
         self.store.applied(index, clock);
         self.raft.applied(index);
+        self.window.applied(index, long_work, !self.reads.is_empty(), turn.now.mono_ms);
     }
 
     /// The index of the last entry that the store has, or was given.

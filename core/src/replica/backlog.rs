@@ -53,25 +53,22 @@ impl Backlog {
     /// Returns whether a leader with this backlog must refuse a write.
     pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: usize) -> bool {
         let is_spared = self.led.bytes <= 2 * self.led.bytes_max && write_bytes <= SMALL_WRITE_BYTES_MAX;
-        self.count(self.is_exceeded_by(self.led, group_bytes) && !is_spared)
+        !is_spared && self.refuses(self.led, group_bytes)
     }
 
     /// Returns whether a leader must refuse to queue a write, beside those of all groups and of its own.
     pub(crate) fn refuses_queueing(&mut self, bytes: usize, group_bytes: usize) -> bool {
-        self.count(self.is_exceeded_by(Sum { bytes, ..self.led }, group_bytes))
+        self.refuses(Sum { bytes, ..self.led }, group_bytes)
     }
 
     /// Returns whether a follower must drop an append. Only its committed entries count: the others may need
     /// this append to be committed.
     pub(super) fn refuses_append(&mut self, unapplied_bytes: usize) -> bool {
-        self.count(self.is_exceeded_by(self.all, unapplied_bytes))
+        self.refuses(self.all, unapplied_bytes)
     }
 
-    fn is_exceeded_by(&self, sum: Sum, group_bytes: usize) -> bool {
-        sum.bytes > sum.bytes_max && group_bytes > sum.bytes_max / self.groups
-    }
-
-    fn count(&mut self, is_refused: bool) -> bool {
+    fn refuses(&mut self, sum: Sum, group_bytes: usize) -> bool {
+        let is_refused = sum.bytes > sum.bytes_max && group_bytes > sum.bytes_max / self.groups;
         self.refused += u64::from(is_refused);
         is_refused
     }

@@ -26,7 +26,7 @@ pub(super) struct LargeWrites {
     current: Option<LargeWrite>,
     held: Vec<Accepted<'static>>,
     /// The size of the current write and of those that are held.
-    bytes: usize,
+    pub bytes: usize,
     /// Their buckets.
     buckets: BTreeSet<BucketName>,
     under_way: VecDeque<LogIndex>,
@@ -48,19 +48,9 @@ impl LargeWrites {
         self.current.is_none()
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Returns whether a write of this bucket is not proposed yet.
     pub(super) fn has(&self, bucket: &BucketName) -> bool {
         self.buckets.contains(bucket)
-    }
-
-    /// Returns whether the write of this requester is not proposed yet.
-    pub(super) fn holds(&self, waiter: Waiter) -> bool {
-        self.current.as_ref().is_some_and(|write| write.waiter == waiter)
-            || self.held.iter().any(|held| held.waiter == waiter)
     }
 
     /// Returns whether even a small write must wait here.

@@ -41,7 +41,7 @@ impl Replica {
         }
         if self.store.unapplied_bytes() > UNAPPLIED_BYTES_MAX && message.has_entries() {
             // The leader sends the entries again after the next answered heartbeat.
-            self.admission.refused.unapplied += 1;
+            self.refused.unapplied += 1;
             return false;
         }
         let unapplied_bytes = self.store.unapplied_bytes();

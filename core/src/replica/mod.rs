@@ -53,9 +53,10 @@ pub(crate) mod start;
 mod turn;
 
 use crate::config::Timing;
+use crate::machine::BucketBounds;
 use crate::operation::GroupStatus;
 use crate::raft::RaftNode;
-use crate::replica::admission::Admission;
+use crate::replica::admission::RefusedCounts;
 use crate::replica::apply::StoreProgress;
 use crate::replica::clock_sync::ProposedStamps;
 use crate::replica::group_clock::GroupClock;
@@ -75,6 +76,7 @@ use crate::replica::snapshot::replacement::StateHealth;
 pub(crate) use crate::replica::turn::Turn;
 use crate::scheduler::window::Window;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
+use std::sync::Arc;
 
 /// The log position of a newly founded group, as if an entry there had set up its members.
 ///
@@ -96,7 +98,9 @@ pub(crate) struct Replica {
     succession: Succession,
     lag: LagDetector,
     membership: Membership,
-    admission: Admission,
+    /// The buckets with a maximum size.
+    bounds: Arc<BucketBounds>,
+    pub(crate) refused: RefusedCounts,
     proposals: Proposals,
     pub(crate) window: Window,
     log: LogProgress,
@@ -139,7 +143,6 @@ impl Replica {
         self.continue_catching_up(turn);
         self.process_readies(turn);
         self.apply(turn);
-        self.advance_window(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
         self.check_pace_of_copies(turn);
@@ -198,7 +201,8 @@ impl Replica {
             succession: _,
             lag: _,
             membership: _,
-            admission: _,
+            bounds: _,
+            refused: _,
             clock: _,
             stamps: _,
             is_fenced: _,

@@ -41,6 +41,7 @@ pub(crate) enum Waiter {
 pub(crate) type Answer = (Waiter, Result<Reply, Error>);
 
 /// The writes of one group that this node has accepted as leader.
+#[derive(Default)]
 pub(super) struct Proposals {
     /// The largest entry that the log can hold.
     entry_bytes_max: usize,
@@ -61,7 +62,6 @@ pub(super) struct Proposals {
 struct GatheredEntry {
     entry: EntryBuilder,
     waiters: Vec<Waiter>,
-    deletes_ranges: bool,
     is_long: bool,
     /// The time at which its only write takes effect, if that is not the time of its proposal.
     stamp_ms: Option<u64>,
@@ -95,8 +95,7 @@ pub(super) fn can_be_split(command: &Command, cluster_format: u16) -> bool {
 impl Proposals {
     /// `entry_bytes_max` limits the size of an entry.
     pub(super) fn new(entry_bytes_max: usize, logged_format: u16) -> Proposals {
-        let (gathered, large, proposed, applying) = Default::default();
-        Proposals { entry_bytes_max, logged_format, gathered, large, proposed, applying, handed_over_until_ms: None }
+        Proposals { entry_bytes_max, logged_format, ..Proposals::default() }
     }
 
     /// Returns whether no requester waits for a write.
@@ -112,14 +111,9 @@ impl Proposals {
         ENTRY_HEADER_BYTES + write.bytes_in_entry() <= self.entry_bytes_max
     }
 
-    /// Returns whether the log may still lack the accepted write of this requester.
-    pub(super) fn may_lack(&self, waiter: Waiter) -> bool {
-        !self.gathered.is_empty() || self.large.holds(waiter)
-    }
-
     /// Returns whether a write would wait behind too many large ones.
     pub(super) fn has_no_room_for(&self, write: &Accepted) -> bool {
-        self.large.bytes() > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(&write.command) || !self.fits(write))
+        self.large.bytes > LARGE_WRITES_BYTES_MAX && (self.large.holds_up(&write.command) || !self.fits(write))
     }
 
     /// Adds a write. With `stamp_ms`, its time has come since the last turn.
@@ -127,74 +121,31 @@ impl Proposals {
         let bytes = write.bytes_in_entry();
         let is_large = bytes > Knob::PieceBytes.or(self.entry_bytes_max - ENTRY_HEADER_BYTES);
         let needs_pieces = is_large && can_be_split(&write.command, cluster_format);
-        match stamp_ms {
-            _ if needs_pieces || self.large.holds_up(&write.command) => self.large.push(write, stamp_ms),
-            Some(stamp_ms) => self.gather_at(stamp_ms, write),
-            None => self.gather(write, bytes),
+        if needs_pieces || self.large.holds_up(&write.command) {
+            return self.large.push(write, stamp_ms);
         }
-    }
-
-    /// Adds a write to the next entry, or to another one if that is full.
-    fn gather(&mut self, Accepted { command, cost, receipts, waiter }: Accepted, bytes: usize) {
-        // Deleting a range takes long. One range per entry lets other groups' entries go first.
-        let deletes_ranges = cost.depends_on_data && command.deletes_ranges();
-        let is_full = |gathered: &GatheredEntry| {
-            gathered.entry.len() + bytes > self.entry_bytes_max
-                || (deletes_ranges && gathered.deletes_ranges)
-                || gathered.stamp_ms.is_some()
+        // With one expensive write in an entry, the entries of other groups can go between them.
+        let is_long = write.cost.is_expensive();
+        let has_room = |last: &GatheredEntry| {
+            last.stamp_ms.is_none() && last.entry.len() + bytes <= self.entry_bytes_max && !(is_long && last.is_long)
         };
-        if self.gathered.back().is_none_or(is_full) {
-            self.gathered.push_back(GatheredEntry::default());
+        let place = match stamp_ms {
+            // Its entry precedes those with later stamps.
+            Some(_) => self.gathered.partition_point(|other| other.stamp_ms.is_some() && other.stamp_ms <= stamp_ms),
+            None => self.gathered.len() - usize::from(self.gathered.back().is_some_and(has_room)),
+        };
+        if stamp_ms.is_some() || place == self.gathered.len() {
+            self.gathered.insert(place, GatheredEntry { stamp_ms, ..GatheredEntry::default() });
         }
-        let last = self.gathered.back_mut().expect("just made");
-        last.entry.push_with_receipts(&command, &receipts);
-        last.deletes_ranges |= deletes_ranges;
-        last.is_long |= cost.is_expensive();
-        last.waiters.push(waiter);
-    }
-
-    /// Gives a write an entry that precedes those with later stamps.
-    fn gather_at(&mut self, stamp_ms: u64, Accepted { command, receipts, waiter, .. }: Accepted) {
-        let mut entry = EntryBuilder::new();
-        entry.push_with_receipts(&command, &receipts);
-        let place = self.gathered.partition_point(|other| other.stamp_ms.is_some_and(|other_ms| other_ms <= stamp_ms));
-        let gathered = GatheredEntry { entry, waiters: vec![waiter], stamp_ms: Some(stamp_ms), ..Default::default() };
-        self.gathered.insert(place, gathered);
+        let gathered = &mut self.gathered[place];
+        gathered.entry.push_with_receipts(&write.command, &write.receipts);
+        gathered.is_long |= is_long;
+        gathered.waiters.push(write.waiter);
     }
 
     /// The size of the entries that are not proposed yet.
     pub(super) fn gathered_bytes(&self) -> usize {
         self.gathered.iter().map(|gathered| gathered.entry.len()).sum()
-    }
-
-    /// Passes each gathered entry to `propose`, with its own time if it has one. If that fails, its error
-    /// answers the writes in the entry.
-    pub(super) fn flush(
-        &mut self,
-        mut propose: impl FnMut(EntryBuilder, Option<u64>) -> Result<(Term, LogIndex), Error>,
-        answers: &mut Vec<Answer>,
-    ) {
-        for gathered in self.gathered.drain(..) {
-            let waiters = gathered.waiters;
-            let entry = if gathered.is_long { gathered.entry.long() } else { gathered.entry };
-            match propose(entry, gathered.stamp_ms) {
-                Ok((term, index)) => self.proposed.push_back(ProposedEntry { index, term, waiters }),
-                Err(error) => answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone())))),
-            }
-        }
-    }
-
-    /// Returns whether a requester waits for the entry that was committed at `index`. If another
-    /// leader's entry took the place of one from here, the outcome of its writes is unknown.
-    pub(super) fn committed(&mut self, index: LogIndex, term: Term, answers: &mut Vec<Answer>) -> bool {
-        while let Some(first) = self.proposed.pop_front_if(|first| first.index <= index) {
-            if (first.index, first.term) == (index, term) {
-                self.applying.push_back(first);
-                return true;
-            }
-            answers.extend(first.waiters.into_iter().map(|waiter| (waiter, Err(Error::OutcomeUnknown))));
-        }
-        false
     }
 
     /// Returns the requesters of an applied entry, in the order of its commands.
@@ -211,27 +162,36 @@ impl Proposals {
     pub(super) fn lose_leadership(&mut self, handed_over_until_ms: Option<u64>, answers: &mut Vec<Answer>) {
         let gathered = self.gathered.drain(..).flat_map(|gathered| gathered.waiters);
         answers.extend(gathered.chain(self.large.abandon()).map(|waiter| (waiter, Err(Error::NoLeader))));
-        self.handed_over_until_ms = handed_over_until_ms;
-        if handed_over_until_ms.is_none() {
-            self.give_up(answers);
-        }
+        self.handed_over_until_ms = Some(handed_over_until_ms.unwrap_or(0));
+        self.end_hand_over(0, answers);
     }
 
     /// Answers the writes that wait for the next leader, if their time has passed at `now_ms`.
     pub(super) fn end_hand_over(&mut self, now_ms: u64, answers: &mut Vec<Answer>) {
         if self.handed_over_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
-            self.give_up(answers);
+            let proposed = self.proposed.drain(..).flat_map(|proposed| proposed.waiters);
+            let error = if is_on(Mutation::NoLeaderForProposed) { Error::NoLeader } else { Error::OutcomeUnknown };
+            answers.extend(proposed.map(|waiter| (waiter, Err(error.clone()))));
         }
-    }
-
-    fn give_up(&mut self, answers: &mut Vec<Answer>) {
-        let proposed = self.proposed.drain(..).flat_map(|proposed| proposed.waiters);
-        let error = if is_on(Mutation::NoLeaderForProposed) { Error::NoLeader } else { Error::OutcomeUnknown };
-        answers.extend(proposed.map(|waiter| (waiter, Err(error.clone()))));
     }
 }
 
 impl Replica {
+    /// Returns whether a requester waits for the entry that was committed at `index`. If another
+    /// leader's entry took the place of one from here, the outcome of its writes is unknown.
+    pub(super) fn committed(&mut self, index: LogIndex, term: Term, turn: &mut Turn) -> bool {
+        while let Some(first) = self.proposals.proposed.pop_front_if(|first| first.index <= index) {
+            let is_committed = (first.index, first.term) == (index, term);
+            self.window.decided(&first.waiters, is_committed.then_some((index, turn.now.mono_ms)));
+            if is_committed {
+                self.proposals.applying.push_back(first);
+                return true;
+            }
+            turn.answers.extend(first.waiters.into_iter().map(|waiter| (waiter, Err(Error::OutcomeUnknown))));
+        }
+        false
+    }
+
     /// Returns the index up to which the log has all accepted writes of a bucket, once they are proposed.
     pub(crate) fn index_of_accepted_writes(&self, bucket: &BucketName) -> Option<LogIndex> {
         (self.proposals.gathered.is_empty() && !self.proposals.large.has(bucket)).then(|| self.raft.last_index())
@@ -280,18 +240,22 @@ impl Replica {
     }
 
     fn propose_gathered(&mut self, header: EntryHeader, turn: &mut Turn) {
-        let (raft, stamps, refused) = (&mut self.raft, &mut self.stamps, &mut self.admission.refused);
-        let propose = |entry, stamp_ms| match raft.propose(header.not_after(stamp_ms).payload(entry)) {
-            Ok((term, index)) => {
-                stamps.proposed(index);
-                Ok((term, index))
-            }
-            Err(ProposeError::NotLeader) => Err(Error::NoLeader),
-            Err(ProposeError::TooMuchUncommitted) => {
-                refused.uncommitted += 1;
-                Err(Error::Overloaded("too many writes are waiting for a majority of the members".into()))
-            }
-        };
-        self.proposals.flush(propose, turn.answers);
+        for GatheredEntry { entry, waiters, is_long, stamp_ms } in self.proposals.gathered.drain(..) {
+            let entry = if is_long { entry.long() } else { entry };
+            let error = match self.raft.propose(header.not_after(stamp_ms).payload(entry)) {
+                Ok((term, index)) => {
+                    self.stamps.proposed(index);
+                    self.proposals.proposed.push_back(ProposedEntry { index, term, waiters });
+                    continue;
+                }
+                Err(ProposeError::NotLeader) => Error::NoLeader,
+                Err(ProposeError::TooMuchUncommitted) => {
+                    self.refused.uncommitted += 1;
+                    Error::Overloaded("too many writes are waiting for a majority of the members".into())
+                }
+            };
+            self.window.decided(&waiters, None);
+            turn.answers.extend(waiters.into_iter().map(|waiter| (waiter, Err(error.clone()))));
+        }
     }
 }

@@ -124,7 +124,7 @@ impl Replica {
         let LogProgress { mark, hard_state: HardState { term, .. }, .. } = self.log;
         self.log.unsynced.push_back(Unsynced { mark, number: ready.number, term, messages: waiting });
         for mut entry in ready.committed {
-            entry.wants_replies = self.proposals.committed(entry.index, entry.term, turn.answers);
+            entry.wants_replies = self.committed(entry.index, entry.term, turn);
             self.store.committed(entry);
         }
         if let Some(configuration) = ready.configuration {

@@ -4,7 +4,6 @@ use crate::config::Config;
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::{GroupLog, HardState, LogWriter};
 use crate::raft::{Configuration, RaftConfig, RaftNode, highest_term};
-use crate::replica::admission::Admission;
 use crate::replica::apply::StoreProgress;
 use crate::replica::clock_sync::{ProposedStamps, highest_format, last_stamp};
 use crate::replica::group_clock::GroupClock;
@@ -78,7 +77,8 @@ impl Replica {
             succession: Default::default(),
             lag: Default::default(),
             membership,
-            admission: Admission::default(),
+            bounds: Default::default(),
+            refused: Default::default(),
             proposals,
             window: Default::default(),
             log: LogProgress::recovered(state.hard_state, log.mark()),

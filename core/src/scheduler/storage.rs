@@ -24,21 +24,14 @@ const REMEMBERED_FOR_MS: u64 = 1_000;
 pub enum StorageRequest {
     /// A job, whose result the shard waits for.
     Job(StorageJob),
+    /// A job that the schedule hands to `perform_long`. Until it ends, a second thread takes the next requests.
+    LongJob(StorageJob),
     /// Asks for a view.
     Publish,
     /// Prepares an entry. It gets no answer.
     Prepare(Preparation),
     /// Lets an open snapshot continue at this chunk. It gets no answer.
     Rewind(Ticket, u64),
-}
-
-/// A request whose turn has come.
-#[derive(Debug, PartialEq)]
-pub enum Scheduled {
-    /// It must end before the next one is taken.
-    Short(StorageRequest),
-    /// A job for `perform_long`. Until it ends, a second thread takes the next requests, which are all short.
-    Long(StorageJob),
 }
 
 /// The state machine that orders them.
@@ -71,19 +64,19 @@ impl StorageSchedule {
     }
 
     /// Takes the next request that may run now.
-    pub fn begin_next(&mut self) -> Option<Scheduled> {
+    pub fn begin_next(&mut self) -> Option<StorageRequest> {
         let Some(long) = self.long else {
             let next = self.waiting.pop_front()?;
             // Pieces take little work, but may have to wait for the store.
             self.long = if next.has_entry(is_long) || next.has_entry(is_piece) { next.group() } else { None };
             return Some(match next {
-                StorageRequest::Job(job) if self.long.is_some() => Scheduled::Long(job),
-                next => Scheduled::Short(next),
+                StorageRequest::Job(job) if self.long.is_some() => StorageRequest::LongJob(job),
+                next => next,
             });
         };
         while let Some(next) = self.waiting.get(self.blocked) {
             if next.may_overtake() && next.group().is_none_or(|it| it != long && !self.blocked_groups.contains(&it)) {
-                return self.waiting.remove(self.blocked).map(Scheduled::Short);
+                return self.waiting.remove(self.blocked);
             }
             self.blocked_groups.extend(next.group());
             self.blocked += 1;
@@ -128,7 +121,7 @@ impl StorageRequest {
             StorageRequest::Job(StorageJob::Persist) => !ExtraMutation::PersistWaitsForLongJob.is_on(),
             StorageRequest::Job(job) => job.can_run_in_pause() && !self.has_entry(is_long),
             StorageRequest::Publish => true,
-            StorageRequest::Prepare(_) | StorageRequest::Rewind(..) => false,
+            StorageRequest::LongJob(_) | StorageRequest::Prepare(_) | StorageRequest::Rewind(..) => false,
         }
     }
 
@@ -155,13 +148,8 @@ mod tests {
         StorageSchedule { waiting: requests.into_iter().collect(), ..StorageSchedule::default() }
     }
 
-    fn next(schedule: &mut StorageSchedule) -> Option<StorageRequest> {
-        let Scheduled::Short(request) = schedule.begin_next()? else { panic!("no job is long") };
-        Some(request)
-    }
-
     fn rest(schedule: &mut StorageSchedule) -> Vec<StorageRequest> {
-        std::iter::from_fn(|| next(schedule)).collect()
+        std::iter::from_fn(|| schedule.begin_next()).collect()
     }
 
     #[test]
@@ -178,7 +166,7 @@ mod tests {
         let schedule = &mut waiting(std::iter::once(apply(1)).chain((0..1_000).map(|job| apply(2 + job % 40))));
         let mut now_ms = 60_000;
         schedule.end(Some(GroupId(1)), 0..now_ms);
-        while let Some(other) = next(schedule).filter(|next| *next != apply(1)) {
+        while let Some(other) = schedule.begin_next().filter(|next| *next != apply(1)) {
             schedule.end(other.group(), now_ms..now_ms + SLOW_JOB_MS_MIN);
             now_ms += SLOW_JOB_MS_MIN;
         }
@@ -207,7 +195,7 @@ mod tests {
     fn groups_also_take_turns_during_a_long_job() {
         let schedule = &mut waiting([apply(1), apply(2), apply(2), apply(3), apply(1)]);
         schedule.long = Some(GroupId(1));
-        assert_eq!(next(schedule), Some(apply(2)));
+        assert_eq!(schedule.begin_next(), Some(apply(2)));
         schedule.end(Some(GroupId(2)), 0..1_000);
         assert_eq!(rest(schedule), [apply(3), apply(2)]);
         schedule.end(Some(GroupId(1)), 0..1_000);

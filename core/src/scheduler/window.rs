@@ -31,41 +31,29 @@ pub(crate) struct Window {
     extra: usize,
     /// Whether a write has waited for the window since it last grew.
     was_full: bool,
-    accepted: VecDeque<Waiter>,
-    /// For each write, an index up to which the log has it.
-    proposed: VecDeque<LogIndex>,
-    /// Also with the time of the commit.
+    uncommitted: Vec<Waiter>,
+    /// The index of each committed write, and the time of its commit.
     committed: VecDeque<(LogIndex, u64)>,
-    /// The work that the store has reported since a write last ended.
-    work: usize,
     /// When the last write ended, or the pause after it ends.
     free_at_ms: u64,
     /// When another write was last accepted.
-    other_ms: Option<u64>,
+    pub other_ms: Option<u64>,
 }
 
 impl Window {
-    fn len(&self) -> usize {
-        self.accepted.len() + self.proposed.len() + self.committed.len()
-    }
-
     pub(crate) fn is_idle(&self) -> bool {
-        self.len() == 0
+        self.uncommitted.is_empty() && self.committed.is_empty()
     }
 
     pub(crate) fn has_room(&self, now_ms: u64) -> bool {
-        self.len() <= self.extra && now_ms >= self.free_at_ms
+        self.uncommitted.len() + self.committed.len() <= self.extra && now_ms >= self.free_at_ms
     }
 
     pub(crate) fn accept(&mut self, waiter: Waiter, now_ms: u64) {
         if self.is_idle() && now_ms >= self.free_at_ms + IDLE_MS_MIN {
             (self.extra, self.was_full) = (0, false);
         }
-        self.accepted.push_back(waiter);
-    }
-
-    pub(crate) fn note_other_write(&mut self, now_ms: u64) {
-        self.other_ms = Some(now_ms);
+        self.uncommitted.push(waiter);
     }
 
     /// Notes that a write waits for the window. Returns the end of the pause, if that is the reason.
@@ -74,35 +62,21 @@ impl Window {
         (now_ms < self.free_at_ms).then_some(self.free_at_ms)
     }
 
-    /// Takes the work of the expensive writes that the store has just applied.
-    pub(crate) fn add_work(&mut self, work: usize) {
-        self.work += if self.is_idle() { 0 } else { work };
-    }
-
-    /// Follows the writes through the log. One that Raft has refused ends with the entry before it.
-    pub(crate) fn advance(
-        &mut self,
-        is_proposed: impl Fn(Waiter) -> bool,
-        last: LogIndex,
-        committed: LogIndex,
-        now_ms: u64,
-    ) {
-        while self.accepted.pop_front_if(|waiter| is_proposed(*waiter)).is_some() {
-            self.proposed.push_back(last);
-        }
-        while let Some(index) = self.proposed.pop_front_if(|index| *index <= committed) {
-            self.committed.push_back((index, now_ms));
+    /// Notes that the entry of these requesters has a commit, with its index and time, or that it will get none.
+    pub(crate) fn decided(&mut self, waiters: &[Waiter], commit: Option<(LogIndex, u64)>) {
+        for _ in self.uncommitted.extract_if(.., |waiter| waiters.contains(waiter)) {
+            self.committed.extend(commit);
         }
     }
 
-    /// Ends the writes that are applied, and adapts the window.
-    pub(crate) fn applied(&mut self, index: LogIndex, has_readers: bool, now_ms: u64) {
+    /// Ends the writes that are applied, and adapts the window to their work.
+    pub(crate) fn applied(&mut self, index: LogIndex, work: usize, has_readers: bool, now_ms: u64) {
         let Some(&(_, committed_ms)) = self.committed.front().filter(|(first, _)| *first <= index) else { return };
         let count = self.committed.partition_point(|(other, _)| *other <= index);
         self.committed.drain(..count);
-        let (took_ms, work_of_each) = (now_ms.saturating_sub(committed_ms), std::mem::take(&mut self.work) / count);
+        let took_ms = now_ms.saturating_sub(committed_ms);
         let work_max = Knob::WindowWork.or(WINDOW_WORK_MAX);
-        let window_max = if took_ms < SLOW_MS_MIN { WINDOW_MAX } else { work_max / work_of_each.max(1) };
+        let window_max = if took_ms < SLOW_MS_MIN { WINDOW_MAX } else { work_max / (work / count).max(1) };
         let growth = if std::mem::take(&mut self.was_full) { count } else { 0 };
         self.extra = (self.extra + growth).min(window_max.clamp(1, WINDOW_MAX) - 1);
         let is_shared = has_readers || self.other_ms.is_some_and(|other_ms| other_ms + SHARED_MS_MAX >= committed_ms);

@@ -19,9 +19,7 @@ impl Shard {
                     watched.into_iter().map(|(ticket, reply)| (Waiter::Local(RequestId(ticket.0)), Ok(reply)));
                 self.answers.extend(watched);
                 self.with_replica(now, group, out, |replica, turn| {
-                    replica.applied(index, clock, replies, turn);
-                    replica.window.add_work(long_work);
-                    replica.advance_window(turn);
+                    replica.applied(index, clock, replies, long_work, turn);
                     if purge {
                         replica.purge.request();
                     }

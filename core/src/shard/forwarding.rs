@@ -114,36 +114,30 @@ impl Shard {
 
     /// Returns whether the write no longer waits for a leader.
     pub(super) fn send_to_leader(&mut self, now: Tick, id: RequestId, out: &mut Vec<Output>) -> bool {
-        // A new cluster soon knows which format all its members can read.
-        let is_too_early = |command| !self.is_readable_by_all(command) || self.must_wait(command);
-        let stage = self.requests.get(id).map(|pending| &pending.stage);
-        if matches!(stage, Some(Stage::Leader { command, .. }) if is_too_early(command)) {
-            return false;
-        }
-        let is_fenced = matches!(stage, Some(Stage::Leader { group, command, .. }) if self.is_fenced(*group, command));
         // Without a pending request, the write has been answered.
-        let Some(pending) = self.requests.get_mut(id) else { return true };
-        if let (true, Stage::Leader { until_ms, .. }) = (is_fenced, &mut pending.stage) {
-            *until_ms = now.mono_ms + self.config.timing.leader_wait_ms;
+        let Some(&Pending { stage: Stage::Leader { group, ref command, .. }, .. }) = self.requests.get(id) else {
+            return true;
+        };
+        let Some(replica) = self.replicas.get(&group) else { return true };
+        // A new cluster soon knows which format all its members can read.
+        if !self.is_readable_by_all(command) || self.must_wait(command) {
             return false;
         }
-        let deadline_in_ms = pending.deadline_ms.saturating_sub(now.mono_ms);
-        let Stage::Leader { group, .. } = pending.stage else { return true };
-        let Some(replica) = self.replicas.get(&group) else { return true };
         // A leader refuses writes while it transfers its leadership, so they wait for the next one.
         let leads = replica.takes_writes();
         // They also wait if this node's disk space is low, and another member can lead.
-        let needs_other_leader = |command| {
-            self.disk_spaces.judge(command, self.config.node, || replica.raft.voters()) == Verdict::WaitForOtherLeader
-        };
-        if leads && matches!(&pending.stage, Stage::Leader { command, .. } if needs_other_leader(command)) {
-            return false;
+        let verdict = leads.then(|| self.disk_spaces.judge(command, self.config.node, || replica.raft.voters()));
+        let is_fenced = self.is_fenced(group, command);
+        let pending = self.requests.get_mut(id).expect("it was just found");
+        if let (true, Stage::Leader { until_ms, .. }) = (is_fenced, &mut pending.stage) {
+            *until_ms = now.mono_ms + self.config.timing.leader_wait_ms;
         }
+        let deadline_in_ms = pending.deadline_ms.saturating_sub(now.mono_ms);
         // A peer's request goes only to the leader. Otherwise, two relays could send it back and
         // forth.
         let may_relay = pending.forwarder.is_none();
         let peer = replica.route_to_leader(&self.peers_up, &self.config.timing, may_relay);
-        if !leads && peer.is_none() {
+        if is_fenced || verdict == Some(Verdict::WaitForOtherLeader) || (!leads && peer.is_none()) {
             return false;
         }
         let Stage::Leader { command, until_ms, .. } = mem::replace(&mut pending.stage, Stage::Here) else {

@@ -38,14 +38,17 @@ impl Shard {
         for group in self.queues.keys().copied().collect::<Vec<_>>() {
             // Without its queue, the group takes these writes like new ones.
             let Some(mut queue) = self.queues.remove(&group) else { continue };
-            while let Some(replica) = self.replicas.get(&group)
-                && let (leads, has_room) = (replica.takes_writes(), replica.window.has_room(now.mono_ms))
+            while let Some(replica) = self.replicas.get(&group) {
+                let leads = replica.takes_writes();
+                let has_room = replica.window.has_room(now.mono_ms);
                 // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
-                && let Some(write) = queue.pop_if(|id| self.requests.is_wanted(id, now.mono_ms), |bucket, write| {
+                let may_go = |bucket: &_, write: &Queued| {
                     !leads || ((has_room || !write.cost.is_expensive()) && !self.has_fence(replica, bucket))
-                })
-            {
-                self.release_write(now, (group, leads), write, out);
+                };
+                let Some(write) = queue.pop_if(|id| self.requests.is_wanted(id, now.mono_ms), may_go) else { break };
+                if self.requests.is_wanted(write.request, now.mono_ms) {
+                    self.release_write(now, group, leads, write, out);
+                }
             }
             if !queue.is_empty() {
                 self.queues.insert(group, queue);
@@ -56,17 +59,14 @@ impl Shard {
         }
     }
 
-    fn release_write(&mut self, now: Tick, (group, leads): (GroupId, bool), write: Queued, out: &mut Vec<Output>) {
-        let (id, waiter) = (write.request, Waiter::Local(write.request));
-        let is_wanted = self.requests.is_wanted(id, now.mono_ms);
-        let Some(pending) = self.requests.get_mut(id).filter(|_| is_wanted) else { return };
-        if !leads && pending.forwarder.is_some() {
-            // A peer finds the next leader itself, because this node may be about to stop.
-            return self.answers.push((waiter, Err(Error::NoLeader)));
-        }
-        let command = match write.into_command() {
+    fn release_write(&mut self, now: Tick, group: GroupId, leads: bool, write: Queued, out: &mut Vec<Output>) {
+        let id = write.request;
+        let pending = self.requests.get_mut(id).expect("the write is wanted");
+        // A peer finds the next leader itself, because this node may be about to stop.
+        let command = if !leads && pending.forwarder.is_some() { Err(Error::NoLeader) } else { write.into_command() };
+        let command = match command {
             Ok(command) => command,
-            Err(error) => return self.answers.push((waiter, Err(error))),
+            Err(error) => return self.answers.push((Waiter::Local(id), Err(error))),
         };
         pending.stage = Stage::Leader { group, command, until_ms: now.mono_ms + self.config.timing.leader_wait_ms };
         if !self.send_to_leader(now, id, out) {

@@ -24,7 +24,8 @@ use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 use crate::wire::can_carry;
 use crate::wire::envelope::{Body, Envelope};
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES,
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY,
+    FORMAT_WITH_KEYSPACES,
 };
 
 impl ReadOp {
@@ -138,10 +139,17 @@ impl Shard {
             let wait_ms = self.config.timing.leader_wait_ms;
             (left_ms.min(wait_ms), now.mono_ms + wait_ms)
         };
-        out.push(Output::Send(
-            peer,
-            Envelope { group, body: Body::Read { id: forward, deadline_in_ms, op: op.clone() } },
-        ));
+        let takes_limits =
+            self.formats.get(&peer).is_some_and(|format| self.config.format.min(*format) >= FORMAT_WITH_FORKS);
+        let sent = match op.clone() {
+            op if takes_limits => op,
+            ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => ReadOp::Get { bucket, key },
+            ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
+                ReadOp::GetMany { bucket, keys }
+            }
+            op => op.up_to(usize::MAX),
+        };
+        out.push(Output::Send(peer, Envelope { group, body: Body::Read { id: forward, deadline_in_ms, op: sent } }));
         pending.stage = Stage::ReadingAt { group, op, peer, forward, until_ms };
     }
 
@@ -172,17 +180,13 @@ impl Shard {
     }
 
     /// Takes a peer's answer to a read.
-    pub(super) fn read_answered(
-        &mut self,
-        from: NodeId,
-        group: GroupId,
-        id: RequestId,
-        mut reply: Result<Reply, Error>,
-    ) {
-        let continues_scan = matches!(
-            self.requests.get_mut(id).map(|pending| &pending.stage),
-            Some(Stage::ReadingAt { op, .. }) if op.continues_scan()
-        );
+    pub(super) fn read_answered(&mut self, from: NodeId, group: GroupId, id: RequestId, reply: Result<Reply, Error>) {
+        let Some(Stage::ReadingAt { op, .. }) = self.requests.get(id).map(|pending| &pending.stage) else { return };
+        let continues_scan = op.continues_scan();
+        let mut reply = reply.map(|reply| match reply {
+            Reply::TooLarge { bytes, .. } => Reply::TooLarge { bytes, read: Box::new(op.clone()) },
+            reply => op.bound(reply),
+        });
         let leader = self.replicas.get(&group).and_then(|replica| replica.raft.leader());
         match &mut reply {
             // The question had an earlier deadline than the read.

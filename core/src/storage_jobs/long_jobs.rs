@@ -85,14 +85,14 @@ impl<S: Store<View: Sync>> StorageWorker<S> {
             // The jobs that overtake this one must not wait for the lock, because it needs the worker.
             let bounds = worker.memory.clone();
             let lock = std::mem::take(&mut worker.memory.large_entries);
-            Ok((machine, worker.store.view(), lock, bounds))
+            Ok((machine, Some(worker.store.view()), lock, bounds))
         })?;
         let _turn = entries.iter().any(|entry| is_long(&entry.commands)).then(|| {
             bounds.large_entries = Arc::default();
             locked(&lock)
         });
         let before = Before::of(&machine);
-        let replies = machine.apply_to(&mut SharedStore { worker, view: Some(view), pause }, &entries, &bounds);
+        let replies = machine.apply_to(&mut Routed(SharedStore { worker, view, pause }), &entries, &bounds);
         drop(entries);
         pause(Pause::Last);
         locked(worker).guarded(|worker| {
@@ -116,44 +116,25 @@ struct SharedStore<'a, S: Store> {
     pause: &'a mut dyn FnMut(Pause),
 }
 
-impl<S: Store> SharedStore<'_, S> {
-    fn view(&self) -> Result<&S::View, StoreError> {
-        self.view.as_ref().ok_or_else(|| StoreError::Failed("an earlier batch has failed".to_owned()))
+impl<S: Store> Route for SharedStore<'_, S> {
+    fn of(&self, _: &[u8]) -> Result<&dyn Read, StoreError> {
+        Ok(self.view.as_ref().ok_or_else(|| StoreError::Failed("an earlier batch has failed".to_owned()))?)
     }
 }
 
-impl<S: Store> Read for SharedStore<'_, S> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.view()?.get(key)
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        self.view()?.scan(start, end, reverse, visit)
-    }
-
-    fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.view()?.scan_borrowed(start, end, reverse, visit)
-    }
-}
-
-impl<S: Store> Writable for SharedStore<'_, S> {
+impl<S: Store> Writable for Routed<SharedStore<'_, S>> {
     fn write_batch(&mut self, batch: WriteSet) -> Result<(), StoreError> {
-        self.view = None;
-        let mut worker = locked(self.worker);
+        let SharedStore { worker: shared, view, pause } = &mut self.0;
+        *view = None;
+        let mut worker = locked(shared);
         while worker.guarded(|worker| worker.store.is_congested_for(&batch))? {
             drop(worker);
-            (self.pause)(Pause::Wait);
-            worker = locked(self.worker);
+            pause(Pause::Wait);
+            worker = locked(shared);
         }
-        self.view = Some(worker.guarded(|worker| worker.store.write(batch).map(|()| worker.store.view()))?);
+        *view = Some(worker.guarded(|worker| worker.store.write(batch).map(|()| worker.store.view()))?);
         drop(worker);
-        (self.pause)(Pause::Step);
+        pause(Pause::Step);
         Ok(())
     }
 }
@@ -161,7 +142,7 @@ impl<S: Store> Writable for SharedStore<'_, S> {
 impl PausedGroup {
     /// Returns a view of the store in which this group has its former state.
     pub(super) fn beside(&self, others: Box<dyn Read + Send + Sync>) -> Box<dyn Read + Send + Sync> {
-        Box::new(SplitView { range: group_range(self.catalog.group), paused: Arc::clone(&self.store), others })
+        Box::new(Routed(SplitView { range: group_range(self.catalog.group), paused: Arc::clone(&self.store), others }))
     }
 }
 
@@ -172,20 +153,27 @@ struct SplitView {
     others: Box<dyn Read + Send + Sync>,
 }
 
-impl SplitView {
-    fn of(&self, key: &[u8]) -> &dyn Read {
+impl Route for SplitView {
+    fn of(&self, key: &[u8]) -> Result<&dyn Read, StoreError> {
         let is_paused = (&self.range.0[..]..&self.range.1[..]).contains(&key);
-        if is_paused && !ExtraMutation::ViewShowsLongJob.is_on() { &*self.paused } else { &*self.others }
+        Ok(if is_paused && !ExtraMutation::ViewShowsLongJob.is_on() { &*self.paused } else { &*self.others })
     }
 }
 
-impl Read for SplitView {
+/// Selects the view that has a key.
+trait Route {
+    fn of(&self, key: &[u8]) -> Result<&dyn Read, StoreError>;
+}
+
+struct Routed<R>(R);
+
+impl<R: Route> Read for Routed<R> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.of(key).get(key)
+        self.0.of(key)?.get(key)
     }
 
     fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
-        self.of(key).get_up_to(key, bytes_max)
+        self.0.of(key)?.get_up_to(key, bytes_max)
     }
 
     fn scan(
@@ -195,14 +183,14 @@ impl Read for SplitView {
         reverse: bool,
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        self.of(start).scan(start, end, reverse, visit)
+        self.0.of(start)?.scan(start, end, reverse, visit)
     }
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.of(start).scan_borrowed(start, end, reverse, visit)
+        self.0.of(start)?.scan_borrowed(start, end, reverse, visit)
     }
 
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.of(key).get_from_memory(key)
+        self.0.of(key).ok()?.get_from_memory(key)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::Notice;
-use super::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_TASKS};
+use super::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS, FORMAT_WITH_TASKS};
 use super::{fragments, read};
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::codec::DecodeError;
@@ -13,6 +13,7 @@ use crate::disk_space::DiskSpaceLevel;
 use crate::limits::SCRUB_PART_BYTES_MAX;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
 use crate::machine::reply;
+use crate::operation::typed::Reply;
 use crate::raft::{Message, NUMBER_MAX};
 use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;
@@ -74,6 +75,8 @@ pub(super) fn format(body: &Body) -> u16 {
         Body::Raft(message) => message.format(),
         Body::Forward { command, .. } => command.format(),
         Body::Members(members) => members.format(),
+        Body::Read { op, .. } if op.bytes_max().is_some() => FORMAT_WITH_FORKS,
+        Body::ForwardReply { reply: Ok(Reply::TooLarge { .. }), .. } => FORMAT_WITH_FORKS,
         _ => FORMAT_OLDEST,
     };
     content.max(since(kind(body)))

@@ -1,7 +1,7 @@
 //! The byte format of a read that a replica sends to its leader because it is behind.
 //!
 //! ```text
-//! kind u8 | by kind:
+//! [17 u8 | the limit of its reply u64, from format 18 on] | kind u8 | by kind:
 //! get       bucket | key
 //! get many  bucket | count u16 | count x key
 //! scan      bucket | flags u8 | [start length u16 | start] | [end length u16 | end] | limit u64
@@ -37,6 +37,7 @@ const LIST: u8 = 5;
 const DESCRIBE: u8 = 6;
 const EXTENDED: u8 = 7;
 const MEMBERS: u8 = 16;
+const LIMIT: u8 = 17;
 
 const HAS_START: u8 = 1;
 const HAS_END: u8 = 1 << 1;
@@ -73,8 +74,12 @@ fn stays(read: &KeyspaceRead) -> bool {
 
 /// Appends the encoding of a read that [`can_carry`] accepts.
 pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
+    // The requesting node has reserved only so much, and its reservations also bound the memory of the leader.
+    if let Some(bytes_max) = op.bytes_max() {
+        out.put_u8(LIMIT);
+        out.put_u64_le(bytes_max as u64);
+    }
     match op {
-        // The limit protects the memory of the requesting node. Links have a limit of their own.
         ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
             out.put_u8(GET);
             bucket.put(out);
@@ -142,7 +147,9 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
 
 /// Decodes a read that fills the whole buffer.
 pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
+    let has_limit = bytes.first() == Some(&LIMIT);
     let mut input = Cursor::new(bytes);
+    let limit = has_limit.then(|| input.u8().and_then(|_| input.u64())).transpose()?;
     let op = match input.u8()? {
         GET => ReadOp::Get { bucket: take_bucket(&mut input)?, key: take_key(&mut input)? },
         GET_MANY => {
@@ -180,7 +187,9 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
         _ => return Err(DecodeError("unknown kind of read")),
     };
     input.finish()?;
-    Ok(op)
+    let Some(limit) = limit else { return Ok(op) };
+    let op = op.up_to(usize::try_from(limit).unwrap_or(usize::MAX));
+    op.bytes_max().map(|_| op).ok_or(DecodeError("a limit on a read that takes none"))
 }
 
 fn take_bound(input: &mut Cursor, present: bool) -> Result<Option<Bytes>, DecodeError> {
@@ -207,6 +216,7 @@ mod tests {
             |range, reverse, keys_only| ReadOp::Scan { bucket: bucket.clone(), range, limit: 7, reverse, keys_only };
         let ops = [
             ReadOp::Get { bucket: bucket.clone(), key: key("k") },
+            ReadOp::GetUpTo { bucket: bucket.clone(), key: key("k"), bytes_max: 9 },
             ReadOp::GetMany { bucket: bucket.clone(), keys: vec![key("a"), key("bc")] },
             ReadOp::GetMany { bucket: bucket.clone(), keys: vec![] },
             scan(range, true, false),

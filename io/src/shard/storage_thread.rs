@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use drey_core::GroupId;
 use drey_core::internal::shipping::Base;
-use drey_core::internal::{Pause, Scheduled, StorageDone, StorageJob, StorageRequest, StorageSchedule};
+use drey_core::internal::{Pause, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{Store, StoreError};
@@ -81,7 +81,7 @@ struct Requests {
 
 impl Requests {
     /// Returns the next request that may run. Waits for at most one new request.
-    fn wait(&mut self, time: Duration) -> Result<Scheduled, RecvTimeoutError> {
+    fn wait(&mut self, time: Duration) -> Result<StorageRequest, RecvTimeoutError> {
         if let Some(next) = self.schedule.begin_next() {
             return Ok(next);
         }
@@ -144,11 +144,11 @@ impl<S: Store<View: Sync>> Storage<S> {
     }
 
     /// Does at most so many of the requests that wait. Returns whether the shard still listens.
-    fn answer(&self, first: Scheduled, requests: &mut Requests, count_max: usize) -> bool {
+    fn answer(&self, first: StorageRequest, requests: &mut Requests, count_max: usize) -> bool {
         let mut finished = Vec::new();
         let mut count = 0;
         let mut next = Some(first);
-        while let Some(Scheduled::Short(StorageRequest::Job(job))) = next {
+        while let Some(StorageRequest::Job(job)) = next {
             let group = job.group();
             let began_ms = runtime::now().mono_ms;
             finished.extend(self.run(job));
@@ -161,17 +161,13 @@ impl<S: Store<View: Sync>> Storage<S> {
             return false;
         }
         match next {
-            Some(Scheduled::Long(job)) => return self.run_long(job, requests),
+            Some(StorageRequest::LongJob(job)) => return self.run_long(job, requests),
             // The lock lasts until the report, so that no later batch is reported before the view.
-            Some(Scheduled::Short(StorageRequest::Publish)) => return self.report(self.publish(&self.worker())),
+            Some(StorageRequest::Publish) => return self.report(self.publish(&self.worker())),
             // The job that applies the entry meets the same panic, and reports it.
-            Some(Scheduled::Short(StorageRequest::Prepare(entry))) => {
-                _ = without_panic(|| self.worker().prepare(entry))
-            }
-            Some(Scheduled::Short(StorageRequest::Rewind(ticket, chunk))) => {
-                self.worker().rewind_snapshot(ticket, chunk)
-            }
-            Some(Scheduled::Short(StorageRequest::Job(_))) | None => {}
+            Some(StorageRequest::Prepare(entry)) => _ = without_panic(|| self.worker().prepare(entry)),
+            Some(StorageRequest::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
+            Some(StorageRequest::Job(_)) | None => {}
         }
         true
     }

@@ -53,7 +53,8 @@ impl Node {
         let mut shards = Vec::new();
         for shard in 0..self.shards {
             let seed = self.rng.next_u64();
-            let (config, store) = (self.config(ShardId(shard)), self.store.of_shard(ShardId(shard)));
+            let config = self.config(ShardId(shard));
+            let store = self.store.of_shard(ShardId(shard));
             let start = || start_shard(config, seed, clock.read(shared.now_ms), &log, store);
             let is_damage = shared.now_ms.is_multiple_of(2);
             let (started, failure) = failing_after(self.calls_before_failure(shard), is_damage, start);

@@ -79,7 +79,7 @@ const SKIP_VERSIONS: u8 = 10;
 const EXTENDED: u8 = 11;
 const SYSTEM: u8 = 16;
 
-// `machine::reply` uses the numbers from 8 to 12, and 255.
+// `machine::reply` uses the numbers from 8 to 12, 254 and 255.
 const REPLY_PUT: u8 = 0;
 const REPLY_DELETE: u8 = 1;
 const REPLY_BATCH: u8 = 2;
@@ -302,12 +302,6 @@ impl Write {
 }
 
 impl Command {
-    /// Returns whether the command can remove many more keys than it names.
-    pub(crate) fn deletes_ranges(&self) -> bool {
-        matches!(self.write, Write::DeleteRange { .. })
-            || self.write.any_op(|op| matches!(op, BatchOp::DeleteRange { .. }))
-    }
-
     /// Visits the ranges that the command may delete, except those of a single key.
     #[doc(hidden)]
     pub fn visit_deleted_ranges(&self, visit: &mut dyn FnMut(&KeyRange)) {
@@ -490,6 +484,7 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::Page(_)
         | Reply::Buckets(_)
         | Reply::Done
+        | Reply::TooLarge { .. }
         | Reply::EntriesAt { .. }
         | Reply::KeyHistory(_)
         | Reply::Histories(_)
@@ -497,7 +492,6 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::Keyspace { .. }
         | Reply::Task(_) => unreachable!("`machine::reply` encodes these"),
         Reply::Status(_)
-        | Reply::TooLarge { .. }
         | Reply::Changes(_)
         | Reply::ChangesForgotten { .. }
         | Reply::ChangesAwaited { .. }

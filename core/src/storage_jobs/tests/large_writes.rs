@@ -8,7 +8,7 @@ use crate::machine::entry::put_command;
 use crate::machine::pieces::Piece;
 use crate::operation::BatchOp;
 use crate::operation::typed::Reply;
-use crate::scheduler::storage::{Scheduled, StorageRequest, StorageSchedule};
+use crate::scheduler::storage::{StorageRequest, StorageSchedule};
 use crate::storage_jobs::StateView;
 use crate::storage_jobs::inspection::AtRest;
 use crate::storage_jobs::job;
@@ -97,7 +97,7 @@ fn other_groups_go_on_in_the_pauses_and_views_lack_the_large_write() {
     let job = job::StorageJob::Apply { group: GROUP, entries: pieces(1) };
     let mut schedule = StorageSchedule::default();
     schedule.extend([StorageRequest::Job(job.clone())]);
-    assert!(matches!(schedule.begin_next(), Some(Scheduled::Long(_))));
+    assert!(matches!(schedule.begin_next(), Some(StorageRequest::LongJob(_))));
     let mut pauses = 0;
     let done = StorageWorker::perform_long(&paused, job.clone(), &mut |_| {
         let mut worker = paused.try_lock().unwrap();

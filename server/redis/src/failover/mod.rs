@@ -101,7 +101,8 @@ pub fn hand_over(node: &NodeHandle) {
     if shared.failover.is_wanted() {
         block_on(exchange_beats(node));
     }
-    let (closing, began) = (shared.recipients.close_all(), Instant::now());
+    let closing = shared.recipients.close_all();
+    let began = Instant::now();
     while closing.iter().any(notices::Recipient::is_open) && began.elapsed() < HAND_OVER_MAX {
         thread::sleep(Duration::from_millis(5));
     }

@@ -284,8 +284,10 @@ impl Hub {
     /// Returns the channels with subscribers, or `None` if the search would take too long.
     pub(crate) fn channels(&self, bucket: &BucketName, space: Space, pattern: Option<&Bytes>) -> Option<Vec<Bytes>> {
         let pattern = Pattern::new(pattern.cloned().unwrap_or(Bytes::from_static(b"*")));
-        let (prefix, compiled) = (pattern.prefix(), pattern.compile(CHANNEL_BYTES_MAX));
-        let (hub, mut steps) = (self.audiences(), 0);
+        let prefix = pattern.prefix();
+        let compiled = pattern.compile(CHANNEL_BYTES_MAX);
+        let hub = self.audiences();
+        let mut steps = 0;
         let candidates = reading(&hub, bucket).flat_map(|audience| {
             let from_prefix = audience.channels[space as usize].range(prefix.clone()..);
             from_prefix.map(|(name, _)| name).take_while(|name| name.starts_with(&prefix))

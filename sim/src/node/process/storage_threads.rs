@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use drey_core::internal::{Pause, ReadOp, Scheduled, StorageDone, StorageJob, StorageRequest, StorageSchedule};
+use drey_core::internal::{Pause, ReadOp, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::{GroupId, Ticket};
@@ -72,17 +72,17 @@ impl Process {
                 return;
             };
             let mut time = *busy_until_ms..*busy_until_ms;
-            if let Scheduled::Long(_) | Scheduled::Short(StorageRequest::Job(_)) = next {
+            if let StorageRequest::LongJob(_) | StorageRequest::Job(_) = next {
                 time.end += job_ms(&self.storage, &mut self.rng, shared);
             }
             match next {
-                Scheduled::Short(request) => threads.short = Some((request, time)),
-                Scheduled::Long(job) => {
+                StorageRequest::LongJob(job) => {
                     if self.storage.slow_job > 0 && self.rng.chance(DELAYED_PER_MILLE) {
                         time.end += self.rng.below(DELAY_MS_MAX);
                     }
                     threads.long = Some((job, time));
                 }
+                request => threads.short = Some((request, time)),
             }
         }
     }
@@ -103,6 +103,7 @@ impl Process {
             }
             StorageRequest::Publish => drop(self.shards[number].published_view()),
             StorageRequest::Prepare(entry) => self.shards[number].worker().prepare(entry),
+            StorageRequest::LongJob(_) => unreachable!("the request is short"),
             StorageRequest::Rewind(ticket, chunk) => self.shards[number].worker().rewind_snapshot(ticket, chunk),
         }
     }

@@ -229,8 +229,9 @@ impl History {
             }
             Read::GetUpTo if !is_copy => {
                 let (group, bytes_max) = (group_of(&bucket, self.groups), self.rng.below(20) as usize);
-                // A leader that reads for another node does not get its limit.
-                let (mode, read) = (ReadMode::Local, ReadOp::GetManyUpTo { bucket, keys, bytes_max });
+                // A replica that lags leaves the second kind to its leader.
+                let mode = if bytes_max % 2 == 0 { ReadMode::Local } else { ReadMode::Linearizable };
+                let read = ReadOp::GetManyUpTo { bucket, keys, bytes_max };
                 return Some((Asked::GetUpTo(bytes_max), Request::any(Operation::Read(group, mode, read))));
             }
             Read::Describe => return Some(describe),

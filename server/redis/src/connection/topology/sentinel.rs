@@ -82,7 +82,8 @@ fn place_fields(name: String, place: &Place, address: &str, flags: &str) -> Vec<
 
 /// `INFO` on the port for Sentinel.
 pub(crate) async fn info(call: &Call) -> Result<Value, Refusal> {
-    let (topology, names) = (failover::topology(call).await?, NodeState::of(call.backend()).failover.listed_names());
+    let topology = failover::topology(call).await?;
+    let names = NodeState::of(call.backend()).failover.listed_names();
     let mut text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\r\n\
          # Sentinel\r\nsentinel_masters:{}\r\n",
