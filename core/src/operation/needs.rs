@@ -5,7 +5,7 @@ use super::BatchOp;
 use super::keyspace::{ImportStep, KeyspaceWrite};
 use super::typed::{Operation, ReadOp, Write};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::name::BucketName;
+use crate::name::{BucketName, Key};
 use crate::small_limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::system::Permission;
 
@@ -125,8 +125,8 @@ impl Write {
         }
     }
 
-    /// A write is applied whatever the size of its reply is, so large values count. The reply with a still
-    /// larger one needs further memory when it has come.
+    /// A write is applied whatever the size of its reply is, so large values count. For still larger ones, see
+    /// [`Write::returned_keys`].
     fn reply_bytes_max(&self) -> usize {
         use KeyspaceWrite as Of;
         let of_ops = |ops: &[BatchOp]| {
@@ -162,6 +162,22 @@ impl Write {
             | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
             | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => 0,
         }
+    }
+
+    /// Returns the keys whose stored values its reply may have.
+    pub fn returned_keys(&self) -> Vec<Key> {
+        let mut keys = Vec::new();
+        match self {
+            Write::Put { key, return_previous: true, .. } | Write::Delete { key, return_previous: true, .. } => {
+                keys.push(key.clone());
+            }
+            _ => self.visit_ops(&mut |op| {
+                if let BatchOp::Get { key } = op {
+                    keys.push(key.clone());
+                }
+            }),
+        }
+        keys
     }
 
     /// Visits the operations on keys that a batch or any branch of a transaction may apply.

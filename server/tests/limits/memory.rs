@@ -446,3 +446,20 @@ fn all_watchers_get_a_large_write_and_hold_no_memory_afterwards() {
     }
     node.wait_for_use("reply_bytes", |used| used == 0);
 }
+
+#[test]
+fn writes_that_return_large_values_wait_for_their_memory() {
+    let node = Node::start(&[]);
+    let value = "v".repeat(8 << 20);
+    let mut writer = node.redis(&node.greedy);
+    send(&mut writer, &["SET", "large", &value]);
+    assert_eq!(writer.reply(), "+OK");
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                let reply = node.redis(&node.greedy).request("SET large 1 NX GET");
+                assert!(reply.contains(&value), "{reply}");
+            });
+        }
+    });
+}

@@ -341,6 +341,7 @@ impl<B: Backend> Call<B> {
         let reserved = match operation.reply_bytes_max() {
             0..=SMALL_REPLY_BYTES_MAX => None,
             bytes => {
+                let bytes = Box::pin(excess::expected_bytes(self, &operation, bytes)).await;
                 // The call would wait for its own last reservation.
                 self.reply.set(self.reply.take().filter(|_| bytes <= USUAL_BYTES_MAX));
                 Some(self.client.reserve_reply(bytes, &mut left_ms).await?)

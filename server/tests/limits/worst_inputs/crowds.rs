@@ -24,9 +24,10 @@ fn walk(store: fn(&Target), inputs: fn() -> Vec<Input>, large_keys: impl Fn(&Tar
         let line = format!("PUT /v1/buckets/{}{number}", large_keys(target));
         target.http(&line, "", &vec![b'x'; 16 << 20]).expect_served();
     }
-    // A request or a reply exists twice while it is decoded or encoded.
+    // A request or a reply exists twice while it is decoded or encoded. A page with a value of the largest size also
+    // takes memory for buffers.
     let plan = MemoryPlan::new(MEMORY_BYTES);
-    let reserved_bytes = 2 * (plan.request_bytes() + plan.reply_bytes());
+    let reserved_bytes = 2 * (plan.request_bytes() + plan.reply_bytes()) + plan.buffer_bytes();
     let rows = std::env::var("CROWD_ROWS").unwrap_or_default();
 
     let mut faults = String::new();
