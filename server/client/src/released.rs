@@ -15,7 +15,7 @@ pub enum Cause {
     ReplyLost,
     /// The first identity of a cluster must be an administrator.
     NoAdministrator,
-    /// A range has too many keys for one write.
+    /// A range or a load touches too much data for one write.
     NeedsSteps,
     /// A member has the name of a new node.
     NameTaken,

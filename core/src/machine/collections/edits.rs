@@ -20,6 +20,11 @@ use crate::operation::BatchOp;
 use crate::operation::typed::{Content, Reply};
 use crate::store::StoreError;
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_FORKS;
+
+/// The size of the large pages that one import may rewrite. Each small element can fall into such a page.
+const LOADED_PAGE_BYTES_MAX: usize = 128 << 20;
+const TOO_MANY_PAGES: &str = "these elements are stored beside too many large ones: load them in steps";
 
 /// A collection that a write changes. Its pages are stored once, however many edits it gets.
 pub(super) struct Opened {
@@ -49,8 +54,13 @@ pub(in crate::machine) struct OpenCollections {
 impl Applier<'_> {
     pub(in crate::machine) fn load_parts(&mut self, name: &BucketName, parts: &[Part], is_restore: bool) -> Outcome {
         let (target, version) = (self.target(name)?, self.next_version());
-        let load = |applier: &mut Self, part: &Part| {
-            let loaded = Failure::split(applier.load_part(&target, part, is_restore, version))?;
+        let is_limited = self.format >= FORMAT_WITH_FORKS && !is_restore;
+        let mut room = Some(if is_limited { LOADED_PAGE_BYTES_MAX } else { usize::MAX });
+        let mut load = |applier: &mut Self, part: &Part| {
+            let loaded = Failure::split(applier.load_part(&target, part, is_restore, version, &mut room))?;
+            if room.is_none() {
+                return Err(Error::invalid(TOO_MANY_PAGES).into());
+            }
             Ok(loaded.map_err(|error| {
                 Error::invalid(format!("key {:?}: {error}", String::from_utf8_lossy(part.key.as_bytes())))
             })?)
@@ -151,12 +161,14 @@ impl Applier<'_> {
         Ok(())
     }
 
+    /// Takes the large pages that it reads from `room`, and gives up if that does not suffice.
     fn load_part(
         &mut self,
         target: &TargetBucket,
         part: &Part,
         is_restore: bool,
         version: Version,
+        room: &mut Option<usize>,
     ) -> Result<(), Failure> {
         let is_new = part.position == 0 && !(is_restore && self.existing(target, &part.key)?.record.is_some());
         let mut opened = self.open(target, &part.key, is_new.then_some(part.summary.kind), version)?;
@@ -171,7 +183,13 @@ impl Applier<'_> {
         collection.edit_bytes_max = usize::MAX;
         collection.has_format_17 = has_format_17;
         collection.clock = clock;
-        collection.load(part.position, &part.elements)?;
+        for (position, element) in (part.position..u64::MAX).zip(part.elements.chunks(1)) {
+            collection.load(position, element)?;
+            *room = room.and_then(|bytes| bytes.checked_sub(collection.pages.take_large_bytes()));
+            if room.is_none() {
+                return Ok(());
+            }
+        }
         (opened.head, opened.unused) = (collection.head, collection.unused);
         // It must not expire between its parts, and nor must all of its fields.
         match part.more {

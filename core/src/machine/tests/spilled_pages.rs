@@ -25,6 +25,22 @@ fn small_edits_beside_large_elements_do_not_take_their_memory() {
     assert_bounded(&replica, &[replica.followed(1, FORMAT_WITH_BOUNDS, 1_000, &[locks])], "a load");
 }
 
+#[test]
+fn an_import_that_would_rewrite_too_many_large_pages_is_refused() {
+    let mut replica = Replica::of_format(FORMAT_WITH_FORKS);
+    for number in 0..130 {
+        let document = vec![format!("{number:03}").into(), vec![7; 1 << 20].into()];
+        replica.run_at(1_000, &[load(vec![document])]).remove(0).unwrap();
+    }
+    let mut import = |count| {
+        let locks = (0..count).map(|number| vec![format!("{number:03}:lock").into(), "1".into()]).collect();
+        let parts = vec![Part { position: 1, ..Part::new(key("hash"), Kind::Hash, locks) }];
+        replica.run_at(1_000, &[extended("default", ExtendedWrite::Load { parts, is_restore: false })]).remove(0)
+    };
+    assert!(import(130).unwrap_err().to_string().contains("load them in steps"));
+    import(65).unwrap();
+}
+
 /// Returns how many entries it takes to remove 64 fields, each of which has a page of 64 KiB.
 fn entries_of_sweep(format: u16) -> usize {
     let mut replica = Replica::of_format(format);

@@ -39,7 +39,7 @@ impl StagedCopy {
                 let entry = part.entry.get_or_insert_default();
                 entry.key = self.temporary_key.clone();
                 self.ttl_ms = entry.ttl_ms.replace(STAGED_TTL_MS);
-                self.target.load(vec![part]).await?;
+                crate::buckets::import::batches::load(&self.target, vec![part]).await?;
             }
         }
         Ok(is_complete)

@@ -5,7 +5,8 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use drey_client::proto::{PutOp, op::Op};
+use drey_client::internal::Cause;
+use drey_client::proto::{CollectionPart, PutOp, op::Op};
 use drey_client::{Batch, Bucket, Code, Error};
 use drey_rows::Row;
 use drey_service::collections::part_message;
@@ -87,16 +88,37 @@ async fn write(bucket: Bucket, rows: Vec<Row>) -> Result<(), Error> {
         bytes += part.size();
         // Only the last part of a batch can be large.
         if bytes > 2 * super::BATCH_BYTES_MAX && !parts.is_empty() {
-            bucket.load(std::mem::take(&mut parts)).await?;
+            load(&bucket, std::mem::take(&mut parts)).await?;
         }
         part.ttl_ms = ttl_ms;
         parts.push(part_message(*part));
     }
     if !parts.is_empty() {
-        bucket.load(parts).await?;
+        load(&bucket, parts).await?;
     }
     if !puts.is_empty() {
         bucket.batch(puts.into_iter().map(Op::Put).fold(Batch::new(), Batch::op)).await?;
+    }
+    Ok(())
+}
+
+/// Loads parts of collections, in halves if they are stored beside too many large elements for one write.
+pub(crate) async fn load(bucket: &Bucket, parts: Vec<CollectionPart>) -> Result<(), Error> {
+    let mut writes = vec![parts];
+    while let Some(mut parts) = writes.pop() {
+        let Err(error) = bucket.load(parts.clone()).await else { continue };
+        let rest = match &mut parts[..] {
+            _ if Cause::of(&error) != Some(Cause::NeedsSteps) => return Err(error),
+            [_, _, ..] => parts.split_off(parts.len() / 2),
+            [part] if part.elements.len() > 1 => {
+                let elements = part.elements.split_off(part.elements.len() / 2);
+                let position = part.position + part.elements.len() as u64;
+                let more = std::mem::replace(&mut part.more, true);
+                vec![CollectionPart { entry: part.entry.clone(), position, elements, more }]
+            }
+            _ => return Err(error),
+        };
+        writes.extend([rest, parts]);
     }
     Ok(())
 }

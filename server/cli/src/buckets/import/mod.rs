@@ -4,7 +4,7 @@
 //! An import that follows its source switches once that is [`quiet`], and after a [`compare`].
 
 mod args;
-mod batches;
+pub(crate) mod batches;
 mod binary;
 mod compare;
 mod etcd;
