@@ -168,8 +168,6 @@ pub(crate) async fn receive(
     if let Some(received) = future::poll_once(received.as_mut()).await {
         return received;
     }
-    // Until the body has arrived, the client has an unfinished transfer.
-    let _unfinished = client.expect_request(0);
     let late = async {
         runtime::sleep(Duration::from_millis(timeout_ms)).await;
         Err(Error::DeadlineExceeded.into())
@@ -197,12 +195,15 @@ async fn collect(
     if length.is_some_and(|length| length > bytes_max) {
         return Err(too_large());
     }
+    // A client with an unfinished transfer can be closed as stalled. So it has none while it waits for memory.
+    let unfinished = client.expect_request(0);
     let Some(first) = next(body).await? else { return Ok((Bytes::new(), None)) };
     if body.is_end_stream() {
         return Ok((first, None));
     }
     // For a chunked body, only the end that follows shows that this was everything.
     let Some(second) = next(body).await? else { return Ok((first, None)) };
+    drop(unfinished);
 
     // Few bodies of unknown length are oversized.
     let mut expected = length.unwrap_or(bytes_max.min(USUAL_BYTES_MAX));
@@ -222,6 +223,7 @@ async fn collect(
         }
         if whole.len() + data.len() > expected {
             expected = bytes_max;
+            drop(rest);
             reserved = client.reserve_longer_request(Some(reserved), (whole.len(), expected), wait_ms).await?;
             rest = client.expect_request(expected - whole.len());
         }

@@ -78,6 +78,7 @@ impl Search {
         let Some((page, call)) = pages.next().await.transpose()? else { return Ok(None) };
         let (mut entries, mut searched_to, mut slice) = (Vec::new(), None, TimeSlice::begin());
         let mut has_rest = page.next.is_some();
+        let examined = page.entries.len();
         for entry in page.entries {
             let matches = self.matcher.as_ref().is_none_or(|matcher| matcher.matches(&entry.key));
             if matches && self.wanted == 0 {
@@ -88,6 +89,14 @@ impl Search {
             self.wanted -= u64::from(matches);
             entries.extend(matches.then_some(entry));
             slice.yield_if_used().await;
+        }
+        // The entries of a page share one buffer, which a single key would keep beyond the page's reservation.
+        let searched_to = searched_to.map(|key| Bytes::copy_from_slice(&key));
+        if entries.len() < examined {
+            for entry in &mut entries {
+                entry.key = Bytes::copy_from_slice(&entry.key);
+                entry.value = Bytes::copy_from_slice(&entry.value);
+            }
         }
         let is_at_limit = self.pages.take_if(|_| self.wanted == 0).is_some();
         let is_resumable = page.next.is_some_and(ViewId::is_of_history);
