@@ -151,7 +151,10 @@ impl Inventory {
         self.timelines.iter().flat_map(move |(&id, timeline)| {
             let nexts = timeline.complete_bases().skip(1).map(Some).chain([None]);
             timeline.complete_bases().zip(nexts).map(move |(base, next)| {
-                let is_at_next = |at: Position| next.is_some_and(|next| at.index >= next.position.index);
+                // If a clock was ahead at the next base, this one also serves the times until then.
+                let is_at_next = |at: Position| {
+                    next.is_some_and(|next| at.index >= next.position.index && at.time_ms >= next.position.time_ms)
+                };
                 let path =
                     if is_at_next(base.position) { Vec::new() } else { timeline.path(base.position, is_at_next) };
                 let end = path.last().map_or(base.position, |segment| segment.last);

@@ -156,6 +156,16 @@ fn a_clock_that_was_ahead_does_not_make_an_old_timeline_the_latest() {
 }
 
 #[test]
+fn a_base_from_a_clock_that_was_ahead_leaves_no_gap() {
+    let ahead = BaseName { position: Position { time_ms: 3_600_000, ..at(3) }, written_ms: 300 };
+    let content = Content::BasePart { base: ahead, part: 0, is_last: true };
+    let ahead = ObjectName { folder: FOLDER, timeline: 100, content }.to_string();
+    let inventory = inventory(&[base(100, 1), ahead, log(100, 1, 4), log(100, 4, 9)], &[reach(100, 9, 1_000)]);
+    assert_eq!(spans(&inventory)[0], (100, 1_000));
+    assert_eq!(inventory.plan_at(700).unwrap().objects, [base(100, 1), log(100, 1, 4), log(100, 4, 9)]);
+}
+
+#[test]
 fn retention_keeps_the_last_base_before_its_time() {
     let all = [base(1, 1), log(1, 1, 2), base(300, 3), log(300, 3, 4), log(300, 4, 6), base(300, 5), log(300, 6, 9)];
     let all = [&all[..], &[part(300, 7, 0, false)]].concat();
