@@ -99,7 +99,8 @@ class SoakCluster:
 
     def serving(self):
         """Returns the machines that are most likely to answer."""
-        return [machine for machine in self.members() if machine.is_present()] or self.members()
+        running = [machine for machine in self.members() if machine.runs() and not machine.is_frozen()]
+        return [machine for machine in running if machine.is_present()] or running or self.members()
 
     def has_earlier_member(self):
         return any(machine.is_member and machine.is_earlier() for machine in self.machines)
